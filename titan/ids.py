@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from typing import NewType
+from typing import Final, NewType
 
 RunId = NewType("RunId", str)  # "r-" + 20 characters, drawn by the client
 JobId = NewType("JobId", str)  # the user's, unique within its run
@@ -17,6 +17,8 @@ AttemptId = NewType("AttemptId", int)  # a counter of the state machine, never r
 WorkerId = NewType("WorkerId", str)  # kept in the worker's data directory
 MasterId = NewType("MasterId", str)  # kept in the master's data directory
 Digest = NewType("Digest", str)  # 64 hex digits: the SHA-256 of a blob
+
+DEFAULT_NAMESPACE: Final = "default"  # of everything that names none
 
 _ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"  # Crockford's base 32: no i, l, o, u
 _JOB_ID = re.compile(r"[A-Za-z0-9._-]{1,128}\Z")

@@ -43,7 +43,7 @@ from titan.spec.versions import Since2, Since3, Since4, Since5, newest_part
 from titan.wire.tagged import kinds_in
 
 ENTRY_FORMAT: Final = 1
-VERSION: Final = 5  # that this build reads; see `titan/spec/versions.py`
+VERSION: Final = 6  # that this build reads; see `titan/spec/versions.py`
 
 KINDS: Final = kinds_in(
     (

@@ -44,10 +44,10 @@ from titan.fsm.state.records import (
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
 from titan.fsm.state.triggers import Trigger
-from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.notify import Rules
-from titan.spec.versions import Since3, Since4, Since5
+from titan.spec.versions import Since3, Since4, Since5, Since6
 
 PREEMPTIBLE: Final = (
     b"\xabpreemptible\xc3"  # in `Job.spec`: `preemptible: true`, as msgpack spells it
@@ -162,6 +162,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     # Tasks that were cancelled or timed out: what they have added is cancelled at the next look.
     orphaned: Since5[dict[JobId, None]] = {}
     orphans_due_ms: Since5[int] = 0
+    namespace: Since6[str] = DEFAULT_NAMESPACE
 
 
 class Attempt(msgspec.Struct, kw_only=True):
