@@ -17,11 +17,12 @@ export function StateBadge({ state, label }: { readonly state: string; readonly 
 export function Progress({ counts }: { readonly counts: Readonly<Record<string, number>> }) {
   const total = Object.values(counts).reduce((sum, count) => sum + count, 0);
   const over = total - (counts["PENDING"] ?? 0) - (counts["RUNNING"] ?? 0) - (counts["WAITING"] ?? 0);
-  const order = ["COMPLETED", "SKIPPED", "CANCELLED", "FAILED", "DEAD", "RUNNING", "WAITING"];
+  const order = ["COMPLETED", "SKIPPED", "CANCELLED", "FAILED", "DEAD"];
   return (
     <div
       className="progress"
       role="progressbar"
+      aria-label="Jobs that have ended"
       aria-valuemin={0}
       aria-valuemax={total}
       aria-valuenow={over}

@@ -1,15 +1,16 @@
 // Times for people. Committed times are milliseconds since 1970.
 
 // Made once: a page that says the time with every change would spend more on making these than on the rest.
-const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hour12: false });
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const DATE_TIME = new Intl.DateTimeFormat(undefined, {
   year: "numeric",
-  month: "numeric",
+  month: "short",
   day: "numeric",
   hour: "numeric",
   minute: "numeric",
   second: "numeric",
-  hour12: false,
+  hourCycle: "h23",
+  timeZoneName: "short",
 });
 
 export function clock(ms: number): string {
@@ -38,6 +39,22 @@ export function ago(ms: number, nowMs: number): string {
 /** "in 5 min 3 s", or "now" for what has come. */
 export function ahead(ms: number, nowMs: number): string {
   return ms > nowMs ? `in ${duration(ms - nowMs)}` : "now";
+}
+
+/** A length of time in its largest unit: "8 min". */
+export function roughly(ms: number): string {
+  const seconds = Math.round(ms / 1000);
+  if (seconds < 60) return `${seconds} s`;
+  const minutes = Math.round(seconds / 60);
+  if (minutes < 90) return `${minutes} min`;
+  const hours = Math.round(minutes / 60);
+  return hours < 48 ? `${hours} h` : `${Math.round(hours / 24)} d`;
+}
+
+/** "8 min ago", "in 3 h". */
+export function relative(ms: number, nowMs: number): string {
+  if (Math.abs(ms - nowMs) < 2000) return "now";
+  return ms < nowMs ? `${roughly(nowMs - ms)} ago` : `in ${roughly(ms - nowMs)}`;
 }
 
 /** A moment for a field of type datetime-local, in UTC, and back. */
