@@ -200,8 +200,9 @@ SUBRUN_JOBS_PER_ENTRY: Final = 2000  # jobs that sub-runs begun by one `AdvanceT
 # --- workers -------------------------------------------------------------------------------
 SLOTS_PER_WORKER_MAX: Final = 4096
 PREFILL_PER_SLOT_MAX: Final = 16  # attempts waiting on the worker for each slot
+DEEP_PREFILL_PER_SLOT_MAX: Final = 64  # the same for very short jobs of a run that is alone
 PREFILL_PLENTY: Final = 6  # so many for each slot: results and what they free may wait for others
-RESULTS_WAIT_S: Final = 0.01  # of a busy worker, for others to be told with
+RESULTS_WAIT_S: Final = 0.04  # of a busy worker, for others to be told with
 RESULTS_TOGETHER_MAX: Final = 64
 DISK_FREE_MIN_BYTES: Final = (
     64 * MIB
@@ -299,6 +300,9 @@ STAGE_JOBS_MAX: Final = 800  # sent by the SDK in one part: the leader answers o
 # --- planning ------------------------------------------------------------------------------
 INTAKE_PER_PLAN_MAX: Final = 1000  # jobs looked at by one `plan`: a few milliseconds
 PREFILL_COVER_US: Final = 50_000  # work a worker holds beyond its slots: several round trips
+DEEP_PREFILL_COVER_US: Final = 200_000  # the same for very short jobs of a run that is alone
+DEEP_PREFILL_JOB_US_MAX: Final = 12_000  # beside longer jobs an entry of the log costs little
+DEEP_PREFILL_ALONE_MS: Final = 1000  # a run is alone when no competitor was seen for so long
 DURATIONS_REMEMBERED_MAX: Final = 4096  # names of runs whose typical duration is known
 POOLS_IDLE_MAX: Final = 256  # indexes kept for demands that no job has now
 FORESEEN_MAX: Final = (

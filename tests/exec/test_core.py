@@ -18,7 +18,7 @@ from titan.exec.core_events import (
     StartFailed,
     Stop,
 )
-from titan.limits import PREFILL_PER_SLOT_MAX
+from titan.limits import DEEP_PREFILL_PER_SLOT_MAX
 from titan.wire.messages import (
     AttemptEnded,
     AttemptReleased,
@@ -364,7 +364,7 @@ def test_an_idle_worker_leaves_at_once() -> None:
 
 def test_the_queue_is_bounded_and_what_does_not_fit_is_given_back() -> None:
     core = CoreDriver(slots=1)
-    room = 1 + 2 * PREFILL_PER_SLOT_MAX
+    room = 1 + 2 * DEEP_PREFILL_PER_SLOT_MAX
     for attempt in range(room):
         assert Send(AttemptReleased(attempt=attempt)) not in core(order(attempt))
     assert core(order(room)) == [Send(AttemptReleased(attempt=room))]

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
 import pytest
 
 from tests.exec.support import CoreDriver, order
@@ -78,11 +79,14 @@ async def test_what_is_told_in_another_way_is_not_told_again(
     assert leader.heard == []
 
 
-def test_a_worker_has_plenty_only_while_many_attempts_wait_for_each_slot() -> None:
+def test_a_result_waits_only_while_many_attempts_of_its_run_wait_for_each_slot() -> None:
     driver = CoreDriver(slots=2)
-    for number in range(1, 3 + 2 * PREFILL_PLENTY):
+    driver(msgspec.structs.replace(order(1), run="r-small"))
+    for number in range(2, 3 + 2 * PREFILL_PLENTY):
         driver(order(number))
-    assert driver.core.has_plenty
+    assert not driver.core.may_delay(1, untold=0)
+    assert driver.core.may_delay(2, untold=0)
+    assert not driver.core.may_delay(2, untold=2 * PREFILL_PLENTY + 1)
     driver.started(1)
     driver.ended(1)
-    assert not driver.core.has_plenty
+    assert not driver.core.may_delay(2, untold=0)

@@ -78,8 +78,9 @@ def test_a_worker_must_offer_every_tag(machine: MachineDriver) -> None:
     machine.do(assign(run, "a", "w2"))
 
 
-def test_a_worker_holds_a_bounded_number_of_attempts(machine: MachineDriver) -> None:
-    most = 1 + limits.PREFILL_PER_SLOT_MAX
+@pytest.mark.parametrize(("version", "most"), [(5, 17), (6, 65)])
+def test_a_worker_holds_a_bounded_number_of_attempts(version: int, most: int) -> None:
+    machine = MachineDriver(version=version)
     run = machine.submit([job(f"j{i}") for i in range(most + 1)])
     for i in range(most):
         machine.assign(run, f"j{i}")

@@ -29,13 +29,13 @@ def job(name: str, *parents: str, **fields: object) -> JobSpec:
 
 
 class World:
-    def __init__(self) -> None:
+    def __init__(self, *, version: int = VERSION) -> None:
         self.machine = Machine()
         self.now_ms = 1_000
         self.planner = Planner(self.state)
         self.sessions: dict[WorkerId, None] = {}
         self._runs = 0
-        self.must(RaiseVersion(version=VERSION))
+        self.must(RaiseVersion(version=version))
 
     # --- the log ------------------------------------------------------------------------------
 

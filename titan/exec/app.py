@@ -401,7 +401,8 @@ class Worker:
             case Report(result):
                 with _disk_trouble("keep a result"):
                     self._outbox.add(result)
-                self._reports.add(result, may_wait=self._core.has_plenty)
+                may_wait = self._core.may_delay(result.attempt, untold=len(self._reports))
+                self._reports.add(result, may_wait=may_wait)
             case Rest(why):
                 rest_ms = self._fitness.failed(why, now_ms=_now_ms())
                 log.error(

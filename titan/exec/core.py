@@ -35,7 +35,7 @@ from titan.exec.core_events import (
     UnhealthyTooLong,
 )
 from titan.ids import AttemptId
-from titan.limits import GIVEN_BACK_MAX, PREFILL_PER_SLOT_MAX, PREFILL_PLENTY
+from titan.limits import DEEP_PREFILL_PER_SLOT_MAX, GIVEN_BACK_MAX, PREFILL_PLENTY
 from titan.spec.durations import in_words
 from titan.wire.messages import (
     AttemptEnded,
@@ -70,7 +70,7 @@ class WorkerCore:
         self.epoch_seen = 0
         self.is_leaving = False
         self._kill_grace_ms = kill_grace_ms
-        self._queue_max = (slots + 1) * PREFILL_PER_SLOT_MAX
+        self._queue_max = (slots + 1) * DEEP_PREFILL_PER_SLOT_MAX
         self._queue: dict[AttemptId, Attempt] = {}  # waiting for slots, in order of arrival
         self._live: dict[AttemptId, Attempt] = {}  # with a process, or about to have one
         self._unconfirmed: dict[AttemptId, Attempt | None] = dict.fromkeys(outbox)
@@ -135,10 +135,13 @@ class WorkerCore:
         found = self._held(attempt)
         return found.phase if found is not None else None
 
-    @property
-    def has_plenty(self) -> bool:
-        """Whether so many short attempts wait that no slot will be free for a while."""
-        return len(self._queue) >= self.slots * PREFILL_PLENTY
+    def may_delay(self, attempt: AttemptId, *, untold: int) -> bool:
+        """Whether its result may wait for others, as `untold` do already: so much of its run is queued
+        that neither a slot nor the run waits for the leader's answer."""
+        if len(self._queue) < max(self.slots * PREFILL_PLENTY, untold):
+            return False
+        ended = self.order(attempt)
+        return ended is not None and ended.run == next(reversed(self._queue.values())).order.run
 
     def is_idle(self) -> bool:
         """Whether nothing is queued or live."""

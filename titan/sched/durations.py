@@ -6,7 +6,14 @@ worker: one long job would stop a worker from queueing short ones long after it 
 
 from __future__ import annotations
 
-from titan.limits import DURATIONS_REMEMBERED_MAX, PREFILL_COVER_US, PREFILL_PER_SLOT_MAX
+from titan.limits import (
+    DEEP_PREFILL_COVER_US,
+    DEEP_PREFILL_JOB_US_MAX,
+    DEEP_PREFILL_PER_SLOT_MAX,
+    DURATIONS_REMEMBERED_MAX,
+    PREFILL_COVER_US,
+    PREFILL_PER_SLOT_MAX,
+)
 
 
 class Durations:
@@ -49,3 +56,10 @@ def prefill_depth(typical_us: int | None) -> int:
     if typical_us is None or typical_us > PREFILL_COVER_US:
         return 0
     return min(PREFILL_PER_SLOT_MAX, PREFILL_COVER_US // max(typical_us, 1))
+
+
+def deep_prefill_depth(typical_us: int | None) -> int:
+    """The same while their run has the workers to itself."""
+    if typical_us is None or typical_us > DEEP_PREFILL_JOB_US_MAX:
+        return prefill_depth(typical_us)
+    return min(DEEP_PREFILL_PER_SLOT_MAX, DEEP_PREFILL_COVER_US // max(typical_us, 1))

@@ -85,6 +85,7 @@ class Fleet:
     def __init__(self) -> None:
         self.loads: dict[WorkerId, WorkerLoad] = {}
         self.sessions: dict[WorkerId, None] = {}
+        self.deep: dict[WorkerId, None] = {}  # connected, and able to hold a deep queue
         self.freed: dict[WorkerId, None] = {}
         self.crowded: dict[WorkerId, None] = {}  # with attempts beyond their slots
         self.roomy: dict[WorkerId, None] = {}  # open, with a free slot
@@ -99,6 +100,7 @@ class Fleet:
         old = self.remove(worker.id)
         self._serial += 1
         load = WorkerLoad(worker, serial=self._serial, session=worker.id in self.sessions)
+        load.set_depth(is_deep=worker.id in self.deep)
         for attempt, hold in holds.items():
             load.held[attempt] = hold
             load.take(hold)
@@ -139,11 +141,21 @@ class Fleet:
             self.sessions[worker] = None
         else:
             self.sessions.pop(worker, None)
+        self.deep.pop(worker, None)
         load = self.loads.get(worker)
+        if load is not None:
+            load.set_depth(is_deep=False)
         if load is not None and load.session is not is_up:
             load.session = is_up
             self._reindex(load)
             self.freed[worker] = None
+
+    def deepen(self, worker: WorkerId) -> None:
+        """The worker may hold a deep queue for as long as its session lasts."""
+        load = self.loads.get(worker)
+        if load is not None and load.session:
+            self.deep[worker] = None
+            load.set_depth(is_deep=True)
 
     def rest(self, worker: WorkerId, *, until_ms: int, why: str = "") -> None:
         """Give a worker nothing until then, or longer if it rests already."""
@@ -267,6 +279,13 @@ class Fleet:
                     load.pools.append(pool)
             pool.compact()
         return pool
+
+    def idle_for(self, need: Need) -> WorkerLoad | None:
+        """The least loaded worker that could start such a job at once."""
+        pool = self.pool(need.shape)
+        found = pool.pick(need, below=FULL, queued=False, veto=None)
+        pool.restore()
+        return found
 
     def prune(self, in_use: Callable[[Shape], bool]) -> None:
         """Drop indexes that no ready job needs once there are too many of them."""

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from titan.ids import WorkerId
 from titan.sched import filters
+from titan.sched.deep_prefill import DeepPrefill
 from titan.sched.durations import prefill_depth
 from titan.sched.fleet import Fleet, Pool
 from titan.sched.priority_line import ReadyJob
@@ -51,6 +52,7 @@ class Placement:
         self._fleet = fleet
         self._queue = queue
         self._ports = ports
+        self.deep = DeepPrefill(fleet)
         self._lane: Lane | None = None  # what the pool's members were set aside for
         self._pool: Pool | None = None
         self.gave_way: dict[int, Lane] = {}  # to which lanes the last look left a place, by number
@@ -77,11 +79,14 @@ class Placement:
         pool = self._open(lane)
         below = FULL if need.slots else SATURATED + 1
         load = pool.pick(need, below=below, queued=False, veto=None)
-        depth = prefill_depth(typical_us)
+        depth = self.deep.depth(lane, typical_us)
         if load is not None or not depth or need.slots != 1:
             return load
         return pool.pick(
-            need, below=FULL * (1 + depth), queued=True, veto=lambda s: self._is_awaited(s, head)
+            need,
+            below=FULL * (1 + depth),
+            queued=True,
+            veto=lambda s: self._is_full(s, typical_us) or self._is_awaited(s, head),
         )
 
     def _choose_for_service(self, lane: Lane, head: ReadyJob) -> WorkerLoad | None:
@@ -120,9 +125,14 @@ class Placement:
             return not lacks and not filters.lacks_slots(load, need)
         if not filters.lacks_slots(load, need):
             return True
-        if need.slots != 1 or load.level >= FULL * (1 + prefill_depth(typical_us)):
+        if need.slots != 1 or load.level >= FULL * (1 + self.deep.depth(lane, typical_us)):
             return False
-        return not self._is_awaited(load, head)
+        return not self._is_full(load, typical_us) and not self._is_awaited(load, head)
+
+    def _is_full(self, load: WorkerLoad, typical_us: int | None) -> bool:
+        """Whether a worker that takes no deep queue has one of the usual depth."""
+        is_deep = load.id in self._fleet.deep
+        return not is_deep and load.level >= FULL * (1 + prefill_depth(typical_us))
 
     def done(self) -> None:
         """The batch is over: what was set aside counts again."""

@@ -57,6 +57,7 @@ class Planner:
         self.durations = durations or Durations()
         self._state = state
         self._placement = Placement(self.fleet, self.queue, ports=state.ports)
+        self._deep = self._placement.deep
         self._retractions = Retractions(self.fleet)
         self._preemptions = Preemptions(state, self.fleet, self.queue)
         self._in_flight: dict[JobKey, WorkerId] = {}
@@ -109,9 +110,10 @@ class Planner:
         if not was_behind:
             self._take_in()
 
-    def session_up(self, worker: WorkerId) -> None:
-        """The worker is connected to this leader and has registered."""
+    def session_up(self, worker: WorkerId, *, reads: int = 0) -> None:
+        """The worker is connected to this leader and has registered; it `reads` that version."""
         self.fleet.set_session(worker, is_up=True)
+        self._deep.admit(worker, reads=reads)
 
     def session_down(self, worker: WorkerId) -> None:
         """The worker's connection ended: it gets nothing, and keeps what it has until it expires."""
@@ -157,6 +159,7 @@ class Planner:
         While `is_behind` afterwards it is to be called again, though not before others had their turn.
         """
         self._now_ms = now_ms
+        self._deep.advance(now_ms=now_ms, version=self._state.version)
         self._take_in()
         self.fleet.end_rests(now_ms)
         self._wake_lanes()
@@ -182,15 +185,22 @@ class Planner:
         return proposals
 
     def retractions(self, *, now_ms: int) -> list[Retraction]:
-        """Queued attempts to ask back: those that are paused, and, once planning has left idle workers
-        without work, what these can take."""
+        """Queued attempts to ask back: those that are paused, the surplus of deep queues, and, once
+        planning has left idle workers without work, what these can take."""
         if self._state.pauses:
             held = self._retractions.take_back(self._is_paused, now_ms=now_ms)
             if held:
                 return held
-        if self.is_behind or self.queue.best() is not None or self.fleet.freed:
+        is_planned = not (self.is_behind or self.queue.best() is not None or self.fleet.freed)
+        if not is_planned and not self.must_retract:
             return []
-        return self._retractions.propose(now_ms=now_ms)
+        surplus = self._retractions.cut_back(self._deep.surplus(), now_ms=now_ms)
+        return self._retractions.propose(now_ms=now_ms) if is_planned and not surplus else surplus
+
+    @property
+    def must_retract(self) -> bool:
+        """Whether `retractions` is urgent: a job may be waiting behind the deep queue of another run."""
+        return self._deep.is_in_the_way
 
     def preemptions(self, *, now_ms: int) -> list[AttemptId]:
         """Attempts that are to give way to more urgent jobs, once planning has found no room for these."""
@@ -261,6 +271,7 @@ class Planner:
             lane.give_way(self._placement.gave_way.values())
             return None
         self.queue.discard(head.seq)
+        self._deep.placed(head, load, typical_us=typical_us)
         hold = Reservation(
             (head.run, head.job), lane.need, is_short(typical_us), lane.prefers == load.id
         )
@@ -342,6 +353,7 @@ class Planner:
             self._withdraw(job)
             return
         entry = ReadyJob(-job.priority, job.seq, run.id, job.id)
+        self._deep.note(entry)
         service = run.services.get(job.id) if run.services else None
         if service is not None:
             self.queue.add(entry, demand=job.demand, prefers=job.worker, port=service.port)

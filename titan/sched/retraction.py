@@ -6,14 +6,14 @@ one has started is the worker's knowledge alone: it gives back what has not, and
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
 from titan.ids import AttemptId, RunId, WorkerId
 from titan.limits import RETRACTION_TIMEOUT_MS, RETRACTIONS_MAX
 from titan.sched.fleet import Fleet
-from titan.sched.worker_load import FULL, Reservation, WorkerLoad
+from titan.sched.worker_load import Reservation, WorkerLoad
 
 
 class Retraction(msgspec.Struct, frozen=True):
@@ -55,9 +55,7 @@ class Retractions:
             if len(self._asked) >= RETRACTIONS_MAX or not self._fleet.roomy:
                 break
             hold = donor.held[attempt]
-            pool = self._fleet.pool(hold.need.shape)
-            taker = pool.pick(hold.need, below=FULL, queued=False, veto=None)
-            pool.restore()
+            taker = self._fleet.idle_for(hold.need)
             if taker is None:
                 continue
             self._fleet.try_on(taker, hold)
@@ -76,6 +74,20 @@ class Retractions:
             hold = donor.held[attempt]
             if is_held(hold.job[0]) and len(self._asked) < RETRACTIONS_MAX:
                 self._asked[attempt] = _Asked(donor.id, WorkerId(""), hold, now_ms)
+                found.append(Retraction(attempt, donor.id))
+        return found
+
+    def cut_back(
+        self, queues: Iterable[tuple[WorkerLoad, int]], *, now_ms: int
+    ) -> list[Retraction]:
+        """What waits on these workers beyond so many attempts for each slot, whoever could take it."""
+        self._give_up(now_ms)
+        found: list[Retraction] = []
+        for donor, depth in queues:
+            for attempt in self._queued_on(donor, depth=depth):
+                if len(self._asked) >= RETRACTIONS_MAX:
+                    return found
+                self._asked[attempt] = _Asked(donor.id, WorkerId(""), donor.held[attempt], now_ms)
                 found.append(Retraction(attempt, donor.id))
         return found
 
@@ -104,12 +116,19 @@ class Retractions:
         donors = [self._fleet.loads[worker] for worker in self._fleet.crowded]
         donors.sort(key=lambda load: (load.slots - load.used, load.id))
         for load in donors:
-            beyond = load.used - load.slots
-            for attempt, hold in reversed(list(load.held.items())):
-                if attempt in load.started or not hold.need.slots:
-                    continue
-                beyond -= hold.need.slots
-                if beyond < 0:
-                    break
-                if attempt not in self._asked and (pinned or not hold.is_pinned):
-                    yield load, attempt
+            for attempt in self._queued_on(load, pinned=pinned):
+                yield load, attempt
+
+    def _queued_on(
+        self, load: WorkerLoad, *, depth: int = 0, pinned: bool = False
+    ) -> Iterator[AttemptId]:
+        """Those of one worker, but for the `depth` oldest of each slot."""
+        beyond = load.used - load.slots * (1 + depth)
+        for attempt, hold in reversed(list(load.held.items())):
+            if attempt in load.started or not hold.need.slots:
+                continue
+            beyond -= hold.need.slots
+            if beyond < 0:
+                break
+            if attempt not in self._asked and (pinned or not hold.is_pinned):
+                yield attempt

@@ -8,7 +8,7 @@ import msgspec
 
 from titan.fsm.state.model import Worker
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.limits import PREFILL_PER_SLOT_MAX, PREFILL_PLENTY
+from titan.limits import DEEP_PREFILL_PER_SLOT_MAX, PREFILL_PER_SLOT_MAX, PREFILL_PLENTY
 from titan.sched.demand import Need
 from titan.sched.queue import Lane
 from titan.spec.gpu_shares import GPUS, MILLI, WHOLE, taken
@@ -79,6 +79,11 @@ class WorkerLoad:
     def has_plenty(self) -> bool:
         """Whether so many short attempts wait there that no slot will be free for a while."""
         return not self.is_closed and self.used >= self.slots * (1 + PREFILL_PLENTY)
+
+    def set_depth(self, *, is_deep: bool) -> None:
+        """Say whether it may hold a deep queue."""
+        depth = DEEP_PREFILL_PER_SLOT_MAX if is_deep else PREFILL_PER_SLOT_MAX
+        self.count_max = self.slots * (1 + depth)
 
     def free_of(self, name: str) -> int:
         """How much of a resource a job could have: of cards those that nobody shares."""

@@ -23,6 +23,9 @@ class ResultBatcher:
         self._waiting: list[AttemptEnded] = []
         self._timer: asyncio.TimerHandle | None = None
 
+    def __len__(self) -> int:
+        return len(self._waiting)
+
     def add(self, result: AttemptEnded, *, may_wait: bool) -> None:
         """Tell of a result, with all before it."""
         self._waiting.append(result)

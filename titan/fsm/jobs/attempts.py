@@ -33,6 +33,7 @@ from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId
 from titan.limits import (
     ATTEMPT_HISTORY_MAX,
+    DEEP_PREFILL_PER_SLOT_MAX,
     ERROR_TEXT_BYTES_MAX,
     LOSSES_IN_A_ROW_MAX,
     OUTPUT_BYTES_MAX,
@@ -52,6 +53,7 @@ _POINTLESS_SINCE = 5  # the version from which a function's result that cannot b
 # that is COMPLETED keeps what its worker has remarked.
 LEFT_SINCE = REMARKS_SINCE = 3
 USE_KEPT_SINCE = 5  # the version of the cluster from which a job's history says what attempts used
+DEEP_PREFILL_SINCE = 6  # the version, of cluster and worker, from which a worker may hold more
 NOT_LIVE = Rejected("attempt_not_live", "the attempt has ended or was superseded")
 
 
@@ -78,7 +80,7 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     if job.id in run.services:
         return _assign_service(turn, run, job, worker)
-    refusal = _why_not(worker, job.demand)
+    refusal = _why_not(worker, job.demand, version=state.version)
     if refusal is not None:
         return refusal
     return _started(turn, run, job, attempt=_open(turn, run, job, worker=worker))
@@ -91,7 +93,7 @@ def _assign_service(turn: Turn, run: Run, job: Job, worker: Worker) -> Outcome:
     if port_refusal:
         service_life.fail_unplaced(turn, run, job, reason=port_refusal)
         return turn.done(0)
-    refusal = _why_not(worker, job.demand)
+    refusal = _why_not(worker, job.demand, version=state.version)
     if refusal is not None:
         return refusal
     port = service_life.place(state, run, job, worker)
@@ -108,7 +110,7 @@ def _started(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> Outcome:
     return turn.done(attempt.id)
 
 
-def _why_not(worker: Worker, demand: Demand) -> Rejected | None:
+def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None:
     """Why the worker cannot take one more such job; None when it can."""
     if not worker.online or worker.mode != "open":
         mode = worker.mode if worker.online else "offline"
@@ -116,7 +118,8 @@ def _why_not(worker: Worker, demand: Demand) -> Rejected | None:
     for tag in demand.requirement:
         if tag not in worker.capabilities:
             return Rejected("not_capable", f"worker {worker.id} does not offer {tag}")
-    if len(worker.live) >= worker.slots * (1 + PREFILL_PER_SLOT_MAX):
+    depth = DEEP_PREFILL_PER_SLOT_MAX if version >= DEEP_PREFILL_SINCE else PREFILL_PER_SLOT_MAX
+    if len(worker.live) >= worker.slots * (1 + depth):
         return Rejected("worker_busy", f"worker {worker.id} holds {len(worker.live)} attempts")
     asked = demand.resources
     if MILLI in worker.resources:

@@ -185,6 +185,8 @@ class Leadership:
         if events:
             self.autoscaler.observe(events)
             self.planner.observe(events)
+            if self.planner.must_retract:
+                self._retract()
             self._schedule_plan()
         self._arm_timer()
 
@@ -295,12 +297,12 @@ class Leadership:
 
     # --- workers (flow 12) --------------------------------------------------------------------
 
-    def on_session_up(self, worker: WorkerId) -> None:
+    def on_session_up(self, worker: WorkerId, *, reads: int = 0) -> None:
         """A worker has registered and may be given work."""
         assert self.planner is not None
         assert self.leases is not None
         self.leases.opened(worker, now_ms=self._now_ms())
-        self.planner.session_up(worker)
+        self.planner.session_up(worker, reads=reads)
         self._schedule_plan()
 
     def on_session_down(self, worker: WorkerId) -> None:

@@ -263,7 +263,7 @@ class WorkerSessions:
             if attempt.id in self._state.attempts:
                 self._tell_to_run(session, attempt)
         self._describe(session, message)
-        self._leadership.on_session_up(session.worker)
+        self._leadership.on_session_up(session.worker, reads=session.reads)
         self.tell_whether_to_leave(session.worker)
 
     def _tell_to_run(self, session: WorkerSession, attempt: Attempt) -> None:

@@ -1,0 +1,129 @@
+"""Deep queues serve a run that is alone, and are in nobody else's way."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sched.world import World, job
+from titan.api.cluster import RaiseVersion
+from titan.api.commands import VERSION
+from titan.ids import RunId, WorkerId
+from titan.limits import DEEP_PREFILL_ALONE_MS, DEEP_PREFILL_PER_SLOT_MAX, PREFILL_PER_SLOT_MAX
+
+USUAL, DEEP = 1 + PREFILL_PER_SLOT_MAX, 1 + DEEP_PREFILL_PER_SLOT_MAX
+
+
+def join(world: World, name: str, *, slots: int = 1, tag: str = "GENERAL") -> WorkerId:
+    worker = world.join(name, slots=slots, tags=(tag,))
+    world.planner.session_up(worker, reads=VERSION)
+    return worker
+
+
+def large_run(world: World, *, jobs: int = 300, us: int = 1000) -> RunId:
+    world.learn(us=us)
+    run = world.submit(*(job(f"j{n}") for n in range(jobs)))
+    world.plan()
+    return run
+
+
+def held(world: World) -> list[int]:
+    return [len(worker.live) for worker in world.state.workers.values()]
+
+
+def retract(world: World) -> None:
+    for one in world.planner.retractions(now_ms=world.now_ms):
+        world.give_back(one.attempt)
+    world.plan()
+
+
+def end_oldest(world: World) -> None:
+    world.finish(next(iter(world.state.attempts)), us=1000)
+    world.plan()
+
+
+@pytest.mark.parametrize(("us", "count"), [(1000, DEEP), (10_000, 21), (25_000, 3), (60_000, 1)])
+def test_only_very_short_jobs_are_queued_deeply(us: int, count: int) -> None:
+    world = World()
+    join(world, "w1")
+    large_run(world, us=us)
+    retract(world)
+    assert held(world) == [count]
+
+
+def test_an_old_worker_gets_no_more_than_it_keeps() -> None:
+    world = World()
+    world.planner.session_up(world.join("old"), reads=5)
+    join(world, "new")
+    large_run(world)
+    assert held(world) == [USUAL, DEEP]
+
+
+def test_queues_deepen_by_themselves_once_the_last_master_is_new() -> None:
+    world = World(version=5)
+    join(world, "w1")
+    large_run(world)
+    assert held(world) == [USUAL]
+    world.must(RaiseVersion(version=VERSION))
+    end_oldest(world)
+    assert held(world) == [DEEP]
+
+
+def test_a_small_run_waits_behind_no_more_than_the_usual_queue() -> None:
+    world = World()
+    join(world, "w1")
+    large_run(world)
+    small = world.submit(job("urgent", priority=9), name="small")
+    assert world.planner.must_retract
+    retract(world)
+    for _ in range(USUAL):
+        end_oldest(world)
+    assert world.job(small, "urgent").live
+
+
+def test_a_run_that_is_alone_again_is_queued_deeply_again() -> None:
+    world = World()
+    join(world, "w1")
+    large_run(world)
+    world.submit(job("elsewhere", requirement=("GPU",)), name="small")
+    retract(world)
+    end_oldest(world)
+    assert held(world) == [USUAL]
+    world.sleep(DEEP_PREFILL_ALONE_MS)
+    end_oldest(world)
+    assert held(world) == [DEEP]
+
+
+@pytest.mark.parametrize(("tag", "shares"), [("GENERAL", [33, 32]), ("OTHER", [DEEP, 0])])
+def test_an_idle_worker_gets_half_of_a_deep_queue_that_it_can_run(
+    tag: str, shares: list[int]
+) -> None:
+    world = World()
+    join(world, "busy")
+    large_run(world, jobs=DEEP)
+    join(world, "idle", tag=tag)
+    world.plan()
+    retract(world)
+    assert held(world) == shares
+
+
+def test_more_surplus_than_is_asked_for_at_once_is_cut_back_in_steps() -> None:
+    world = World()
+    join(world, "w1", slots=8)
+    large_run(world, jobs=8 * DEEP)
+    world.submit(job("urgent", priority=9), name="small")
+    retract(world)
+    retract(world)
+    assert held(world) == [8 * USUAL]
+    assert not world.planner.must_retract
+
+
+def test_the_deep_queue_of_a_lost_worker_runs_elsewhere_without_any_retries() -> None:
+    world = World()
+    lost = join(world, "lost")
+    world.learn(us=1000)
+    world.submit(*(job(f"j{n}", retries=0) for n in range(DEEP)))
+    world.plan()
+    join(world, "other")
+    world.expire(lost)
+    retract(world)
+    assert held(world) == [0, DEEP]
