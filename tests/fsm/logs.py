@@ -81,6 +81,7 @@ from titan.api.sign_in import AdmitPerson, Provider, RemoveSignIn, SetSignIn
 from titan.api.states import JobState
 from titan.api.steps import RecordStep
 from titan.api.triggers import DeleteTrigger, NoteTrigger, PauseTrigger, SetTriggers, TakeEvent
+from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import (
     DescribeWorker,
     ExpireWorker,
@@ -706,6 +707,8 @@ def _signal(state: State, dice: Dice) -> Command:
 
 def _task(state: State, dice: Dice) -> Command:
     """What code inside a task does."""
+    if state.version >= LendSlot.since and dice.random() < 0.4:
+        return _wait(state, dice)
     kind = dice.randrange(6)
     if kind == 5 and state.version >= RecordStep.since:
         return _step(dice)
@@ -727,6 +730,21 @@ def _task(state: State, dice: Dice) -> Command:
     if dice.random() < 0.3:
         effects += [SetOutput(value=b"batch"), _ack(state, dice)]
     return CommitEffects(effects=tuple(effects))  # type: ignore[arg-type]
+
+
+def _wait(state: State, dice: Dice) -> Command:
+    loans = [one for one in state.attempts.values() if one.lent is not None]
+    left = [(run.id, name) for run in state.runs.values() for name in run.suspended]
+    if loans and dice.random() < 0.7:
+        lent = dice.choice(loans)
+        return ReturnSlot(attempt=lent.id) if lent.lent.recalled else RecallSlot()
+    if left and dice.random() < 0.5:
+        run, name = dice.choice(left)
+        return ResumeJob(run=run, job=name)
+    waits = (dice.choice([Wait(), Wait(signal="g"), Wait(key="k", version=0)]),)
+    if dice.random() < 0.3:
+        return SuspendAttempt(waits=waits, within_ms=dice.choice([0, 500]))
+    return LendSlot(waits=waits)
 
 
 def _step(dice: Dice) -> RecordStep:

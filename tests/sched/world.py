@@ -43,9 +43,11 @@ class World:
     def state(self) -> State:
         return self.machine.state
 
-    def apply_entry(self, *commands: Command, observed: bool = True) -> Sequence[Outcome]:
+    def apply_entry(
+        self, *commands: Command, observed: bool = True, by: int = 0
+    ) -> Sequence[Outcome]:
         """One entry of the log; the planner hears of it when all of it is applied."""
-        proposals = tuple(Proposal(command) for command in commands)  # type: ignore[arg-type]
+        proposals = tuple(Proposal(command, attempt=by) for command in commands)  # type: ignore[arg-type]
         entry = Entry(ENTRY_FORMAT, 1, self.now_ms, proposals)
         result = self.machine.apply(self.state.index + 1, encode_entry(entry))
         if observed:

@@ -52,6 +52,7 @@ JOB_NEW = (
     "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0"
 )
 CLIENT = {
+    "wait_job": "job_id, run=None, timeout=None",
     "__init__": "masters=None, *, deadline_s=30.0, who=None",
     "close": "",
     "trust": "",
@@ -223,6 +224,8 @@ HANDLE = {
     "results": "timeout=None",
 }
 TASK = {
+    "sleep": "seconds",
+    "suspend_after": "seconds",
     "step": "name, work, /, *args, **kwargs",
     "checkpoint": "",
     "publish_artifact": "key, file",

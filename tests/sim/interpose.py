@@ -60,6 +60,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     os.urandom = entropy.randbytes
     time.monotonic = loop.time
     time.monotonic_ns = lambda: int(loop.time() * 1e9)
+    time.process_time = time.thread_time = lambda: 0.0
     time.time = loop.wall_s
     time.time_ns = lambda: int(loop.wall_s() * 1e9)
     os.environ.update(LOGNAME="sim", USER="sim", HOME="/", LANG="C.UTF-8")

@@ -8,6 +8,7 @@ must be refused.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -19,12 +20,15 @@ from tests.sim.children import Execution
 from tests.sim.commit_model import COUNTER, KEYS
 from tests.sim.loop import Life
 from titan.api.runs import AddJobs
+from titan.api.waits import SuspendAttempt, Wait
 from titan.errors import Conflict, TitanError
 from titan.fsm.state.model import State
 from titan.ids import JobId, RunId
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.task.async_context import AsyncTaskContext
 from titan.sdk.task.context import Identity
+from titan.sdk.task.lending import Lender
+from titan.sdk.task.waiting import Waiting
 from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:
@@ -71,10 +75,21 @@ class Tasks:
         for number in range(self._rng.choice((1, 1, 2, 3))):
             if self._world.executions.is_quick and number:
                 break
-            await asyncio.sleep(self._rng.choice((0.0, 0.0, 0.01, 0.05, 0.3, 2.0)))
+            await self._wait(task, self._rng.choice((0.0, 0.0, 0.01, 0.05, 0.3, 2.0)))
             await self._commit(task, f"{execution.attempt}.{life.number}.{number}")
         await client.close()
         self._world.workload.at_work.pop(life, None)
+
+    async def _wait(self, task: AsyncTaskContext, seconds: float) -> None:
+        """With its slot lent; now and then out of its process, until another task commits."""
+        with contextlib.suppress(TitanError):
+            if self._rng.random() < 0.15:
+                item = await task.client._item(COUNTER)
+                wait = Wait(key=COUNTER, version=0 if item is None else item.version)
+                await task._write(SuspendAttempt(waits=(wait,), within_ms=1_000))
+            lender = Lender(task.client, task.attempt)
+            async with Waiting(Wait(run=RunId(task.run)), None, lender).lending():
+                await asyncio.sleep(seconds)
 
     async def _commit(self, task: AsyncTaskContext, name: str) -> None:
         rng, run = self._rng, RunId(task.run)

@@ -34,6 +34,7 @@ from titan.api import (
     sign_in,
     steps,
     triggers,
+    waits,
     workers,
 )
 from titan.api.base import ClientCommand, Command
@@ -68,6 +69,7 @@ KINDS: Final = kinds_in(
         sign_in,
         steps,
         triggers,
+        waits,
         workers,
     ),
     Command,

@@ -27,6 +27,7 @@ from titan.api import (
     sign_in,
     steps,
     triggers,
+    waits,
     workers,
 )
 from titan.api.base import Query
@@ -54,6 +55,7 @@ KINDS: Final = kinds_in(
         sign_in,
         steps,
         triggers,
+        waits,
         workers,
     ),
     Query,

@@ -6,11 +6,14 @@ The values are on disk, on the wire and in people's scripts: none is renamed.
 from __future__ import annotations
 
 import enum
+from typing import Final
 
 import msgspec
 
 from titan.ids import AttemptId, WorkerId
 from titan.spec.versions import Since5
+
+SUSPENDED: Final = "suspended"  # the cause of an attempt that left its process to wait
 
 
 class JobState(enum.StrEnum):

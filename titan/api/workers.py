@@ -141,6 +141,7 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     pool: str = ""  # that started it
     used: dict[str, int] = {}  # of its resources
     host: str = ""  # where its services are reached
+    waiting: int = 0  # tasks that have lent their slots; not among `running`
 
 
 class ListPools(Query, frozen=True, kw_only=True, tag="pools"):

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
+from titan.api.waits import Wait
 from titan.cli import output
 from titan.cli.text import Styled
 from titan.ids import RunId
@@ -59,7 +60,9 @@ async def watched(
     the cluster. A run that does not outlive this command ends with it."""
     if not outlives or not is_asked():
         try:
-            return await watching
+            waiting = await client._waits.begin(Wait(run=run))  # this command may be a job's
+            async with waiting.lending():
+                return await watching
         except asyncio.CancelledError:
             if outlives:
                 _say_left(run)

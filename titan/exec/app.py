@@ -87,6 +87,7 @@ from titan.wire.messages import (
     Retract,
     RunAttempt,
     ServiceHealth,
+    SlotsLent,
 )
 from titan.wire.own_troubles import OwnTroubles, Validity
 
@@ -98,7 +99,7 @@ log = logging.getLogger(__name__)
 
 _LAST_LOGS_S: Final = 5.0  # for logs that only a worker has that leaves for good
 _TICK_S: Final = 0.05  # how late a time-out or an output limit may be noticed
-_LEADER_SAYS: Final = (RunAttempt, KillAttempt, Retract, Confirmed, LeaveNow)
+_LEADER_SAYS: Final = (RunAttempt, KillAttempt, Retract, SlotsLent, Confirmed, LeaveNow)
 
 
 class Worker:
@@ -502,6 +503,8 @@ class Worker:
             return
         if not isinstance(message, _LEADER_SAYS):
             raise ProtocolError(f"unexpected note {type(message).__name__}")
+        if isinstance(message, SlotsLent):
+            self._cards.lend(message.attempt, is_lent=message.is_lent)
         if isinstance(message, LeaveNow) and message.is_taken_back:
             self._stay()
         else:

@@ -37,6 +37,7 @@ class Attempt:
     __slots__ = (
         "deadline_ms",
         "escalate_ms",
+        "has_lent",
         "has_result",
         "history",
         "id",
@@ -51,6 +52,7 @@ class Attempt:
         self.id: AttemptId = order.attempt
         self.order = order
         self.slots = slots_of(order.spec.resources)
+        self.has_lent = False  # ever; while it does, `slots` is 0
         self.phase = Phase.QUEUED
         self.deadline_ms: int | None = (
             None  # of the time-out, while it is prepared and while it runs

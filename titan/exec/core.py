@@ -37,6 +37,7 @@ from titan.exec.core_events import (
 from titan.ids import AttemptId
 from titan.limits import DEEP_PREFILL_PER_SLOT_MAX, GIVEN_BACK_MAX, PREFILL_PLENTY
 from titan.spec.durations import in_words
+from titan.spec.model import slots_of
 from titan.wire.messages import (
     AttemptEnded,
     AttemptReleased,
@@ -48,6 +49,7 @@ from titan.wire.messages import (
     Registered,
     Retract,
     RunAttempt,
+    SlotsLent,
 )
 
 # Ended or refused attempts that a late repeat, which comes within seconds, must not start again.
@@ -89,6 +91,7 @@ class WorkerCore:
             RunAttempt: self._on_run,
             KillAttempt: self._on_kill,
             Retract: self._on_retract,
+            SlotsLent: self._on_lent,
             Confirmed: self._on_confirmed,
             Registered: self._on_registered,
             LeaveNow: self._on_leave,
@@ -194,6 +197,13 @@ class WorkerCore:
                 self._kill_because(live, _INTERRUPTED)
         else:
             self._repeat_release(message.attempt)
+
+    def _on_lent(self, message: SlotsLent) -> None:
+        attempt = self._live.get(message.attempt)
+        if self._is_current(message.epoch) and attempt is not None:
+            attempt.has_lent = True
+            attempt.slots = 0 if message.is_lent else slots_of(attempt.order.spec.resources)
+            attempt.note("lent" if message.is_lent else "returned", now_ms=self._now_ms)
 
     def _on_confirmed(self, message: Confirmed) -> None:
         known = tuple(
@@ -492,7 +502,8 @@ class WorkerCore:
 
     def validate_state(self) -> None:
         """Raise `CoreFault` when the parts contradict one another."""
-        if self.slots_taken > self.slots:
+        # A slot is returned once its borrower is over for the leader, and that may still be dying here.
+        if sum(one.slots for one in self._live.values() if not one.has_lent) > self.slots:
             raise CoreFault(f"{self.slots_taken} of {self.slots} slots are taken")
         first = next(iter(self._queue.values()), None)
         if first is not None and first.slots <= self.slots - self.slots_taken:

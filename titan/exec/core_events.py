@@ -22,6 +22,7 @@ from titan.wire.messages import (
     Registered,
     Retract,
     RunAttempt,
+    SlotsLent,
 )
 
 UNFIT_WORKER: Final = "unfit_worker"  # why a start has failed, see `StartFailed`
@@ -103,6 +104,7 @@ Event = (
     RunAttempt
     | KillAttempt
     | Retract
+    | SlotsLent
     | Confirmed
     | Registered
     | LeaveNow

@@ -168,11 +168,12 @@ class Runner:
     def start(self, order: RunAttempt) -> None:
         """Prepare and spawn; at once when there is nothing to wait for."""
         cards = self._around.cards
-        if cards.take(order.attempt, order.spec):
+        if cards.take(order.attempt, order.spec, borrows=order.borrows_cards):
             self._start(order)
             return
         task = asyncio.create_task(
-            cards.wait(order.attempt, order.spec), name=f"GPUs of attempt {order.attempt}"
+            cards.wait(order.attempt, order.spec, borrows=order.borrows_cards),
+            name=f"GPUs of attempt {order.attempt}",
         )
         self._preparing[order.attempt] = task
         task.add_done_callback(lambda done: self._has_cards(order, done))

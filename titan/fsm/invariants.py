@@ -37,7 +37,7 @@ from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
 from titan.fsm.triggers.invariants import validate_triggers
 from titan.fsm.workers.handlers import MODES
-from titan.fsm.workers.resources import occupy
+from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId, RunId
 from titan.limits import RESULTS_KNOWN_MAX
 from titan.spec.versions import newest_part
@@ -169,6 +169,7 @@ def _validate_job(state: State, run: Run, job: Job) -> None:
         assert not job.not_before_ms, _about(run, job, "is held though it is not pending")
         assert not job.queue_due_ms, _about(run, job, "may time out though it is not pending")
     if job.live:
+        assert job.id not in run.suspended, _about(run, job, "runs and is suspended")
         attempt = state.attempts.get(job.live)
         assert attempt is not None, _about(run, job, "has no such attempt")
         assert (attempt.run, attempt.job) == (run.id, job.id), _about(run, job, "stole an attempt")
@@ -298,12 +299,13 @@ def _validate_worker(
     state: State, worker: Worker, counted: dict[tuple[str, tuple[str, ...]], int]
 ) -> None:
     name = f"worker {worker.id} ('{worker.name}', life {worker.incarnation})"
-    counted_anew = msgspec.structs.replace(worker, used={})
+    counted_anew = msgspec.structs.replace(worker)
     for number in worker.live:
         attempt = state.attempts.get(number)
         assert attempt is not None, f"{name} holds attempt {number}, which is not live"
         assert attempt.worker == worker.id, f"{name} holds attempt {number} of {attempt.worker}"
-        occupy(counted_anew, state.runs[attempt.run].jobs[attempt.job])
+    count_anew(state, counted_anew)
+    assert list(worker.lenders) == list(counted_anew.lenders), f"{name} miscounts what is lent"
     used = counted_anew.used
     assert worker.used == used, f"{name} says it uses {worker.used}, its attempts use {used}"
     assert list(worker.live) == sorted(worker.live), f"{name} lost the order of its attempts"

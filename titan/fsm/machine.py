@@ -50,6 +50,7 @@ from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import State
 from titan.fsm.triggers import events as trigger_events
 from titan.fsm.triggers import handlers as triggers
+from titan.fsm.waits import handlers as waits
 from titan.fsm.workers import handlers as workers
 from titan.fsm.workers import pools
 
@@ -87,6 +88,7 @@ HANDLER_FILES: Final = (
     staging,
     triggers,
     trigger_events,
+    waits,
     workers,
 )  # imported for their handlers
 

@@ -44,7 +44,7 @@ def overview(state: State) -> Overview:
     return Overview(
         workers_online=len(online),
         slots=sum(worker.slots for worker in online),
-        busy=sum(min(worker.slots, len(worker.live)) for worker in online),
+        busy=sum(min(worker.slots, worker.busy) for worker in online),
         runs=tuple(run_view(state, run) for run in islice(_runs(state), OVERVIEW_RUNS_MAX)),
         workers=tuple(
             worker_view(state, worker, held_max=_HELD_MAX)

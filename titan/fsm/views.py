@@ -33,6 +33,7 @@ from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
 from titan.api.steps import GetStepValues, ListSteps
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
+from titan.api.waits import CountReturns
 from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
 from titan.errors import NotFound, UserError
 from titan.fsm.audit import list_orders
@@ -62,6 +63,7 @@ from titan.fsm.services.views import get_service, list_services, service_words
 from titan.fsm.state.model import Job, KvItem, Run, State, Worker
 from titan.fsm.state.records import AWAITED, JOINED, Pool
 from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
+from titan.fsm.waits.loans import count_returns
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
 from titan.spec.labels import Wanted, has_labels, read_filters
@@ -145,7 +147,8 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         capabilities=worker.capabilities,
         slots=worker.slots,
         resources=dict(worker.resources),
-        running=len(worker.live),
+        running=worker.busy,
+        waiting=len(worker.lenders),
         jobs=[f"{attempt.run}/{attempt.job}" for attempt in held],
         ephemeral=worker.ephemeral,
         pool=worker.pool,
@@ -352,6 +355,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetJobSpec: _get_job_spec,
     GetOutput: _get_output,
     GetResults: _get_results,
+    CountReturns: count_returns,
     ListSteps: list_steps,
     GetStepValues: get_step_values,
     ListGates: list_gates,

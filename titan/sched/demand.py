@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
 
 from titan.fsm.state.model import Demand
 
 Shape = tuple[tuple[str, ...], tuple[str, ...]]  # requirement, names of resources besides slots
+
+
+class Borrows(enum.IntEnum):
+    """What a job may have of that which waiting tasks have lent."""
+
+    NOTHING = 0  # a service would never give it back
+    UNUSED = 1  # not memory and cards: a waiting process still fills them
+    ALL = 2  # a running task has added it, and may wait for it
 
 
 class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
@@ -16,6 +26,7 @@ class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
     shape: Shape
     slots: int
     others: tuple[tuple[str, int], ...]  # resources besides slots, without zeroes
+    borrows: Borrows = Borrows.UNUSED
 
     @property
     def requirement(self) -> tuple[str, ...]:
@@ -23,7 +34,7 @@ class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
         return self.shape[0]
 
 
-def need_of(demand: Demand) -> Need:
+def need_of(demand: Demand, *, borrows: Borrows = Borrows.UNUSED) -> Need:
     """Take a demand apart."""
     others = tuple((name, n) for name, n in demand.resources if name != "slots" and n > 0)
     slots = 1
@@ -31,4 +42,4 @@ def need_of(demand: Demand) -> Need:
         if name == "slots":
             slots = amount
     shape = (demand.requirement, tuple(name for name, _ in others))
-    return Need(demand=demand, shape=shape, slots=slots, others=others)
+    return Need(demand=demand, shape=shape, slots=slots, others=others, borrows=borrows)

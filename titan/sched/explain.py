@@ -14,18 +14,22 @@ import msgspec
 from titan.api.pauses import PauseView, how_to_resume, pause_words
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
+from titan.fsm.jobs.reasons import wait_reason
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.propagation import pending
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.waits.loans import why_not_back
 from titan.ids import JobId
 from titan.limits import WHY_WORKERS_MAX
 from titan.sched import filters
 from titan.sched.autoscale import Standing, offered
 from titan.sched.backlog import lacks
-from titan.sched.demand import Need, need_of
+from titan.sched.circles import circle_from
+from titan.sched.demand import Need
 from titan.sched.explain_types import PoolVerdict, Remedy, Verdict, Why
+from titan.sched.lineage import tasks_above
 from titan.sched.placement import pinned_load
 from titan.sched.planner import Planner
 from titan.sched.queue import Lane
@@ -64,8 +68,8 @@ def why(
     if queued is None:
         text = "the planner has yet to look at it"
         return _answer(run, job, _Binding("unread", text, Remedy(kind="nothing", text="a moment")))
-    need = need_of(job.demand)
     entry, lane = queued
+    need = lane.need
     lacking = _service(planner, lane, state.ports) if lane.is_of_services else None
     if lacking is not None:
         return _answer(run, job, lacking)
@@ -86,7 +90,9 @@ def why(
             now_ms=now_ms,
         )
         change = _first_that_works(rehearsals, tries)
-        binding = msgspec.structs.replace(binding, change=change)
+        binding = msgspec.structs.replace(
+            binding, text=binding.text + _possible_circle(state, run, job, binding), change=change
+        )
     return _answer(
         run,
         job,
@@ -154,6 +160,8 @@ def _without_workers(
     """The reason that has nothing to do with workers; None when it waits for one."""
     if job.state.is_over:
         return _over(job)
+    if waiting := _circle(state, run, job) or _waiting(state, run, job):
+        return waiting
     if job.live:
         return _running(state, planner, run, job)
     if pause := pause_over(state, run):
@@ -167,6 +175,47 @@ def _without_workers(
     if worker is not None:
         return _Binding("placing", f"its assignment to worker {worker} is being committed")
     return None
+
+
+def _circle(state: State, run: Run, job: Job) -> _Binding | None:
+    circle = circle_from(state, (run.id, job.id))
+    if not circle:
+        return None
+    names = [f"'{name}'" if of == run.id else f"'{name}' of run {of}" for of, name in circle]
+    own = tuple(name for of, name in circle[1:] if of == run.id)
+    change = Remedy(kind="cancel", text="a time-out of a wait, or cancel one of them", jobs=own)
+    return _Binding(
+        "circle", f"a circle: {names[0]} waits for {', which waits for '.join(names[1:])}", change
+    )
+
+
+def _waiting(state: State, run: Run, job: Job) -> _Binding | None:
+    """The job's own code waits."""
+    words = wait_reason(state, run, job)
+    if not words:
+        return None
+    attempt = state.attempts.get(job.live)
+    if attempt is None or attempt.lent is None:
+        return _Binding("suspended", f"it is {words}")
+    if not attempt.lent.recalled:
+        return _Binding("lent", f"it {words}")
+    lacking = why_not_back(state, attempt) or "slots"
+    return _Binding("returning", f"it {words}: others use the {lacking} on worker {attempt.worker}")
+
+
+def _possible_circle(state: State, run: Run, job: Job, binding: _Binding) -> str:
+    """Nobody knows of a wait by polling, or of one that keeps its slot."""
+    if binding.code not in ("slots", "resources"):
+        return ""
+    for task in tasks_above(state, run, job):
+        attempt = state.attempts[task.live]
+        offers = state.workers[attempt.worker].capabilities
+        if attempt.lent is None and not filters.lacks_tags(offers, job.demand.requirement):
+            return (
+                f"; '{task.id}' has started it and keeps its own place:"
+                " a circle if it polls for it, which wait() and result() would not be"
+            )
+    return ""
 
 
 def _paused(pause: PauseView, *, now_ms: int) -> _Binding:
@@ -208,7 +257,7 @@ def _is_beyond_slots(load: WorkerLoad, job: Job) -> bool:
     """Whether the attempt's turn on its worker has not come, if those start in order."""
     taken = 0
     for attempt, hold in load.held.items():
-        taken += hold.need.slots
+        taken += 0 if hold.is_lent else hold.need.slots
         if attempt == job.live:
             return taken > load.slots and hold.need.slots > 0
     return False
@@ -342,6 +391,8 @@ def _closed(large: list[WorkerLoad]) -> _Binding:
 
 def _taken(usable: list[WorkerLoad], need: Need) -> _Binding:
     name = filters.lacks_room(usable[0], need)
+    if name == filters.LENT:
+        return _Binding("lenders", f"worker {usable[0].id} {_lenders_text(usable[0], need)}")
     if name == "attempts":
         return _Binding("attempts", f"worker {usable[0].id} holds as many attempts as it may")
     amount = dict(need.others)[name]
@@ -373,6 +424,8 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
         return _is_closed(load)
     if refusal.filter == "tags":
         return f"does not offer {code}"
+    if code == filters.LENT:
+        return _lenders_text(load, need)
     if code == "attempts":
         return f"holds {load.count} attempts, as many as it may"
     wanted = need.slots if code == "slots" else dict(need.others)[code]
@@ -381,6 +434,12 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
         return f"has {total} {code}, {wanted} are needed"
     free = max(0, load.slots - load.used) if code == "slots" else load.free_of(code)
     return f"has {free} of {total} {code} free, {wanted} needed"
+
+
+def _lenders_text(load: WorkerLoad, need: Need) -> str:
+    kept = filters.kept_by_lenders(load, need)
+    how = "as many as it may" if kept == "processes" else f"whose {kept} this job cannot have"
+    return f"holds {load.lenders} waiting task(s), {how}; with suspend_after() they would leave"
 
 
 def _is_closed(load: WorkerLoad) -> str:

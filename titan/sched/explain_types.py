@@ -31,7 +31,7 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True):
     `kind`: nothing; time (`after_ms`); parents (`jobs` must end); approve (`jobs`); retry (`jobs`);
     open, connect or rest (`worker`); free (`attempts` must end on `worker`, and the job needs at least
     `priority` when that is not 0); worker (one more with `capabilities`, `slots`, `resources`);
-    raise_max (`pool`); port; priority (at least `priority`); resume.
+    raise_max (`pool`); port; priority (at least `priority`); resume; cancel (one of `jobs`).
     `proven`: the planner, rehearsed with this change, assigned the job in its next plan.
     """
 
@@ -54,7 +54,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
 
     Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
     no_workers, capability, size, port, no_services, offline, no_session, cordoned, draining, resting,
-    affinity,
+    affinity, lent, returning, suspended, lenders, circle,
     attempts, resources, slots, behind, unread.
     """
 

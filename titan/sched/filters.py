@@ -6,13 +6,16 @@ Placement and `explain` share them, so that what is explained is what is done.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from titan.ids import AttemptId
-from titan.sched.demand import Need
+from titan.limits import LENDERS_PER_SLOT_MAX
+from titan.sched.demand import Borrows, Need
 from titan.sched.worker_load import WorkerLoad
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, taken
 
+LENT: Final = "lent"  # in place of a resource: waiting tasks are in the way
+_FILLED: Final = ("memory_mb", GPUS, MEMORY, MILLI)  # also by a process that waits
 Ports = Mapping[str, Mapping[int, AttemptId]]  # machine → port → who holds it; `State.ports`
 
 
@@ -61,6 +64,20 @@ def lacks_room(load: WorkerLoad, need: Need) -> str:
     for name, amount in asked:
         if amount > load.free.get(name, 0):
             return _asked(name, need)
+    return LENT if load.lenders and kept_by_lenders(load, need) else ""
+
+
+def kept_by_lenders(load: WorkerLoad, need: Need) -> str:
+    """What waiting tasks do not lend to such a job; `processes` when there are too many of them."""
+    if need.borrows is Borrows.ALL:
+        return ""
+    if load.lenders >= load.slots * LENDERS_PER_SLOT_MAX:
+        return "processes"
+    for name, amount in taken(need.demand.resources, load.totals):
+        lent = load.lent.get(name, 0) if name in _FILLED or need.borrows is Borrows.NOTHING else 0
+        free = load.slots - load.used if name == "slots" else load.free.get(name, 0)
+        if amount and lent and amount > free - lent:
+            return GPUS if name == MILLI else name
     return ""
 
 

@@ -6,10 +6,12 @@ the state, which is what an election does. Reads the state, never changes it. Re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from titan.api.jobs import AssignAttempt
+from titan.api.states import SUSPENDED
+from titan.api.waits import ResumeJob, ReturnSlot
 from titan.fsm.kernel.events import (
     AnyEvent,
     AttemptAssigned,
@@ -20,6 +22,7 @@ from titan.fsm.kernel.events import (
     JobsChanged,
     JobsReady,
     JobWithdrawn,
+    LoanChanged,
     PausesChanged,
     RunForgotten,
     RunSettled,
@@ -32,17 +35,19 @@ from titan.fsm.propagation import pending
 from titan.fsm.services.lifecycle import gives_up_on_port
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.limits import INTAKE_PER_PLAN_MAX, REFUSED_REST_MS
+from titan.limits import INTAKE_PER_PLAN_MAX, PREFILL_COVER_US, REFUSED_REST_MS
 from titan.sched.demand import Need, need_of
 from titan.sched.durations import Durations, is_short, prefill_depth
 from titan.sched.fleet import Fleet
 from titan.sched.intake import Intake
+from titan.sched.lineage import tasks_above
 from titan.sched.locality import nearest, parents_worker
 from titan.sched.placement import Placement, pinned_load
 from titan.sched.preemption import Preemptions
 from titan.sched.priority_line import ReadyJob
 from titan.sched.queue import Lane, ReadyQueue
 from titan.sched.retraction import Retraction, Retractions
+from titan.sched.waiters import Resumptions, Returns
 from titan.sched.worker_load import JobKey, Reservation, WorkerLoad
 
 
@@ -60,6 +65,8 @@ class Planner:
         self._deep = self._placement.deep
         self._retractions = Retractions(self.fleet)
         self._preemptions = Preemptions(state, self.fleet, self.queue)
+        self._returns = Returns(state)
+        self._resumptions = Resumptions(state)
         self._in_flight: dict[JobKey, WorkerId] = {}
         self._intake = Intake()
         self._set_aside: dict[RunId, list[JobId]] = {}  # jobs of runs that have to be settled first
@@ -75,7 +82,8 @@ class Planner:
             PausesChanged: self._on_pauses,
             AttemptAssigned: self._on_assigned,
             AttemptFinished: self._on_finished,
-            AttemptRevoked: self._on_ended,
+            AttemptRevoked: self._on_revoked,
+            LoanChanged: self._on_loan,
             WorkerJoined: self._on_worker,
             WorkerChanged: self._on_worker,
             WorkerExpired: self._on_worker,
@@ -97,7 +105,7 @@ class Planner:
 
     # --- what the leader tells -----------------------------------------------------------------
 
-    def observe(self, events: Iterable[AnyEvent]) -> None:
+    def observe(self, events: Sequence[AnyEvent]) -> None:
         """Take in what an applied entry changed. Events that do not concern planning are ignored.
 
         Of events about many jobs at once, the calls of `plan` that follow take in the rest.
@@ -107,6 +115,8 @@ class Planner:
             reaction = self._reactions.get(type(event))
             if reaction is not None:
                 reaction(event)
+        if self._resumptions.topics:
+            self._resumptions.observe(events)
         if not was_behind:
             self._take_in()
 
@@ -183,6 +193,19 @@ class Planner:
         self._placement.done()
         self.fleet.prune(self.queue.has_shape)
         return proposals
+
+    def wakings(self, *, limit: int) -> list[ReturnSlot | ResumeJob]:
+        """Tasks that have waited and may go on. Each counts as proposed until it is `woken`."""
+        if not self._returns.lines and not self._resumptions.due:
+            return []
+        return [*self._returns.propose(), *self._resumptions.propose(limit=limit)]
+
+    def woken(self, command: ReturnSlot | ResumeJob) -> None:
+        """Such a proposal was applied, or was refused or failed on its way."""
+        if isinstance(command, ReturnSlot):
+            self._returns.settled(command)
+        else:
+            self._resumptions.look_at((command.run, command.job))
 
     def retractions(self, *, now_ms: int) -> list[Retraction]:
         """Queued attempts to ask back: those that are paused, the surplus of deep queues, and, once
@@ -352,7 +375,9 @@ class Planner:
         if not is_ready(job) or is_held or (run.id, job.id) in self._in_flight:
             self._withdraw(job)
             return
-        entry = ReadyJob(-job.priority, job.seq, run.id, job.id)
+        is_below = job.added is not None or run.caller_run or run.parent_run
+        depth = len(list(tasks_above(self._state, run, job))) if is_below else 0
+        entry = ReadyJob(-job.priority, -depth, job.seq, run.id, job.id)
         self._deep.note(entry)
         service = run.services.get(job.id) if run.services else None
         if service is not None:
@@ -393,8 +418,26 @@ class Planner:
             self.durations.observe(run.name, event.duration_us)
         self._on_ended(event)
 
+    def _on_revoked(self, event: AttemptRevoked) -> None:
+        if event.cause == SUSPENDED:
+            self._resumptions.look_at((event.run, event.job))
+        self._on_ended(event)
+
+    def _on_loan(self, event: LoanChanged) -> None:
+        self._returns.look_at(event.attempt, event.worker)
+        live = self._state.attempts.get(event.attempt)
+        if live is None or (hold := self._hold_of(live)) is None:
+            return
+        # Jobs of this name are not queued on workers for now: each might become a waiting process.
+        self.durations.observe(self._state.runs[live.run].name, 4 * PREFILL_COVER_US)
+        self.fleet.release(live.worker, live.id)
+        self.fleet.hold(live.worker, live.id, hold)
+        self.started(live.id)
+
     def _on_ended(self, event: AttemptFinished | AttemptRevoked) -> None:
         self.fleet.release(event.worker, event.attempt)
+        if self._returns.lines:
+            self._returns.look_at(event.attempt, event.worker)
         if event.attempt in self._preemptions.running:
             self._preemptions.ended(event.attempt)
         run = self._state.runs.get(event.run)
@@ -427,6 +470,8 @@ class Planner:
             need=need_of(job.demand),
             is_short=short,
             is_pinned=job.affinity and parents_worker(run, job) == attempt.worker,
+            is_lent=attempt.lent is not None and not attempt.lent.recalled,
+            is_recalled=attempt.lent is not None and bool(attempt.lent.recalled),
         )
 
     def _count_afresh(self, worker: WorkerId) -> None:

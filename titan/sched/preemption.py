@@ -90,7 +90,7 @@ class Preemptions:
         found: dict[WorkerLoad, list[tuple[int, AttemptId]]] = {}
         for attempt in islice(reversed(self.running), PREEMPTION_VICTIMS_MAX):
             live = self._state.attempts.get(attempt)
-            if live is None or attempt in self._asked:
+            if live is None or live.lent is not None or attempt in self._asked:
                 continue
             own = -self._state.runs[live.run].jobs[live.job].priority
             load = self._fleet.loads.get(live.worker)

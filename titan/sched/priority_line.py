@@ -18,6 +18,7 @@ class ReadyJob(NamedTuple):
     """A ready job. Compares by who goes first: `seq` differs between any two jobs."""
 
     urgency: int  # the priority, negated
+    height: int  # how many running tasks are above it, negated: see `lineage.py`
     seq: int
     run: RunId
     job: JobId

@@ -13,10 +13,10 @@ from typing import Final
 
 from titan.fsm.state.model import Demand
 from titan.ids import WorkerId
-from titan.sched.demand import Need, Shape, need_of
+from titan.sched.demand import Borrows, Need, Shape, need_of
 from titan.sched.priority_line import PriorityLine, ReadyJob
 
-LaneKey = tuple[Demand, WorkerId, int]
+LaneKey = tuple[Demand, WorkerId, int, Borrows]
 NO_SERVICE: Final = -1  # in place of a port
 
 
@@ -77,7 +77,7 @@ class ReadyQueue:
     def __init__(self) -> None:
         self.lanes: dict[LaneKey, Lane] = {}
         self._where: dict[int, tuple[ReadyJob, Lane]] = {}  # seq → entry
-        self._race: list[tuple[int, int, int, Lane]] = []  # heads of lanes that are not parked
+        self._race: list[tuple[ReadyJob, int, Lane]] = []  # heads of lanes that are not parked
         self._shapes: dict[Shape, int] = {}  # how many lanes have each
         self._lane_count = 0
 
@@ -92,7 +92,8 @@ class ReadyQueue:
         self, entry: ReadyJob, *, demand: Demand, prefers: WorkerId, port: int = NO_SERVICE
     ) -> Lane:
         """Queue a job; one that is queued already moves when its place has changed. Answers its lane."""
-        key = (demand, prefers, port)
+        borrows = Borrows.ALL if entry.height else Borrows.UNUSED
+        key = (demand, prefers, port, borrows if port == NO_SERVICE else Borrows.NOTHING)
         known = self._where.get(entry.seq)
         if known is not None:
             if known[0] == entry and known[1].key == key:
@@ -124,9 +125,9 @@ class ReadyQueue:
         """The lane that is not parked with the most urgent head; None when all wait."""
         race = self._race
         while race:
-            urgency, seq, _, lane = race[0]
+            head, _, lane = race[0]
             entered = lane.entered
-            if entered is None or entered.seq != seq or entered.urgency != urgency:
+            if entered is None or entered != head:
                 heapq.heappop(race)  # the lane has entered again with another head
             elif lane.parked_in is not None or not lane.size:
                 heapq.heappop(race)
@@ -177,7 +178,9 @@ class ReadyQueue:
 
     def _open(self, key: LaneKey) -> Lane:
         self._lane_count += 1
-        lane = self.lanes[key] = Lane(key, need=need_of(key[0]), number=self._lane_count)
+        lane = self.lanes[key] = Lane(
+            key, need=need_of(key[0], borrows=key[3]), number=self._lane_count
+        )
         shape = lane.need.shape
         self._shapes[shape] = self._shapes.get(shape, 0) + 1
         return lane
@@ -194,13 +197,13 @@ class ReadyQueue:
         head = self._first_live(lane)
         if head is not lane.entered:
             lane.entered = head
-            heapq.heappush(self._race, (head.urgency, head.seq, lane.number, lane))
+            heapq.heappush(self._race, (head, lane.number, lane))
             if len(self._race) > 4 * len(self.lanes) + 64:
                 self._sweep_race()
 
     def _sweep_race(self) -> None:
         entered = [(ln.entered, ln) for ln in self.lanes.values() if ln.parked_in is None]
-        self._race = [(e.urgency, e.seq, lane.number, lane) for e, lane in entered if e]
+        self._race = [(e, lane.number, lane) for e, lane in entered if e]
         heapq.heapify(self._race)
         for lane in self.lanes.values():
             if lane.parked_in is not None:

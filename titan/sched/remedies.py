@@ -107,7 +107,9 @@ def _enough(need: Need, load: WorkerLoad, record: Worker) -> tuple[AttemptId, ..
         empty.take(hold)
     ends: list[AttemptId] = []
     for attempt, hold in load.held.items():
-        if not _helps(need, empty, hold.need):
+        if (hold.is_lent and not filters.kept_by_lenders(empty, need)) or not _helps(
+            need, empty, hold.need
+        ):
             continue
         empty.give(hold)
         ends.append(attempt)
@@ -118,7 +120,7 @@ def _enough(need: Need, load: WorkerLoad, record: Worker) -> tuple[AttemptId, ..
 
 def _helps(need: Need, load: WorkerLoad, held: Need) -> bool:
     """Whether the end of what takes `held` gives back something that is missing."""
-    if load.count >= load.count_max:
+    if load.count >= load.count_max or filters.kept_by_lenders(load, need):
         return True
     if filters.lacks_slots(load, need) and held.slots:
         return True
@@ -191,7 +193,7 @@ def _newcomers(need: Need, ahead: Sequence[tuple[ReadyJob, LaneKey]]) -> Iterato
     """A worker for this job alone; then one that also holds those that go first and would be put there."""
     yield _newcomer(need, slots=max(1, need.slots), resources=dict(need.others), first=0)
     slots, resources, first = need.slots, dict(need.others), 0
-    for _, (demand, _, _) in ahead:
+    for _, (demand, *_) in ahead:
         other = need_of(demand)
         if filters.lacks_tags(_tags(need), other.requirement):
             continue

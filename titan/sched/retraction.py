@@ -125,7 +125,7 @@ class Retractions:
         """Those of one worker, but for the `depth` oldest of each slot."""
         beyond = load.used - load.slots * (1 + depth)
         for attempt, hold in reversed(list(load.held.items())):
-            if attempt in load.started or not hold.need.slots:
+            if attempt in load.started or hold.is_lent or hold.is_recalled or not hold.need.slots:
                 continue
             beyond -= hold.need.slots
             if beyond < 0:

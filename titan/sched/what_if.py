@@ -50,7 +50,7 @@ class WhatIf:
         entry = self._entry
         if change.priority:
             entry = entry._replace(urgency=-change.priority)
-        demand, prefers, port = self._key
+        demand, prefers, port, _ = self._key
         twin.queue.add(entry, demand=demand, prefers=prefers, port=port)
         wait_ms = change.after_ms if change.kind == "rest" else 0
         now_ms = self._now_ms + wait_ms
@@ -67,7 +67,7 @@ class WhatIf:
                 twin.fleet.reserve(copy, hold)
             if load.rests_until_ms:
                 twin.fleet.rest(load.id, until_ms=load.rests_until_ms)
-        for entry, (demand, prefers, port) in self.ahead:
+        for entry, (demand, prefers, port, _) in self.ahead:
             twin.queue.add(entry, demand=demand, prefers=prefers, port=port)
         return twin
 

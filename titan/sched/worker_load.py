@@ -30,15 +30,40 @@ class Reservation(msgspec.Struct, frozen=True, eq=False):
     need: Need
     is_short: bool  # known to end within `PREFILL_COVER_US`
     is_pinned: bool = False  # the job wants this very worker
+    is_lent: bool = False  # its task waits: others may have the capacity
+    is_recalled: bool = False  # its task wants it back: it is taken, so that nobody else gets it
 
 
 class WorkerLoad:
     """Capacity of one worker. `Fleet` alone changes it."""
 
     __slots__ = (
-        "capabilities", "count", "count_max", "free", "held", "id", "level", "machine", "mode",
-        "offers_services", "online", "pools", "reserved", "rests_until_ms", "serial", "session", "slots",
-        "slow", "started", "totals", "trouble", "used", "waiting",
+        "capabilities",
+        "count",
+        "count_max",
+        "free",
+        "held",
+        "id",
+        "lenders",
+        "lent",
+        "level",
+        "machine",
+        "mode",
+        "offers_services",
+        "online",
+        "pools",
+        "recalls",
+        "reserved",
+        "rests_until_ms",
+        "serial",
+        "session",
+        "slots",
+        "slow",
+        "started",
+        "totals",
+        "trouble",
+        "used",
+        "waiting",
     )  # fmt: skip
 
     def __init__(self, worker: Worker, *, serial: int, session: bool) -> None:
@@ -59,6 +84,9 @@ class WorkerLoad:
         self.count_max = worker.slots * (1 + PREFILL_PER_SLOT_MAX)
         self.used = 0  # slots taken
         self.slow = 0  # slots taken by what is not known to be short
+        self.lenders = 0  # attempts that wait; in no other count
+        self.lent: dict[str, int] = {}  # by them, slots too
+        self.recalls = 0
         self.held: dict[AttemptId, Reservation] = {}  # in order of assignment
         self.reserved: dict[JobKey, Reservation] = {}  # proposals in flight
         self.started: dict[AttemptId, None] = {}  # what the worker said it has started
@@ -78,7 +106,11 @@ class WorkerLoad:
     @property
     def has_plenty(self) -> bool:
         """Whether so many short attempts wait there that no slot will be free for a while."""
-        return not self.is_closed and self.used >= self.slots * (1 + PREFILL_PLENTY)
+        return (
+            not self.is_closed
+            and not self.recalls
+            and self.used >= self.slots * (1 + PREFILL_PLENTY)
+        )
 
     def set_depth(self, *, is_deep: bool) -> None:
         """Say whether it may hold a deep queue."""
@@ -99,6 +131,13 @@ class WorkerLoad:
         self._count(hold, sign=-1)
 
     def _count(self, hold: Reservation, *, sign: int) -> None:
+        if hold.is_lent:
+            self.lenders += sign
+            for name, amount in taken(hold.need.demand.resources, self.totals):
+                self.lent[name] = self.lent.get(name, 0) + amount * sign
+            return
+        if hold.is_recalled:
+            self.recalls += sign
         slots = hold.need.slots * sign
         self.count += sign
         self.used += slots
@@ -119,6 +158,6 @@ class WorkerLoad:
         if self.used < self.slots:
             return self.used * FULL // self.slots
         quick = self.slots - self.slow
-        if quick <= 0:
+        if quick <= 0 or self.recalls:  # a queue that never ends would keep them waiting
             return SATURATED
         return FULL + (self.used - self.slots) * FULL // quick

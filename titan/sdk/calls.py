@@ -8,6 +8,7 @@ import io
 import os
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
 
@@ -16,9 +17,10 @@ import msgspec
 from titan.api.jobs import GetResults, ResultView
 from titan.api.pipeline_commands import run_command
 from titan.api.submission import addition
+from titan.api.waits import Wait
 from titan.errors import ConnectionLost, InvalidSpec, TimedOut, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id
-from titan.limits import CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX, RESULTS_WATCHED_MAX
+from titan.limits import CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX, RESULTS_WATCHED_MAX, WAIT_JOBS_MAX
 from titan.sdk.caller import labels_of, owner
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node
@@ -204,10 +206,21 @@ class CallsApi(RunsApi):
 
     # --- results --------------------------------------------------------------------------------
 
+    async def wait_job(
+        self, job_id: object, run: object | None = None, timeout: float | None = None
+    ) -> str:
+        """Wait until a job or a gate has ended; answers its state. Without `run`: of the task's own run,
+        and outside of tasks of the newest that has it. Raises `NotFound`, `TimedOut`."""
+        if run is None and self._attempt:
+            run = identity().run
+        found = await self.get_job(_job_id(job_id), run)
+        return await self._wait_call(found.run, found.id, timeout)
+
     async def _wait_call(self, run: str, job: str, timeout: float | None) -> str:
         """How a call has ended, once it has; its result stays where it is."""
         try:
-            async with asyncio.timeout(timeout), aclosing(self._moments(run, [job])) as moments:
+            waiting = await self._waits.begin(Wait(run=RunId(run), jobs=(JobId(job),)), timeout)
+            async with waiting.lending(), aclosing(self._moments(run, [job])) as moments:
                 async for _ in moments:
                     (view,) = await self._ask_results(run, [job], stale=False)
                     if view.over:
@@ -239,14 +252,16 @@ class CallsApi(RunsApi):
         wanted = {_job_id(job): job for job in jobs}
         found = _Found(keeps_failures=keeps_failures)
         try:
+            waiting = await self._waits.begin(Wait(run=RunId(run), jobs=_last(wanted)), timeout)
             moments = self._moments(run, wanted)
-            async with asyncio.timeout(timeout), aclosing(moments):
+            async with waiting.lending(), aclosing(moments):
                 async for told, stale in moments:
                     await self._take_over(run, told, wanted, found)
                     if wanted and (not told or told[-1].over):
                         await self._collect(run, wanted, found, stale=stale)
                     if not wanted:
                         return found
+                    waiting.narrow(jobs=_last(wanted))
         except TimeoutError:
             some = next(iter(wanted))
             raise TimedOut(f"{some} has no result after {timeout} s; run {run} goes on") from None
@@ -326,6 +341,11 @@ class CallsApi(RunsApi):
 
         data = view.output if view.blob is None else await self._fetched(view.blob.digest)
         return job.task.typed_result(data) if isinstance(job, Node) else decode_result(data)
+
+
+def _last(wanted: dict[str, Any]) -> tuple[JobId, ...]:
+    """Those that stand for all: a run goes roughly in order."""
+    return tuple(map(JobId, islice(reversed(wanted), WAIT_JOBS_MAX)))
 
 
 def _job_id(job: Any) -> str:

@@ -22,6 +22,7 @@ from titan.api.coordination import (
     ReleaseLock,
     RenewLock,
 )
+from titan.api.waits import Wait
 from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import new_claim_id
 from titan.limits import LIST_PAGE_MAX, LOCK_WAIT_MS
@@ -117,8 +118,7 @@ class AsyncLock:
             raise Conflict(f"lock {self.name!r} is acquired already", reason="lock_held")
         self._claim = new_claim_id()
         try:
-            async with asyncio.timeout(timeout):
-                got = await self._ask(wait=wait) or (wait and await self._wait_turn())
+            got = await self._get(wait=wait, timeout=timeout)
         except TimeoutError:
             got = False
         except BaseException:
@@ -170,6 +170,18 @@ class AsyncLock:
             )
 
     # --- getting it ---------------------------------------------------------------------------
+
+    async def _get(self, *, wait: bool, timeout: float | None) -> bool:
+        """A task that has lent its slot renews the lock until it has that back."""
+        waiting = await self._client._waits.begin(Wait(lock=self.name), timeout)
+        try:
+            async with waiting.lending():
+                got = await self._ask(wait=wait) or (wait and await self._wait_turn())
+                if got:
+                    self._keeper = self._client._beside(self._keep(), name=f"keep lock {self.name}")
+        finally:
+            await self._stop_keeping()
+        return got
 
     async def _ask(self, *, wait: bool) -> bool:
         """Whether the lock is ours now; asking again keeps the place in the queue."""

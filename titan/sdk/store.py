@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
+from typing import cast
 
 from titan.api.coordination import (
     KvCas,
@@ -17,9 +17,11 @@ from titan.api.coordination import (
     KvSetRemove,
     KvView,
 )
+from titan.api.waits import Wait
 from titan.errors import Conflict, ProtocolError, TimedOut
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
+from titan.sdk.task.waiting import Waiting
 from titan.sdk.transport.key_watch import KeyChange, KeysTold
 from titan.sdk.transport.session import ClientCore
 from titan.wire.messages import decode
@@ -138,15 +140,26 @@ class StoreApi(ClientCore):
         """
         is_it = _condition(expected)
         try:
-            async with asyncio.timeout(timeout):
-                answers = self._follow(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
-                async with contextlib.aclosing(answers):
-                    async for item in answers:
-                        value = _value(key, item)
-                        if is_it(value):
-                            return value
+            waiting = await self._waits.begin(Wait(key=key), timeout)
+            if waiting.is_known:
+                return cast("Value | None", waiting.value)
+            async with waiting.lending():
+                value = await self._first(key, is_it, waiting)
         except TimeoutError:
             raise TimedOut(f"{key!r} is not as expected after {timeout} s") from None
+        await waiting.keep(value)
+        return value
+
+    async def _first(
+        self, key: str, is_it: Callable[[Value | None], bool], waiting: Waiting
+    ) -> Value | None:
+        answers = self._follow(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
+        async with contextlib.aclosing(answers):
+            async for item in answers:
+                value = _value(key, item)
+                if is_it(value):
+                    return value
+                waiting.narrow(version=0 if item is None else item.version)
         raise ProtocolError("the master has stopped telling about the key")
 
     async def _item(self, key: str) -> KvView | None:

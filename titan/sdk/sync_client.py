@@ -282,6 +282,10 @@ class TaskContext(TaskBase):
         """
         return self._call(self._there().wait_signal(name, timeout, ack=ack))
 
+    def sleep(self, seconds: float) -> None:
+        """Let time pass without holding the task's slot. See `docs/waiting.md`."""
+        self._call(self._there().sleep(seconds))
+
     def ack(self, signal: Signal) -> bool:
         """Take a signal; answers False when somebody else did before."""
         return self._call(self._there().ack(signal))
@@ -334,6 +338,13 @@ class TitanClient(ClientBase):
         which takes no labels."""
         made = self._call(self._there().submit_pipeline(graph, labels=labels))
         return RunHandle(self, made.id, made._nodes)
+
+    def wait_job(
+        self, job_id: object, run: object | None = None, timeout: float | None = None
+    ) -> str:
+        """Wait until a job or a gate has ended; answers its state. Without `run`: of the task's own run,
+        and outside of tasks of the newest that has it. Raises `NotFound`, `TimedOut`."""
+        return self._call(self._there().wait_job(job_id, run, timeout))
 
     def get_result(self, run: object, job: Any, timeout: float | None = None) -> Any:
         """The result of a node as its task is annotated, or by a job's id what the job put out, once it

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
@@ -12,6 +11,7 @@ import msgspec
 from titan.api.jobs import GetJob, JobView, ListJobs, ResultView
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.steps import ListSteps, StepView
+from titan.api.waits import Wait
 from titan.errors import TimedOut, Unavailable, UserError
 from titan.ids import JobId, RunId, is_run_id
 from titan.limits import LIST_PAGE_MAX
@@ -134,7 +134,8 @@ class ViewsApi(ClientCore):
         Raises `TimedOut` after `timeout` seconds; the run goes on.
         """
         try:
-            async with asyncio.timeout(timeout):
+            waiting = await self._waits.begin(Wait(run=RunId(str(run))), timeout)
+            async with waiting.lending():
                 async for change in self.watch_run(run, jobs=False):
                     if change.run.over:
                         return change.run.state

@@ -65,7 +65,7 @@ TABLE: Final = (
                 "runs",
             ),
             *("pipeline", "pipelines", "schedule", "schedules", "service", "services"),
-            *("artifact", "artifacts", "blob", "signal.peek"),
+            *("artifact", "artifacts", "blob", "signal.peek", "attempt.returns"),
             *("trigger", "triggers", "trigger.try", "pauses"),
         ),
         messages=("ExplainJob", "ReadLog", "GetBlob", "WatchRun", "Follow"),
@@ -161,7 +161,7 @@ TABLE: Final = (
         ),
     ),
     Row(
-        "say what a job has put out, how far it is, and what it has used",
+        "say what a job has put out, how far it is, what it waits for, and what it has used",
         SUBMIT,
         job=OWN,
         job_about="of itself",
@@ -174,6 +174,7 @@ TABLE: Final = (
                 "effects.commit",
             ),
             *("signal.ack", "budget.spend"),
+            *("attempt.lend", "attempt.recall", "attempt.suspend"),
         ),
     ),
     Row(

@@ -1,7 +1,7 @@
 """Warm function processes: which may make which call, their starts, their ends.
 
 Owns a *crew* for each bundle and Python: processes that have imported the same code. A process makes one
-call at a time and waits for the next, so there are never more busy ones than the worker has slots. They are
+call at a time and waits for the next, so no more are busy than there are slots and waiting tasks. They are
 the warden's children like all jobs. A call that is killed takes its process with it and nobody else's.
 Tells the core through `feed` what it is told of other attempts, and decides nothing.
 """

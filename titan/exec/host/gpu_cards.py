@@ -30,18 +30,20 @@ class GpuCards:
         self._free = [WHOLE] * count  # thousandths of each place
         self._held: dict[AttemptId, tuple[int, ...]] = {}  # places
         self._shares: dict[AttemptId, int] = {}  # thousandths of each of them
+        self._lent: set[AttemptId] = set()
         self._given_back = asyncio.Event()
 
-    def take(self, attempt: AttemptId, spec: JobSpec) -> bool:
-        """Give the attempt what it asks for; whether there was enough."""
+    def take(self, attempt: AttemptId, spec: JobSpec, *, borrows: bool = False) -> bool:
+        """Give the attempt what it asks for; whether there was enough. `borrows`: lent cards too."""
+        room = self._with_lent() if borrows else self._free
         count = min(spec.resources.get("gpus", 0), len(self._places))
         if count:
-            places = [place for place, free in enumerate(self._free) if free == WHOLE][:count]
+            places = [place for place, free in enumerate(room) if free == WHOLE][:count]
             return len(places) == count and self._give(attempt, places, WHOLE)
         if not self._places or not share_of(spec.resources, card_mb=0):
             return True
         fitting = []
-        for place, free in enumerate(self._free):
+        for place, free in enumerate(room):
             share = share_of(spec.resources, card_mb=self._places[place].memory_mb)
             if share <= free:
                 fitting.append((free - share, place, share))  # the fullest: others stay whole
@@ -50,21 +52,37 @@ class GpuCards:
         _, place, share = min(fitting)
         return self._give(attempt, [place], share)
 
+    def _with_lent(self) -> list[int]:
+        room = list(self._free)
+        for attempt in self._lent:
+            for place in self._held[attempt]:
+                room[place] += self._shares[attempt]
+        return room
+
+    def lend(self, attempt: AttemptId, *, is_lent: bool) -> None:
+        """The attempt waits, or goes on."""
+        if is_lent and attempt in self._held:
+            self._lent.add(attempt)
+            self._given_back.set()
+        else:
+            self._lent.discard(attempt)
+
     def _give(self, attempt: AttemptId, places: list[int], share: int) -> bool:
         for place in places:
             self._free[place] -= share
         self._held[attempt], self._shares[attempt] = tuple(places), share
         return True
 
-    async def wait(self, attempt: AttemptId, spec: JobSpec) -> None:
+    async def wait(self, attempt: AttemptId, spec: JobSpec, *, borrows: bool = False) -> None:
         """The same once others have given back theirs."""
-        while not self.take(attempt, spec):
+        while not self.take(attempt, spec, borrows=borrows):
             self._given_back.clear()
             await self._given_back.wait()
 
     def give_back(self, attempt: AttemptId) -> None:
         """The attempt is over."""
         if (held := self._held.pop(attempt, None)) is not None:
+            self._lent.discard(attempt)
             share = self._shares.pop(attempt)
             for place in held:
                 self._free[place] += share

@@ -62,6 +62,7 @@ def base(
     inherited = {name: source[name] for name in _INHERITED if source.get(name)}
     inherited |= {**user, **{name: source[name] for name in handed}}
     own = {
+        "TITAN_LEND": "1",  # tasks that wait may lend their slots here
         "TITAN_WORKER_ID": worker,
         "TITAN_WORKER_DIR": str(data_dir),  # how a later life finds what this one left running
         "TITAN_CAPABILITIES": ",".join(capabilities),

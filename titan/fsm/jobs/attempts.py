@@ -29,6 +29,7 @@ from titan.fsm.services import deployments, ports
 from titan.fsm.services import lifecycle as service_life
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.propagation import CancellingRun
+from titan.fsm.waits.loans import needs_lent_cards
 from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId
 from titan.limits import (
@@ -119,7 +120,7 @@ def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None
         if tag not in worker.capabilities:
             return Rejected("not_capable", f"worker {worker.id} does not offer {tag}")
     depth = DEEP_PREFILL_PER_SLOT_MAX if version >= DEEP_PREFILL_SINCE else PREFILL_PER_SLOT_MAX
-    if len(worker.live) >= worker.slots * (1 + depth):
+    if worker.busy >= worker.slots * (1 + depth):
         return Rejected("worker_busy", f"worker {worker.id} holds {len(worker.live)} attempts")
     asked = demand.resources
     if MILLI in worker.resources:
@@ -154,6 +155,10 @@ def _open(turn: Turn, run: Run, job: Job, *, worker: Worker, port: int = 0) -> A
     state.attempts[attempt.id] = attempt
     worker.live[attempt.id] = None
     occupy(worker, job)
+    if worker.lenders:
+        attempt.borrows_cards = needs_lent_cards(state, worker, attempt)
+    if run.suspended:
+        run.suspended.pop(job.id, None)
     if state.secrets:
         secrets.note_use(state, run, job, now_ms=at.now_ms)
     turn.events.append(AttemptAssigned(attempt.id, at.index, run.id, job.id, worker.id))
@@ -374,7 +379,10 @@ def _close(
         locks.attempt_is_over(turn, attempt)
     del state.attempts[attempt.id]
     del worker.live[attempt.id]
-    vacate(worker, job)
+    if attempt.lent is None:
+        vacate(worker, job)
+    else:
+        del worker.lenders[attempt.id]
     if attempt.port:
         ports.vacate(state, attempt)
     if job.id in run.services:

@@ -16,6 +16,7 @@ from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.services.ports import refusal_everywhere
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
+from titan.fsm.waits.awaited import listed, suspension_of
 
 _NAMES_SHOWN = 5
 
@@ -37,6 +38,8 @@ class Reasons:
             words = service_reason(self.state, run, job)
             if words:
                 return words
+        if (job.live or run.suspended) and (words := wait_reason(self.state, run, job)):
+            return words
         if job.state is not JobState.PENDING:
             below = subrun_of(run, job)
             return f"runs as {below}" if below else ""
@@ -52,6 +55,20 @@ class Reasons:
         if job.demand not in self._by_demand:
             self._by_demand[job.demand] = _missing(self.state, job.demand)
         return self._by_demand[job.demand]
+
+
+def wait_reason(state: State, run: Run, job: Job) -> str:
+    """What the job's own code waits for; "" when it does not."""
+    loan = state.attempts[job.live].lent if job.live else None
+    if loan is not None and loan.recalled:
+        return "waits to get its slot back"
+    if loan is not None:
+        return f"waits for {listed(loan.waits)}; its slot is lent"
+    suspension = suspension_of(run, job)
+    if suspension is None:
+        return ""
+    until = f", until {clock(suspension.until_ms)}" if suspension.has_deadline else ""
+    return f"suspended: waits for {listed(suspension.waits)}{until}"
 
 
 def _parents(run: Run, job: Job) -> str:

@@ -152,6 +152,15 @@ class ProgressReported(Event, frozen=True, tag="attempt.progress"):
     job: JobId
 
 
+class LoanChanged(Event, frozen=True, tag="attempt.loan"):
+    """A task has lent its slot, asked for it back, or got it."""
+
+    attempt: AttemptId
+    run: RunId
+    job: JobId
+    worker: WorkerId
+
+
 class LockChanged(Event, frozen=True, tag="lock.changed"):
     """A claim of a lock was granted, lost or given up. Nothing is told of places in the queue."""
 
@@ -251,6 +260,7 @@ AnyEvent = (
     | PoolChanged
     | KeyChanged
     | ProgressReported
+    | LoanChanged
     | LockChanged
     | MailChanged
     | BlobPublished

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.api.states import JobState
+from titan.api.states import SUSPENDED, JobState
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
@@ -112,10 +112,19 @@ def _runs_again(job: Job, task: Job) -> bool:
     """Whether it has failed, was cancelled with the task, or has ended before the task completed."""
     if not job.state.is_over or not asks_for_worker(job):
         return False
+    if _is_resumed_for(job, task):
+        return False
     if job.state is JobState.CANCELLED:  # while the task ran it was meant by itself
         return not any(one.assigned_ms <= job.ended_ms < one.ended_ms for one in task.history)
     ends = (one.ended_ms for one in task.history if not one.cause and not one.exit_code)
     return job.state in _FAILED or job.started_ms < max(ends, default=0)
+
+
+def _is_resumed_for(job: Job, task: Job) -> bool:
+    """Whether the task has only been suspended since the job ended: it is to hear how."""
+    if not task.history or task.history[-1].cause != SUSPENDED:
+        return False
+    return all(one.cause == SUSPENDED for one in task.history if one.ended_ms >= job.ended_ms)
 
 
 def _digest(spec: JobSpec) -> bytes:

@@ -21,7 +21,7 @@ from titan.fsm.runs.staging import note_roots
 from titan.fsm.services import ports
 from titan.fsm.state.model import Run, State
 from titan.fsm.triggers import outbox
-from titan.fsm.workers.resources import occupy
+from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId
 
 
@@ -34,7 +34,7 @@ def rebuild(state: State) -> None:
 
     for worker in state.workers.values():
         share(worker.id)
-        worker.live, worker.used = {}, {}
+        worker.live = {}
     for run in state.runs.values():
         _rebuild_run(run, share=share, is_settled=run.id not in state.unsettled)
     for stage in state.stages.values():
@@ -68,7 +68,8 @@ def rebuild(state: State) -> None:
         worker = state.workers[attempt.worker]
         worker.live[attempt.id] = None
         ports.occupy(state, attempt)
-        occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+    for worker in state.workers.values():
+        count_anew(state, worker)
 
 
 def _rebuild_families(state: State) -> None:

@@ -44,6 +44,7 @@ from titan.fsm.state.records import (
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
 from titan.fsm.state.triggers import Trigger
+from titan.fsm.state.waits import Loan, Suspension
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.notify import Rules
@@ -163,6 +164,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     orphaned: Since5[dict[JobId, None]] = {}
     orphans_due_ms: Since5[int] = 0
     namespace: Since6[str] = DEFAULT_NAMESPACE
+    suspended: Since6[dict[JobId, Suspension]] = {}  # until their next attempts
 
 
 class Attempt(msgspec.Struct, kw_only=True):
@@ -182,6 +184,9 @@ class Attempt(msgspec.Struct, kw_only=True):
     claims: dict[str, dict[str, None]] = {}  # its holds and places in queues, by lock
     port: int = 0  # services: where it is to listen
     machine: str = ""  # whose port that is
+    lent: Since6[Loan | None] = None  # it waits, and counts for nothing on its worker
+    returns: Since6[int] = 0  # how often it has got its slot back
+    borrows_cards: Since6[bool] = False  # it may have been given GPUs of attempts that wait
 
 
 class Worker(msgspec.Struct, kw_only=True):
@@ -209,6 +214,12 @@ class Worker(msgspec.Struct, kw_only=True):
     # index
     live: dict[AttemptId, None] = msgspec.field(default_factory=dict)  # in order of assignment
     used: dict[str, int] = msgspec.field(default_factory=dict)  # resources but slots; no zeroes
+    lenders: Since6[dict[AttemptId, None]] = {}  # those of `live` that are lent
+
+    @property
+    def busy(self) -> int:
+        """How many attempts take a slot here, or are queued for one."""
+        return len(self.live) - len(self.lenders)
 
 
 class KvItem(msgspec.Struct, kw_only=True):

@@ -30,7 +30,10 @@ def vacate(worker: Worker, job: Job) -> None:
 
 def count_anew(state: State, worker: Worker) -> None:
     """What attempts take may depend on what their worker offers, which has changed."""
-    worker.used = {}
+    worker.used, worker.lenders = {}, {}
     for number in worker.live:
         attempt = state.attempts[number]
-        occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+        if attempt.lent is None:
+            occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+        else:
+            worker.lenders[number] = None

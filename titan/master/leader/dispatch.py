@@ -63,6 +63,7 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
         bundle=spec.bundle or run.bundle,
         env=env | service_env(state, run, job) if run.services else env,
         port=attempt.port,
+        borrows_cards=attempt.borrows_cards,
         inputs=_inputs(state, run, spec),
         checkpoint=checkpoint.manifest if checkpoint is not None else None,
         results=_results(run, spec.call) if spec.call is not None else (),

@@ -18,6 +18,7 @@ from titan.api.base import Command
 from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.fleet import FleetStatus
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
+from titan.api.waits import ResumeJob, ReturnSlot
 from titan.api.workers import ExpireWorker
 from titan.errors import NotLeader, TitanError
 from titan.fsm.jobs.attempts import PREEMPTED, PREEMPTED_SINCE
@@ -25,6 +26,7 @@ from titan.fsm.kernel.events import (
     AnyEvent,
     AttemptAssigned,
     AttemptRevoked,
+    LoanChanged,
     WorkerChanged,
     WorkerExpired,
 )
@@ -133,6 +135,7 @@ class Leadership:
             await asyncio.sleep(WATCH_PERIOD_S)
             self._expire_silent_workers()
             self._wake_planner()
+            self._wake_tasks()
             self._retract()
             self._displace()
             self._advance_if_overdue()
@@ -178,6 +181,8 @@ class Leadership:
         for event in events:
             if isinstance(event, AttemptAssigned):
                 self.sessions.run(event.attempt, event.worker)
+            elif isinstance(event, LoanChanged):
+                self.sessions.tell_of_loan(event.attempt)
             elif isinstance(event, WorkerChanged):
                 self.sessions.tell_whether_to_leave(event.worker)
             elif isinstance(event, WorkerExpired) and self.leases is not None:
@@ -209,6 +214,7 @@ class Leadership:
             self._plan_timer = None
         if not self.is_on or self.planner is None:
             return
+        self._wake_tasks()
         for command in self.planner.plan(now_ms=self._now_ms(), limit=PLAN_LIMIT):
             self._assign(command)
         if self.planner.is_behind:
@@ -225,6 +231,24 @@ class Leadership:
             self._settle(command, accepted=False)
             return
         answer.add_done_callback(lambda done: self._settle(command, accepted=_was_applied(done)))
+
+    def _wake_tasks(self) -> None:
+        assert self.planner is not None
+        for command in self.planner.wakings(limit=PLAN_LIMIT) if self.is_on else ():
+            self._wake(self.planner, command)
+
+    def _wake(self, planner: Planner, command: ReturnSlot | ResumeJob) -> None:
+        """What comes to nothing is proposed again by the watch."""
+
+        def settled(done: Answer) -> None:
+            planner.woken(command)
+            if _was_applied(done):
+                self._schedule_plan()
+
+        try:
+            self._proposer.submit(command).add_done_callback(settled)
+        except TitanError:
+            planner.woken(command)
 
     def foresee(self, command: Command) -> None:
         """A command was just proposed: propose behind it what it will make possible."""

@@ -18,6 +18,7 @@ from titan.api.commands import VERSION
 from titan.api.jobs import FinishAttempt, ReleaseAttempt
 from titan.api.secrets import SINCE as SECRETS_SINCE
 from titan.api.services import SetServiceHealth
+from titan.api.waits import LendSlot
 from titan.api.workers import DescribeWorker, ExpireWorker, JoinWorker, SetWorkerMode
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
 from titan.fsm.jobs.attempts import LEFT_SINCE, PREEMPTED
@@ -51,6 +52,7 @@ from titan.wire.messages import (
     Registered,
     RunAttempt,
     ServiceHealth,
+    SlotsLent,
 )
 
 if TYPE_CHECKING:
@@ -259,6 +261,10 @@ class WorkerSessions:
         if self._by_worker.get(session.worker) is not session or not self._leadership.is_on:
             return
         session.is_open = True
+        for held in message.holds:
+            live = self._state.attempts.get(held)
+            if live is not None and (live.lent is not None or live.returns):
+                self.tell_of_loan(held)
         for attempt in redispatch:
             if attempt.id in self._state.attempts:
                 self._tell_to_run(session, attempt)
@@ -440,6 +446,14 @@ class WorkerSessions:
         session, live = self._by_worker.get(worker), self._state.attempts.get(attempt)
         if session is not None and session.is_open and live is not None:
             self._tell_to_run(session, live)
+
+    def tell_of_loan(self, attempt: AttemptId) -> None:
+        """Tell the worker whether the attempt takes its slots."""
+        live = self._state.attempts.get(attempt)
+        session = None if live is None else self._by_worker.get(live.worker)
+        if live is not None and session is not None and session.reads >= LendSlot.since:
+            epoch, is_lent = self._leadership.epoch, live.lent is not None
+            self.tell(live.worker, SlotsLent(attempt=attempt, epoch=epoch, is_lent=is_lent))
 
     def kill(self, attempt: AttemptId, worker: WorkerId, *, reason: str) -> None:
         """Tell the worker to end an attempt that is no longer live."""

@@ -21,6 +21,7 @@ from titan.fsm.kernel.events import (
     RunSubmitted,
 )
 from titan.fsm.state.model import State
+from titan.fsm.waits.awaited import suspension_of
 from titan.ids import RunId
 from titan.limits import METRIC_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
@@ -195,11 +196,22 @@ def _by_pipeline(name: str, about: str, counts: Counter[tuple[str, str]]) -> str
 
 def _now(state: State) -> Iterator[str]:
     online = [worker for worker in state.workers.values() if worker.online]
-    busy = sum(len(worker.live) for worker in online)
+    busy = sum(worker.busy for worker in online)
     slots = {"busy": busy, "free": max(0, sum(worker.slots for worker in online) - busy)}
     yield family(
         "titan_slots", "gauge", "Jobs that workers can run at once, and how many they do.",
         [line("titan_slots", count, {"state": which}) for which, count in slots.items()],
+    )  # fmt: skip
+    left = (
+        suspension_of(run, run.jobs[job]) for run in state.runs.values() for job in run.suspended
+    )
+    waiting = {
+        "lent": sum(len(worker.lenders) for worker in online),
+        "suspended": sum(one is not None for one in left),
+    }
+    yield family(
+        "titan_tasks_waiting", "gauge", "Tasks that wait without a slot.",
+        [line("titan_tasks_waiting", count, {"state": how}) for how, count in waiting.items()],
     )  # fmt: skip
     jobs: Counter[JobState] = Counter()
     for run in state.runs.values():

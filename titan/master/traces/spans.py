@@ -43,6 +43,7 @@ _RESULTS: Final = {  # by the cause of an attempt's end; others are failures of 
             "drained",
             "left",
             "preempted",
+            "suspended",
             "replaced",
             "stopped",
         ),

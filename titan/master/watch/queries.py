@@ -12,8 +12,18 @@ import msgspec
 from titan.api.base import Query
 from titan.api.coordination import GetClaim, KvGet, PeekSignal
 from titan.api.queries import decode_query
+from titan.api.waits import CountReturns
 from titan.errors import UserError
-from titan.fsm.kernel.events import AnyEvent, KeyChanged, LockChanged, MailChanged, StateReplaced
+from titan.fsm.kernel.events import (
+    AnyEvent,
+    AttemptFinished,
+    AttemptRevoked,
+    KeyChanged,
+    LoanChanged,
+    LockChanged,
+    MailChanged,
+    StateReplaced,
+)
 from titan.fsm.views import read
 from titan.master.state.replica import Replica
 from titan.master.watch.watcher import Admission, Watcher
@@ -77,6 +87,8 @@ def _topics_of(events: Sequence[AnyEvent]) -> Iterator[Topic]:
             yield "key", event.key
         elif isinstance(event, LockChanged):
             yield "claim", event.claim  # not the lock: thousands may wait for it
+        elif isinstance(event, LoanChanged | AttemptFinished | AttemptRevoked):
+            yield "loan", str(event.attempt)
         elif isinstance(event, MailChanged):
             yield "mail", f"{event.run}/{event.job}"
 
@@ -87,6 +99,8 @@ def _topics_of_query(query: Query) -> tuple[Topic, ...]:
             return (("key", query.key),)
         case GetClaim():
             return (("claim", query.claim),)
+        case CountReturns():
+            return (("loan", str(query.attempt)),)
         case PeekSignal():
             return (("mail", f"{query.run}/"), ("mail", f"{query.run}/{query.job}"))
     raise UserError(f"the answer to {type(query).__name__} cannot be followed")

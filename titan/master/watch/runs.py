@@ -18,6 +18,7 @@ from titan.fsm.kernel.events import (
     AnyEvent,
     JobChanged,
     JobsChanged,
+    LoanChanged,
     ProgressReported,
     RunChanged,
     RunSubmitted,
@@ -59,7 +60,7 @@ class RunWatches:
         for event in events:
             if isinstance(event, StateReplaced):
                 self._touch_all()
-            elif isinstance(event, JobChanged | ProgressReported):
+            elif isinstance(event, JobChanged | ProgressReported | LoanChanged):
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch(event.job)
             elif isinstance(event, JobsChanged):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import inspect
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
@@ -17,7 +18,8 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from titan.api.budgets import Spend
 from titan.api.coordination import AckSignal, PeekSignal, SignalView
 from titan.api.effects import ReportProgress, SetOutput
-from titan.errors import LimitExceeded, ProtocolError, TimedOut, TitanError
+from titan.api.waits import Wait
+from titan.errors import Conflict, LimitExceeded, ProtocolError, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
@@ -31,6 +33,7 @@ from titan.sdk.store_arguments import Fence
 from titan.sdk.task.commit import Commit, as_list
 from titan.sdk.task.context import Identity, TaskFacts, identity
 from titan.sdk.task.steps import Steps, count_units
+from titan.sdk.task.waiting import Waiting
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -174,21 +177,45 @@ class AsyncTaskContext(TaskFacts):
         commit, and a job that runs again gets it again. Raises `TimedOut` after `timeout` seconds.
         """
         try:
-            async with asyncio.timeout(timeout):
-                return await self._next_signal(name, ack=ack)
+            waiting = await self.client._waits.begin(Wait(signal=name), timeout)
+            while not waiting.is_known:
+                async with waiting.lending():
+                    signal = await self._next_signal(name)
+                if await self._take(signal, waiting, ack=ack):
+                    return signal
+            return Signal(*waiting.value)
         except TimeoutError:
             raise TimedOut(f"no signal {name!r} came within {timeout} s") from None
 
-    async def _next_signal(self, name: str, *, ack: bool) -> Signal:
+    async def _take(self, signal: Signal, waiting: Waiting, *, ack: bool) -> bool:
+        """Whether nobody else was quicker."""
+        if not waiting.is_kept:
+            return not ack or await self.ack(signal)
+        try:
+            taking = AckSignal(seq=signal.seq) if ack else None
+            await waiting.keep(list(dataclasses.astuple(signal)), together=taking)
+        except Conflict as error:
+            if error.reason != "signal_gone":
+                raise
+            return False
+        return True
+
+    async def sleep(self, seconds: float) -> None:
+        """Let time pass without holding the task's slot. See `docs/waiting.md`."""
+        if not seconds >= 0:
+            raise ValueError(f"a task sleeps for 0 seconds or more, not {seconds}")
+        with contextlib.suppress(TimeoutError):
+            waiting = await self.client._waits.begin(Wait(), seconds)
+            async with waiting.lending():
+                await asyncio.Event().wait()
+
+    async def _next_signal(self, name: str) -> Signal:
         query = PeekSignal(run=RunId(self.run), job=JobId(self.job), name=name)
         views = self.client._follow(query, SignalView | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(views):
             async for view in views:
-                if view is None:
-                    continue
-                signal = _signal(view)
-                if not ack or await self.ack(signal):
-                    return signal
+                if view is not None:
+                    return _signal(view)
         raise ProtocolError("the master has stopped telling about signals")
 
     async def ack(self, signal: Signal) -> bool:

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import functools
 import json
+import math
 import os
+from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -44,6 +46,22 @@ def identity() -> Identity:
     )
 
 
+class Shared:
+    """What all clients and threads of an attempt's process have in common."""
+
+    def __init__(self) -> None:
+        self.suspend_after_s = math.inf
+        self.waits: set[object] = set()  # under way
+        self.doing: set[object] = set()  # steps under way
+        self.waited: Counter[str] = Counter()  # equal waits so far
+
+
+@functools.lru_cache(maxsize=1)
+def shared_by(attempt: int) -> Shared:  # noqa: ARG001 - each has its own
+    """That of the attempt which this process is."""
+    return Shared()
+
+
 class TaskFacts:
     """What a task knows of itself without asking the cluster."""
 
@@ -52,6 +70,13 @@ class TaskFacts:
 
     def __repr__(self) -> str:
         return f"<task {self.run}/{self.job}, attempt {self.attempt}>"
+
+    def suspend_after(self, seconds: float) -> None:
+        """From here on a wait that lasts longer ends this process. The job runs again from its beginning
+        when the wait is over, and finds its steps, calls and waits done. See `docs/waiting.md`."""
+        if not seconds >= 0:
+            raise ValueError(f"a task is suspended after 0 seconds or more, not {seconds}")
+        shared_by(self.attempt).suspend_after_s = seconds
 
     @property
     def item(self) -> Any:

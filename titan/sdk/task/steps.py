@@ -7,6 +7,7 @@ calls count: the second one is a step of its own. Nothing else about the code ha
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import time
 import typing
@@ -18,10 +19,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from titan.api.effects import CommitEffects, Effect
 from titan.api.steps import GetStepValues, RecordStep, StepValue
 from titan.errors import Conflict, LimitExceeded
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
+from titan.sdk.task.context import shared_by
 from titan.spec import call_pickles
 from titan.spec.call_annotations import as_type
 from titan.spec.call_types import hints_of
@@ -44,7 +47,10 @@ _KEY_CHARS: Final = 24
 class Doing:
     """A step that is being worked out, or was: then `is_known`."""
 
-    def __init__(self, name: str, key: str, work: Callable[..., Any], *, above: str) -> None:
+    def __init__(
+        self, name: str, key: str, work: Callable[..., Any], *, above: str, attempt: int
+    ) -> None:
+        self._under_way = shared_by(attempt).doing
         self.name = name
         self.key = key
         self.work = work
@@ -56,9 +62,16 @@ class Doing:
 
     def __enter__(self) -> None:
         self._token = _DOING.set(self)
+        self._under_way.add(self)
 
-    def __exit__(self, *error: object) -> None:
+    def __exit__(self, kind: object, *error: object) -> None:
         _DOING.reset(self._token)
+        if kind is not None:
+            self.close()
+
+    def close(self) -> None:
+        """It has failed or is committed: the end of the process would lose nothing of it."""
+        self._under_way.discard(self)
 
     @property
     def duration_ms(self) -> int:
@@ -76,11 +89,13 @@ def count_units(unit: str, amount: int) -> None:
 class Steps:
     """The steps of one task."""
 
-    def __init__(self, client: AsyncClient, me: Identity) -> None:
+    def __init__(
+        self, client: AsyncClient, me: Identity, *, asked: Counter[str] | None = None
+    ) -> None:
         self._client = client
         self._me = me
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
-        self._asked: Counter[str] = Counter()
+        self._asked: Counter[str] = Counter() if asked is None else asked
 
     async def begin(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -93,7 +108,9 @@ class Steps:
         above = "" if around is None else around.key
         same = _digest(above, name, *map(_told, args), *_named(kwargs))
         self._asked[same] += 1
-        doing = Doing(name, f"{same}-{self._asked[same]}", work, above=above)
+        doing = Doing(
+            name, f"{same}-{self._asked[same]}", work, above=above, attempt=self._me.attempt
+        )
         known = (await self._all()).get(doing.key)
         if known is None:
             return doing
@@ -107,28 +124,37 @@ class Steps:
         doing.value = await self._loaded(doing, known.value, known.blob)
         return doing
 
-    async def end(self, doing: Doing, value: Any) -> Any:
+    async def end(self, doing: Doing, value: Any, *, together: Effect | None = None) -> Any:
         """Commit the value under the attempt's fence; answers it, or what another thread's equal step has
-        committed before. Raises `Conflict` once the attempt is superseded."""
+        committed before. Raises `Conflict` once the attempt is superseded.
+
+        `together`: an effect that happens with it or not at all."""
+        with contextlib.closing(doing):
+            step = await self._record_of(doing, value)
+            attempt = AttemptId(self._me.attempt)
+            if together is None:
+                first = await self._client._write(step, attempt=attempt)
+            else:
+                both = CommitEffects(effects=(step, together))
+                first, _ = await self._client._write(both, attempt=attempt)
+        return value if first is None else await self._loaded(doing, *first)
+
+    async def _record_of(self, doing: Doing, value: Any) -> RecordStep:
         data = _encoded(value, doing)
         blob = Digest("")
         if len(data) > OUTPUT_BYTES_MAX:
             blob = Digest(hashlib.sha256(data).hexdigest())
             await self._client._put(blob, len(data), lambda: BytesIO(data))
-        first = await self._client._write(
-            RecordStep(
-                key=doing.key,
-                name=doing.name,
-                work=_name_of(doing.work),
-                value=b"" if blob else data,
-                blob=blob,
-                above=doing.above,
-                duration_ms=doing.duration_ms,
-                units=dict(doing.units),
-            ),
-            attempt=AttemptId(self._me.attempt),
+        return RecordStep(
+            key=doing.key,
+            name=doing.name,
+            work=_name_of(doing.work),
+            value=b"" if blob else data,
+            blob=blob,
+            above=doing.above,
+            duration_ms=doing.duration_ms,
+            units=dict(doing.units),
         )
-        return value if first is None else await self._loaded(doing, *first)
 
     async def _all(self) -> dict[str, StepValue]:
         if self._known is None:

@@ -18,6 +18,7 @@ from titan.ids import AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
 from titan.sdk.task.context import attempt_id
+from titan.sdk.task.waiting import Waits
 from titan.sdk.transport.discovery import first_masters
 from titan.sdk.transport.retry import Transport
 from titan.wire.connection import Connection
@@ -62,6 +63,7 @@ class ClientCore:
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
         self._travelled: dict[tuple[Path, int, int], Digest] = {}  # by folder, process, edition
+        self._waits = Waits(self)
         self._side_tasks: set[asyncio.Task[None]] = set()
 
     @property

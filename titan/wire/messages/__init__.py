@@ -106,6 +106,7 @@ from titan.wire.messages.worker import (
     Retract,
     RunAttempt,
     ServiceHealth,
+    SlotsLent,
 )
 from titan.wire.tagged import kinds_in
 
@@ -179,6 +180,7 @@ __all__ = [
     "ServiceHealth",
     "SignInBegun",
     "SignInPending",
+    "SlotsLent",
     "SnapshotTaken",
     "TakeSnapshot",
     "TransferLeadership",

@@ -130,7 +130,7 @@ class KeysMark(Message, frozen=True, kw_only=True, tag="kv.mark"):
 class Follow(Message, frozen=True, kw_only=True, tag="follow"):
     """Channel → `FollowUpdate` pieces: the answer to a question now, and whenever it is another."""
 
-    query: bytes  # KvGet, GetClaim or PeekSignal of titan.api.queries, msgpack
+    query: bytes  # KvGet, GetClaim, CountReturns or PeekSignal of titan.api.queries, msgpack
 
 
 class FollowUpdate(Message, frozen=True, kw_only=True, tag="follow.update"):

@@ -131,6 +131,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     large_results: dict[int, BlobRef] = {}  # those that are blobs, by their place in `results`
     token: str = ""  # what the job shows to a safe cluster; an older leader gives none
     secrets: dict[str, str] = {}  # what `spec.secrets` refers to; only for workers that read that
+    borrows_cards: bool = False  # it may have GPUs of attempts that wait
 
     def __repr__(self) -> str:
         return f"<run attempt {self.attempt} of {self.spec.id}>"  # for nobody's log
@@ -154,6 +155,14 @@ class Retract(Message, frozen=True, kw_only=True, tag="attempt.retract"):
     attempt: AttemptId
     epoch: int
     is_displaced: bool = False
+
+
+class SlotsLent(Message, frozen=True, kw_only=True, tag="attempt.lent"):
+    """Note. The attempt has lent its slots, or has them back; only for workers that read version 6."""
+
+    attempt: AttemptId
+    epoch: int
+    is_lent: bool
 
 
 class Confirmed(Message, frozen=True, kw_only=True, tag="attempt.confirmed"):

@@ -1,0 +1,95 @@
+"""Real tasks that wait, on a worker with one slot."""
+
+import sys
+
+import pytest
+
+from tests.cluster.cluster import Cluster, running
+from titan.sdk import TitanJob
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+LENDS = """
+import asyncio, subprocess, sys
+from titan.sdk import AsyncClient, TitanJob, current
+me = current()
+client = me.client
+assert client.submit_job(TitanJob("run", command="true")).wait() == "COMPLETED"
+subprocess.run([sys.argv[1], "-m", "titan", "run", "--", "true"], check=True)
+
+async def several():
+    async with AsyncClient() as other:
+        runs = [await other.submit_job(TitanJob("one", command="true")) for _ in range(3)]
+        return await asyncio.gather(*(run.wait() for run in runs))
+
+assert asyncio.run(several()) == ["COMPLETED"] * 3
+me.wait_signal("go")
+client.store_put("went on", "yes")
+"""
+KEEPS = "from titan.sdk import current; current().client.wait_for('enough')"
+LEAVES = """
+from titan.errors import TimedOut
+from titan.sdk import TitanJob, current
+me = current()
+me.suspend_after(0)
+print("attempt", me.number)
+told = [me.step("pay", me.client.store_incr, "paid")]
+try:
+    me.wait_signal("go", timeout=0.2)
+except TimedOut:
+    told.append("nobody")
+me.sleep(2.5)
+me.submit(TitanJob("child", command="false", retries=0))
+told.append(me.client.wait_job("child"))
+told.append(me.client.wait_for("key"))
+told += [me.wait_signal("go").payload, me.wait_signal("go").payload]
+me.set_output(told)
+"""
+
+
+@pytest.fixture
+async def narrow(tmp_path):
+    made = Cluster(tmp_path / "cluster", masters=3, workers=1, slots=1)
+    async with running(made, has_failed=lambda: True) as ready:
+        yield ready
+
+
+async def until(cluster, run, name, reason):
+    return await cluster.wait_until(
+        lambda: cluster.client.get_job(name, run), lambda job: job.reason == reason, timeout_s=90
+    )
+
+
+async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(narrow):
+    client = narrow.client
+    task = TitanJob("task", script_content=LENDS, args=[sys.executable], retries=0)
+    run = await client.submit_job(task)
+    await until(narrow, run, "task", "waits for signal 'go'; its slot is lent")
+    other = await client.submit_job(
+        TitanJob("other", script_content=KEEPS, env={"TITAN_LEND": "0"})
+    )
+    await narrow.wait_until(other.status, lambda state: state == "RUNNING", timeout_s=30)
+    await run.signal("go")
+    await until(narrow, run, "task", "waits to get its slot back")
+    await narrow.kill_leader()
+    (worker,) = await client.list_workers()
+    assert (worker.running, worker.waiting, await client.store_get("went on")) == (1, 1, None)
+    await client.store_put("enough", "1")
+    assert await run.wait(60) == "COMPLETED"
+    assert (await client.get_job("task", run)).attempts == 1
+
+
+async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(narrow):
+    client = narrow.client
+    run = await client.submit_job(TitanJob("task", script_content=LEAVES, retries=0))
+    await until(narrow, run, "task", "suspended: waits for key 'key'")
+    await narrow.kill_leader()
+    await run.signal("go", "first")
+    await client.store_put("key", "then")
+    left = await until(narrow, run, "task", "suspended: waits for signal 'go'")
+    await client.store_put("key", "now")
+    await run.signal("go", "second")
+    assert await client.wait_job("task", run, 60) == "COMPLETED"
+    assert await run.get_output("task") == [1, "nobody", "FAILED", "then", "first", "second"]
+    assert {one.cause for one in left.history} == {"suspended"}
+    assert (await client.get_job("child", run)).attempts == 1

@@ -1,0 +1,1 @@
+"""Tasks that wait: they lend their slots, or leave their processes. See `docs/waiting.md`."""

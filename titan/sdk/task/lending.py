@@ -1,0 +1,154 @@
+"""While a task waits its slot is lent; it has it back before the waiting code goes on.
+
+All waits of one client share one loan. Other clients and processes of the attempt may take the slot back
+at any time: the cluster counts the returns, and whoever still waits lends again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import sys
+import time
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from titan.api.waits import CountReturns, LendSlot, RecallSlot, SuspendAttempt, Wait
+from titan.errors import Conflict, TitanError, UnknownOutcome
+from titan.ids import AttemptId
+from titan.limits import LEND_AGAIN_S, RESUMED_LOOK_S, SUSPENDED_MS_MAX, WAITS_MAX
+from titan.sdk.task.context import shared_by
+
+if TYPE_CHECKING:
+    from titan.sdk.task.waiting import Waiting
+    from titan.sdk.transport.session import ClientCore
+
+_BUSY: Final = 0.2  # of a core: a process whose other threads use more is working, not waiting
+_log = logging.getLogger(__name__)
+
+
+class Lender:
+    """The waits of one client in one attempt."""
+
+    def __init__(self, client: ClientCore, attempt: AttemptId) -> None:
+        self.attempt = attempt
+        self._client = client
+        self._shared = shared_by(attempt)
+        self._waits: dict[Waiting, None] = {}
+        self._task: asyncio.Task[None] | None = None
+        self._turn = asyncio.Lock()  # a recall must not overtake a loan that is on its way
+        self._is_lent = False
+
+    def begin(self, waiting: Waiting) -> None:
+        """One more wait."""
+        self._waits[waiting] = None
+        self._shared.waits.add(waiting)
+        self._start()
+
+    async def end(self, waiting: Waiting) -> None:
+        """The wait is over, in whatever way. Returns when the slot is the task's."""
+        del self._waits[waiting]
+        self._shared.waits.discard(waiting)
+        async with self._turn:
+            if self._task is not None:
+                self._task.cancel()
+                self._task = None
+            try:
+                if self._is_lent:
+                    await self._recall()
+            finally:
+                self._start()
+
+    def _start(self) -> None:
+        if self._task is None and self._waits:
+            self._task = self._client._beside(self._lend(), name=f"loan of {self.attempt}")
+
+    async def _recall(self) -> None:
+        with contextlib.suppress(Conflict):  # superseded: its next write says so
+            await self._returned(await self._client._write(RecallSlot(), attempt=self.attempt))
+        self._is_lent = False
+
+    async def _returned(self, times: int) -> None:
+        """Until the attempt has had its slot back so often, or has ended."""
+        counts = self._client._follow(CountReturns(attempt=self.attempt), int | None)  # type: ignore[arg-type]
+        async with contextlib.aclosing(counts):
+            async for count in counts:
+                if count is None or count >= times:
+                    return
+
+    async def _lend(self) -> None:
+        while self._waits:
+            if not await _is_idle_for(min(one.grace_s for one in self._waits)):
+                continue
+            try:
+                # Asked first: a write that masters cannot read yet is repeated until its deadline.
+                asked = CountReturns(attempt=self.attempt)
+                if await self._client._read(asked, int | None) is None:  # type: ignore[arg-type]
+                    return
+                await self._lend_once()
+            except TitanError as error:
+                _log.debug("the task waits with its slot: %s", error)
+                if not error.retryable:
+                    return  # a service, or a cluster that is older
+                await asyncio.sleep(LEND_AGAIN_S)
+
+    async def _lend_once(self) -> None:
+        """Until another part of the task has taken the slot back."""
+        await self._suspend_if_due()
+        async with self._turn:
+            if not self._waits:
+                return None
+            was_lent, self._is_lent = self._is_lent, True  # also when the answer is lost
+            try:
+                times = await self._client._write(
+                    LendSlot(waits=self._told()), attempt=self.attempt
+                )
+            except TitanError as error:
+                self._is_lent = was_lent or isinstance(error, UnknownOutcome)
+                raise
+        while True:
+            due_s = self._suspends_in_s()
+            try:
+                async with asyncio.timeout(None if due_s == math.inf else max(due_s, LEND_AGAIN_S)):
+                    return await self._returned(times + 1)
+            except TimeoutError:
+                await self._suspend_if_due()
+
+    def _told(self) -> tuple[Wait, ...]:
+        return tuple(one.what for one in islice(self._waits, WAITS_MAX))
+
+    def _suspends_in_s(self) -> float:
+        newest_s = max((one.began_s for one in self._waits), default=math.inf)
+        return newest_s + self._shared.suspend_after_s - time.monotonic()
+
+    async def _suspend_if_due(self) -> None:
+        """Only when these waits are all that the task does: a step under way would be paid for twice."""
+        async with self._turn:
+            is_all = len(self._shared.waits) == len(self._waits) <= WAITS_MAX
+            if self._suspends_in_s() > 0 or self._shared.doing or not is_all:
+                return
+            left_ms = min(one.left_s for one in self._waits) * 1000
+            if left_ms <= RESUMED_LOOK_S * 1000:
+                return  # it would be given as much again each time that it is resumed
+            within_ms = 0 if left_ms > SUSPENDED_MS_MAX else math.ceil(left_ms)
+            _flush()
+            command = SuspendAttempt(waits=self._told(), within_ms=within_ms)
+            if await self._client._write(command, attempt=self.attempt):
+                await (
+                    asyncio.Event().wait()
+                )  # with the turn, so that no wait ends before the process
+
+
+async def _is_idle_for(span_s: float) -> bool:
+    """A thread that watches a key beside one that computes gives nothing away."""
+    before_s = time.process_time() - time.thread_time()
+    await asyncio.sleep(span_s)
+    return time.process_time() - time.thread_time() - before_s < _BUSY * span_s
+
+
+def _flush() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError, AttributeError):  # closed or replaced
+            stream.flush()

@@ -1,0 +1,141 @@
+"""One wait of a client. Outside of tasks it is a time-out and nothing else.
+
+Inside of one it lends the slot (`lending.py`). In a task that may be suspended, and so runs again from its
+beginning, its deadline and its outcome are steps: the code finds each earlier wait as it left it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import time
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import msgspec
+
+from titan.api.waits import Wait
+from titan.limits import LEND_AFTER_JOBS_S, LEND_AFTER_LOCK_S, LEND_AFTER_S, RESUMED_LOOK_S
+from titan.sdk.task.context import identity, shared_by
+from titan.sdk.task.lending import Lender
+
+if TYPE_CHECKING:
+    from titan.api.effects import Effect
+    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.task.steps import Doing, Steps
+    from titan.sdk.transport.session import ClientCore
+
+_LENDS: Final = "TITAN_LEND"  # 1 from workers that can; a job that keeps its slot declares 0
+_NAME_CHARS: Final = 60
+
+
+class Waiting:
+    """A wait for `what`, which its owner keeps up to date. `is_known`: an earlier attempt got `value`."""
+
+    def __init__(self, what: Wait, timeout_s: float | None, lender: Lender | None) -> None:
+        self.what = what
+        self.began_s = time.monotonic()
+        self.is_known = False
+        self.value: Any = None
+        self._until_s = math.inf if timeout_s is None else self.began_s + timeout_s
+        self._lender = lender
+        self._step: tuple[Steps, Doing] | None = None
+
+    @property
+    def left_s(self) -> float:
+        """Until its time-out."""
+        return self._until_s - time.monotonic()
+
+    @property
+    def grace_s(self) -> float:
+        """How long it lasts before the slot is lent."""
+        if self.what.run:
+            return LEND_AFTER_JOBS_S
+        return LEND_AFTER_LOCK_S if self.what.lock else LEND_AFTER_S
+
+    def narrow(self, **fields: Any) -> None:
+        """Say what is still waited for."""
+        self.what = msgspec.structs.replace(self.what, **fields)
+
+    @contextlib.asynccontextmanager
+    async def lending(self) -> AsyncIterator[None]:
+        """The block does the waiting. Raises `TimeoutError`; getting the slot back does not count."""
+        if self._lender is not None:
+            self._lender.begin(self)
+        try:
+            try:
+                async with asyncio.timeout(None if self._until_s == math.inf else self.left_s):
+                    yield
+            finally:
+                if self._lender is not None:
+                    await self._lender.end(self)
+        except TimeoutError:
+            await self._record([])
+            raise
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether later attempts are to find its outcome."""
+        return self._step is not None
+
+    async def keep(self, value: Any, *, together: Effect | None = None) -> None:
+        """Leave an outcome for later attempts that they could not look up again."""
+        await self._record([value], together=together)
+
+    async def _record(self, outcome: list[Any], *, together: Effect | None = None) -> None:
+        if self._step is not None:
+            steps, doing = self._step
+            await steps.end(doing, outcome, together=together)
+
+    async def look_back(self, steps: Steps) -> None:
+        """Go on where earlier attempts were. Raises `TimeoutError` when one of them did."""
+        what, is_sleep = self.what, self.what == Wait()
+        name = "sleep" if is_sleep else f"wait for {what}"[:_NAME_CHARS]
+        doing = await steps.begin(name, wait, (what.run, str(what)), {})
+        if doing.is_known and not doing.value:
+            raise TimeoutError
+        if doing.is_known:
+            self.is_known, self.value = True, doing.value[0]
+            return
+        self._step = steps, doing
+        if self._until_s == math.inf:
+            return
+        deadline = await steps.begin(f"deadline of {name}", wait, (doing.key,), {})
+        if deadline.is_known:
+            # What came in time counts, however long the job has waited for a worker since.
+            left_s = max(deadline.value - time.time(), 0 if is_sleep else RESUMED_LOOK_S)
+            self._until_s = time.monotonic() + left_s
+        else:
+            await steps.end(deadline, time.time() + self.left_s)
+
+
+def wait() -> Any:
+    """Stands as the function of the steps that waits are. Its name is in their records."""
+
+
+class Waits:
+    """The waits of a client. A function's process is one attempt after the other."""
+
+    def __init__(self, client: ClientCore) -> None:
+        self._client = client
+        self._lender: Lender | None = None
+        self._steps: Steps | None = None
+
+    async def begin(self, what: Wait, timeout_s: float | None = None) -> Waiting:
+        """Raises `TimeoutError` when the same wait of an earlier attempt has."""
+        attempt = self._client._attempt
+        if not attempt or os.environ.get(_LENDS) != "1":
+            return Waiting(what, timeout_s, None)
+        if self._lender is None or self._lender.attempt != attempt:
+            self._lender, self._steps = Lender(self._client, attempt), None
+        waiting = Waiting(what, timeout_s, self._lender)
+        if shared_by(attempt).suspend_after_s < math.inf and not what.lock:
+            from titan.sdk.task.steps import Steps
+
+            self._steps = self._steps or Steps(
+                cast("AsyncClient", self._client), identity(), asked=shared_by(attempt).waited
+            )
+            await waiting.look_back(self._steps)
+        return waiting
