@@ -14,7 +14,7 @@ ONLY ?=
 REPEAT ?= 5
 BENCH_ARGS ?=
 
-.PHONY: help demo test fuzz sim mutants check format web wheel deb screenshots bench clean
+.PHONY: help compiled demo test fuzz sim mutants check format web wheel deb screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
@@ -46,10 +46,14 @@ $(STAMP): $(TITAN)
 	@$(INSTALL) -e '.[dev]'
 	@touch $@
 
-demo: $(TITAN)
+# Where Python may not write bytecode (PYTHONDONTWRITEBYTECODE), each process would compile Titan anew.
+compiled: $(TITAN)
+	@$(BIN)/python -m compileall -q titan titan_sdk
+
+demo: compiled
 	@$(BIN)/python examples/wordcount/demo.py
 
-test: $(STAMP)
+test: $(STAMP) compiled
 	$(BIN)/python -m pytest $(PYTEST_ARGS)
 
 fuzz: $(STAMP)
