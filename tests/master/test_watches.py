@@ -12,7 +12,7 @@ from titan.api.cluster import OpenEpoch
 from titan.api.commands import Entry, Proposal, encode_entry
 from titan.api.coordination import KvDelete, KvGet, KvPut, KvView
 from titan.api.jobs import JobView, ResultView
-from titan.api.runs import AddJobs, CancelRun, RunView, SubmitRun
+from titan.api.runs import AddJobs, CancelJob, CancelRun, RunView, SubmitRun
 from titan.api.workers import ListWorkers
 from titan.errors import NotFound, Unavailable, UserError
 from titan.ids import JobId, RunId
@@ -93,6 +93,19 @@ async def test_a_watcher_gets_everything_first_and_then_what_changed(log: Log) -
     assert {job.state for job in jobs_in(last)} == {"CANCELLED"}
     await asyncio.wait_for(watching, 5)
     assert not log.watches._runs
+
+
+async def test_who_waits_for_one_job_is_not_woken_by_the_others(log: Log) -> None:
+    log(SubmitRun(run=RUN, name="n", jobs=tuple(JobSpec(id=one, argv=(b"true",)) for one in "abc")))
+    pieces = Pieces()
+    watching = asyncio.create_task(log.watches.run(WatchRun(run=RUN, only=("b",)), pieces))
+    await pieces.next()
+    log(CancelJob(run=RUN, job="a"))
+    log(CancelJob(run=RUN, job="b"))
+    assert [job.id for job in jobs_in(await pieces.next())] == ["b"]
+    log(CancelJob(run=RUN, job="c"))
+    await asyncio.wait_for(watching, 5)
+    assert not log.watches._narrow
 
 
 async def test_a_run_that_is_over_is_told_once(log: Log) -> None:

@@ -276,7 +276,9 @@ class CallsApi(RunsApi):
         # What an earlier attempt has left may run again, which some masters do not know yet.
         is_new = not attempt_id(os.environ) or identity().number == 1
         results = few if is_new and len(few) <= RESULTS_WATCHED_MAX else ()
-        async with aclosing(self._watch_run(run, jobs=False, results=results)) as updates:
+        is_few = self._attempt and len(few) <= LIST_PAGE_MAX  # a task waits for a part of its run
+        updates = self._watch_run(run, jobs=False, results=results, only=few if is_few else None)
+        async with aclosing(updates):
             async for change, told in updates:
                 if any(state in change.run.jobs for state in _ENDED):
                     yield told, is_new

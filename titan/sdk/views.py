@@ -110,12 +110,17 @@ class ViewsApi(ClientCore):
                 yield change
 
     async def _watch_run(
-        self, run: object, *, jobs: bool, results: tuple[JobId, ...] = ()
+        self,
+        run: object,
+        *,
+        jobs: bool,
+        results: tuple[JobId, ...] = (),
+        only: tuple[JobId, ...] | None = None,
     ) -> AsyncGenerator[tuple[RunChange, list[ResultView]], None]:
         """The same, with how these few jobs stand as far as the master tells."""
         told: dict[JobId, JobView] = {}
         last: tuple[RunView, bytes] | None = None
-        request = WatchRun(run=RunId(str(run)), jobs=jobs, results=results)
+        request = WatchRun(run=RunId(str(run)), jobs=jobs, results=results, only=only)
         async for piece in self._transport.stream(lambda: request):
             update = decode(piece) if isinstance(piece, bytes) else None
             if not isinstance(update, RunUpdate):
@@ -124,7 +129,7 @@ class ViewsApi(ClientCore):
             listed = msgspec.msgpack.decode(update.jobs, type=list[JobView]) if update.jobs else []
             fresh = tuple(job for job in listed if told.get(job.id) != job)
             told.update((job.id, job) for job in fresh)
-            if fresh or (view, update.results) != last:
+            if fresh or only or (view, update.results) != last:
                 last = view, update.results
                 yield RunChange(view, fresh), _decode_results(update.results)
 
@@ -135,8 +140,9 @@ class ViewsApi(ClientCore):
         """
         try:
             waiting = await self._waits.begin(Wait(run=RunId(str(run))), timeout)
-            async with waiting.lending():
-                async for change in self.watch_run(run, jobs=False):
+            updates = self._watch_run(run, jobs=False, only=())
+            async with waiting.lending(), aclosing(updates):
+                async for change, _ in updates:
                     if change.run.over:
                         return change.run.state
                 return (await self.get_run(run)).state

@@ -46,6 +46,7 @@ class RunWatches:
         self._replica = replica
         self._admission = Admission(heard_ms_ago=heard_ms_ago)
         self._runs: dict[RunId, set[Watcher]] = {}
+        self._narrow: dict[tuple[RunId, str], set[Watcher]] = {}  # by job; "" for the run's end
         self.keys = KeyWatches(replica, self._admission)
         self.follows = QueryWatches(replica, self._admission)
         replica.listen(self._on_applied)
@@ -57,6 +58,8 @@ class RunWatches:
     def _on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
         self.keys.on_applied(index, events)
         self.follows.on_applied(events)
+        if self._narrow:
+            self._touch_narrow(events)
         for event in events:
             if isinstance(event, StateReplaced):
                 self._touch_all()
@@ -71,8 +74,24 @@ class RunWatches:
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch("", over=over)
 
+    def _touch_narrow(self, events: Sequence[AnyEvent]) -> None:
+        """Hundreds of tasks may wait in one run, each for jobs of its own."""
+        for event in events:
+            names: Sequence[str]
+            if isinstance(event, JobChanged):
+                names = (event.job,)
+            elif isinstance(event, JobsChanged):
+                names = event.jobs
+            elif isinstance(event, RunChanged) and event.over:
+                names = ("",)
+            else:
+                continue
+            for name in names:
+                for watcher in self._narrow.get((event.run, name), ()):
+                    watcher.touch(name, over=not name)
+
     def _touch_all(self) -> None:
-        for watchers in self._runs.values():
+        for watchers in (*self._runs.values(), *self._narrow.values()):
             for watcher in watchers:
                 watcher.touch("")
 
@@ -83,13 +102,13 @@ class RunWatches:
         if message.run not in self._replica.state.runs:
             raise NotFound(f"there is no run {message.run}")
         with self._admission.enter() as watcher:
-            self._runs.setdefault(message.run, set()).add(watcher)
-            try:
+            only, known = message.only, self._replica.state.runs[message.run].jobs
+            if only is None or len(only) > LIST_PAGE_MAX or any(one not in known for one in only):
+                listing = watcher.listed(self._runs, [message.run])
+            else:
+                listing = watcher.listed(self._narrow, {(message.run, one) for one in ("", *only)})
+            with listing:
                 await self._follow_run(message, channel, watcher)
-            finally:
-                self._runs[message.run].discard(watcher)
-                if not self._runs[message.run]:
-                    del self._runs[message.run]
         return Ok()
 
     async def _follow_run(self, message: WatchRun, channel: Stream, watcher: Watcher) -> None:

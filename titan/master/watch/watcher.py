@@ -6,12 +6,14 @@ A watcher that is slow gets fewer, larger updates, never an unbounded queue.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 from titan.errors import Unavailable
 from titan.limits import WATCHERS_PER_MASTER_MAX
 
+Topic = TypeVar("Topic")
 DEAF_CHECK_S = 1.0
 DEAF_MS = (
     3000  # a master that has heard no leader for so long ends its watches: they resume elsewhere
@@ -25,6 +27,19 @@ class Watcher:
         self.changed: dict[str, None] = {}
         self.over = asyncio.Event()
         self.wake = asyncio.Event()
+
+    @contextmanager
+    def listed(self, index: dict[Topic, set[Watcher]], topics: Collection[Topic]) -> Iterator[None]:
+        """Be found under each of the topics meanwhile."""
+        for topic in topics:
+            index.setdefault(topic, set()).add(self)
+        try:
+            yield
+        finally:
+            for topic in topics:
+                index[topic].discard(self)
+                if not index[topic]:
+                    del index[topic]
 
     def touch(self, ident: str, *, over: bool = False) -> None:
         """This has changed."""

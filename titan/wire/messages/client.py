@@ -87,6 +87,8 @@ class WatchRun(Message, frozen=True, kw_only=True, tag="watch.run"):
     run: RunId
     jobs: bool = True  # also tell which jobs changed
     results: tuple[JobId, ...] = ()  # of these few, how they stand; an older master does not tell
+    # Unless None, only changes of these jobs and the run's end are news; an older master tells of all.
+    only: tuple[JobId, ...] | None = None
 
 
 class RunUpdate(Message, frozen=True, kw_only=True, tag="run.update"):
