@@ -21,6 +21,7 @@ if __name__ == "__main__":
 import _signal  # type: ignore[import-not-found]
 import _socket
 import _thread
+import _weakref
 import gc
 import io
 import marshal
@@ -35,6 +36,7 @@ CONTROL_FD = 3
 BLANKS_MAX = 16  # descriptors in one message
 ORDER_BYTES_MAX = 1 << 16
 FD_BYTES = 4
+BLOCKS_MAX = 200_000  # of memory: with more, a look at every object is no shortcut
 
 
 # --- making blanks -----------------------------------------------------------------------------------
@@ -45,6 +47,8 @@ def serve() -> tuple[list[bytes], bytes, dict[bytes, bytes], dict[bytes, bytes],
     area, added = _start_area(), _added_by_start()
     control = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET, 0, CONTROL_FD)
     _practise()
+    _prepare_streams()
+    os.environ.clear()  # before its memory is written over
     gc.collect()
     gc.freeze()  # what is shared stays shared: the collections of jobs do not write to it
     if sys.hexversion < 0x030B0000:
@@ -59,7 +63,6 @@ def serve() -> tuple[list[bytes], bytes, dict[bytes, bytes], dict[bytes, bytes],
             order_fd = _make_blanks(control, fds)
             os.setsid()
             argv, cwd, env, log_fd = _wait_for_order(order_fd)
-            os.environ.clear()  # before its memory is written over
             _show_as(area, argv, env)
             return argv, cwd, env, added, log_fd
         for fd in fds:
@@ -74,6 +77,15 @@ def _practise() -> None:
     The first `compile` of a process makes about a hundred types for syntax trees.
     """
     exec(compile("", "", "exec"), {})  # noqa: S102 - nothing
+
+
+def _prepare_streams() -> None:
+    """Make the streams once, over what can seek as the log of most jobs can."""
+    own_stderr = os.dup(2)
+    os.dup2(1, 2)
+    _make_streams()
+    os.dup2(own_stderr, 2)
+    os.close(own_stderr)
 
 
 def _make_blanks(control: _socket.socket, fds: list[int]) -> int:
@@ -150,10 +162,14 @@ def become(argv: list[bytes], cwd: bytes, env: dict[bytes, bytes], log_fd: int) 
     words = [os.fsdecode(word) for word in argv]
     sys.orig_argv = words
     sys.argv = words[1:]
-    folder = os.path.dirname(os.path.realpath(words[1]))  # noqa: PTH120 - pathlib costs each fork
-    sys.path.insert(0, folder)
+    if not STREAMS[1]().write_through or not stat.S_ISREG(os.fstat(1).st_mode):
+        _make_streams()
+
+
+def _make_streams() -> None:
     for fd, stream_name in enumerate(("stdin", "stdout", "stderr")):
         stream = _stream(fd)
+        STREAMS[fd] = _weakref.ref(stream)
         setattr(sys, stream_name, stream)
         setattr(sys, f"__{stream_name}__", stream)
 
@@ -178,15 +194,32 @@ def _stream(fd: int) -> Any:
     return stream
 
 
-def compiled(path: str) -> Any:
-    """The script's code, or None when only the interpreter itself can say what is wrong with it."""
+def _read(path: str) -> tuple[bytes, str]:
+    """A script's text and the folder where it really lies. Raises `OSError`.
+
+    By system calls alone: each layer of Python above them is pages that a fork has to copy.
+    """
+    fd = os.open(path, os.O_RDONLY)
     try:
-        with open(path, "rb") as file:
-            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                return None
-            source = file.read()
+        seen = os.fstat(fd)
+        if not stat.S_ISREG(seen.st_mode):
+            raise OSError("no regular file")
+        source = os.read(fd, seen.st_size + 1)
+        if len(source) != seen.st_size:
+            raise OSError("not read at once")
+        return source, os.readlink(f"/proc/self/fd/{fd}").rpartition("/")[0] or "/"  # noqa: PTH115
+    finally:
+        os.close(fd)
+
+
+def load(path: str) -> Any:
+    """The script's code, with its folder first in `sys.path`; None when only the interpreter itself can
+    say what is wrong with it."""
+    try:
+        source, folder = _read(path)
     except OSError:
         return None
+    sys.path.insert(0, folder)
     stderr, sys.stderr = sys.stderr, (said := io.StringIO())
     try:
         code = compile(source, path, "exec", dont_inherit=True)
@@ -231,23 +264,67 @@ class _End:
         leave(self.code)
 
 
-def shorten_end(code: int) -> None:
+def _is_finalized(one: Any) -> bool:
+    """Whether the end of an object runs code that could be noticed."""
+    kind = type(one)
+    if kind in PLAIN:
+        return False
+    if kind in FILES:
+        return not one.closed
+    if issubclass(kind, _weakref.ref):
+        callback = one.__callback__
+        is_of_abc = type(callback) is type(len) and callback.__name__ == "_destroy"  # its caches
+        return callback is not None and not is_of_abc
+    return kind in PROXIES or any("__del__" in base.__dict__ for base in kind.__mro__)
+
+
+def _needs_interpreters_end(made: list[str]) -> bool:
+    """Whether anything would happen in it but the freeing of memory. `made`: the job's modules."""
+    if "atexit" in sys.modules or "threading" in sys.modules or sys.gettrace() or sys.getprofile():
+        return True
+    if sys.stdout is not STREAMS[1]() or sys.stderr is not STREAMS[2]() or not STREAMS[2]().write_through:
+        return True
+    if any(_library_of(name) for name in made) or sys.getallocatedblocks() > BLOCKS_MAX:
+        return True
+    objects = gc.get_objects()  # the job's alone, unless it has frozen some itself
+    try:
+        return not any(one is ARGV for one in objects) or any(map(_is_finalized, objects))
+    except (ValueError, TypeError):  # a file that was detached, a class without a hash
+        return True
+
+
+def _modules_of_job() -> list[str]:
+    """In the order of their import. A look at each name would write to the page that it lies on."""
+    if len(sys.modules) == len(INHERITED) and next(reversed(sys.modules)) is LAST_INHERITED:
+        return ["__main__"]
+    return [name for name in sys.modules if name == "__main__" or name not in INHERITED]
+
+
+def _library_of(module: str) -> str:
+    """The file of an extension module; "" for any other."""
+    file = getattr(sys.modules[module], "__dict__", {}).get("__file__")
+    return file if isinstance(file, str) and file.endswith(".so") else ""
+
+
+def shorten_end(code: int, *, is_silent: bool) -> None:
     """Let the interpreter stop when everything of the job is gone: what is left is as it was before.
 
     Taking apart modules that the job has not touched writes to half of the shared memory. They are
     taken apart from the last to the first, so the end goes between theirs and the job's. Only where
     nothing can hang on the rest: no buffered stream, no thread, no foreign library with an exit of
-    its own.
+    its own. Where nothing hangs on the job's objects either, and there is no traceback to print
+    (`is_silent`), the process ends here.
     """
     modules, stdout = sys.modules, sys.__stdout__
     if _thread._count() or type(modules) is not dict or not (stdout and stdout.write_through):
         return
-    mine = [name for name in modules if name == "__main__" or name not in INHERITED]
+    mine = _modules_of_job()
     for name in mine:
-        file = getattr(modules[name], "__dict__", {}).get("__file__") or ""
-        is_library = isinstance(file, str) and file.endswith(".so")
-        if name == "_ctypes" or (is_library and not file.startswith(LIBRARIES)):
+        library = _library_of(name)
+        if name == "_ctypes" or (library and not library.startswith(LIBRARIES)):
             return
+    if is_silent and not _needs_interpreters_end(mine):
+        os._exit(code)
     taken = [(name, modules.pop(name)) for name in mine]
     KEPT.end = _End(code)
     modules[KEPT.__name__] = KEPT
@@ -264,13 +341,18 @@ def exit_code(error: BaseException) -> int:
 
 
 INHERITED = frozenset(sys.modules)
+LAST_INHERITED = next(reversed(sys.modules))
+PLAIN = frozenset((dict, list, tuple, type(serve), type(sys)))
+FILES = (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter, io.BufferedRandom, io.FileIO)
+PROXIES = (_weakref.ProxyType, _weakref.CallableProxyType)
+STREAMS: dict[int, Any] = {}  # as the job got them; weakly, since their end is their last flush
 LIBRARIES = os.__file__.rpartition("/")[0] + "/lib-dynload/"
 KEPT: Any = type(sys)("titan_end")
 
 if __name__ == "__main__":
     ARGV, CWD, ENV, ADDED, LOG_FD = serve()
     become(ARGV, CWD, {**ENV, **ADDED}, LOG_FD)
-    CODE = compiled(sys.argv[0])
+    CODE = load(sys.argv[0])
     if CODE is None:
         exec_plainly(ARGV, ENV)
     make_main(sys.argv[0])
@@ -280,9 +362,9 @@ if __name__ == "__main__":
         if error.__traceback__ is not None:
             error.__traceback__ = error.__traceback__.tb_next
         if (status := exit_code(error)) >= 0:
-            shorten_end(status)
+            shorten_end(status, is_silent=isinstance(error, SystemExit))
         raise
     # The interpreter takes these back before it runs what `atexit` holds.
     sys.modules["__main__"].__dict__.pop("__file__", None)
     sys.modules["__main__"].__dict__.pop("__cached__", None)
-    shorten_end(0)
+    shorten_end(0, is_silent=True)
