@@ -64,6 +64,7 @@ from titan.exec.logs.reader import serve_log
 from titan.exec.logs.shipping import LogShipper
 from titan.exec.logs.store import LogStore
 from titan.exec.runner import Runner, RunnerContext
+from titan.exec.standby import Standby
 from titan.exec.warden.client import kill_leftovers
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.pool import WorkspacePool
@@ -252,6 +253,7 @@ class Worker:
         self._offered = (*config.offered, *techniques.offered())
         self._open_files()
         self._open_runner(techniques)
+        self._standby = Standby(self._core, self._runner)
         if self._user is not None:
             self._user.open_folder(data.root)
             os.umask(0o077)  # of what this process writes from now on; jobs have their own
@@ -332,6 +334,7 @@ class Worker:
                 cards=self._cards,
             ),
             on_warden_lost=self._on_warden_lost,
+            on_passing_stopped=self._on_passing_stopped,
             on_health=self._on_health,
             on_unfit=self._restore_folders,
             on_broken=self._on_broken,
@@ -361,6 +364,10 @@ class Worker:
         self._fatal = Fatal("the warden died, so its processes were killed and this worker leaves")
         self._over.set()
 
+    def _on_passing_stopped(self) -> None:
+        for message in self._standby.passing_stopped():
+            self._feed(message)
+
     def _restore_folders(self) -> None:
         """Something could not be started for want of a folder or of room: begin with what is there."""
         self._skeleton.restore()
@@ -385,8 +392,9 @@ class Worker:
         self._is_feeding = True
         try:
             while self._events:
-                for instruction in self._core.handle(self._events.popleft(), now_ms=_now_ms()):
+                for instruction in self._standby.handle(self._events.popleft(), now_ms=_now_ms()):
                     self._carry_out(instruction)
+            self._standby.fill()
         except Exception as error:  # half-done instructions are no state to go on from
             log.exception("the worker cannot go on")
             self._fatal = error
@@ -527,8 +535,8 @@ class Worker:
 
     async def _wait_for_log(self, attempt: AttemptId) -> None:
         """A follower may ask before the attempt has been started."""
-        while self._core.phase(attempt) in (Phase.QUEUED, Phase.STARTING):
-            if self._logs.is_running(attempt):
+        while (phase := self._core.phase(attempt)) in (Phase.QUEUED, Phase.STARTING):
+            if phase is Phase.STARTING and self._logs.is_running(attempt):
                 return
             await asyncio.sleep(_TICK_S)
 

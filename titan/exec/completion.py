@@ -69,6 +69,11 @@ class Completion:
         self._looks.add(task)
         task.add_done_callback(self._looks.discard)
 
+    @property
+    def is_storing(self) -> bool:
+        """Whether any attempt waits for its files to be stored."""
+        return bool(self._storing)
+
     def give_up(self, attempt: AttemptId) -> None:
         """Stop storing what it has left, if that is being done."""
         if (task := self._storing.get(attempt)) is not None:

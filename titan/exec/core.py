@@ -27,6 +27,7 @@ from titan.exec.core_events import (
     Report,
     Rest,
     Send,
+    SlotPassed,
     Start,
     StartFailed,
     Stop,
@@ -98,6 +99,7 @@ class WorkerCore:
             ProcessStarted: self._on_started,
             StartFailed: self._on_start_failed,
             ProcessEnded: self._on_ended,
+            SlotPassed: self._on_slot_passed,
             OutputTooLarge: self._on_output_too_large,
             UnhealthyTooLong: self._on_hopeless,
             Terminated: self._on_terminated,
@@ -126,6 +128,11 @@ class WorkerCore:
     def slots_taken(self) -> int:
         """By attempts that have, or are about to have, a process."""
         return sum(attempt.slots for attempt in self._live.values())
+
+    @property
+    def queued(self) -> Iterable[Attempt]:
+        """What waits for slots, in the order in which it will start."""
+        return self._queue.values()
 
     def holds(self) -> tuple[AttemptId, ...]:
         """Every attempt that this worker answers for: queued, live, or with an unconfirmed result."""
@@ -350,6 +357,9 @@ class WorkerCore:
             artifacts=event.artifacts if not cause else None,
         )
         self._finish(attempt, result)
+
+    def _on_slot_passed(self, event: SlotPassed) -> None:
+        self._live[event.attempt].slots = 0  # it may stay a while, to store a large output
 
     def _on_output_too_large(self, event: OutputTooLarge) -> None:
         attempt = self._live.get(event.attempt)

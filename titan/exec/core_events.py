@@ -72,6 +72,13 @@ class ProcessEnded:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class SlotPassed:
+    """The attempt's process is over, and the warden has given its slot to the head of the queue."""
+
+    attempt: AttemptId
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class OutputTooLarge:
     """The attempt has printed more than it may."""
 
@@ -111,6 +118,7 @@ Event = (
     | ProcessStarted
     | StartFailed
     | ProcessEnded
+    | SlotPassed
     | OutputTooLarge
     | UnhealthyTooLong
     | Terminated

@@ -23,6 +23,7 @@ from titan.exec.core_events import (
     Event,
     ProcessEnded,
     ProcessStarted,
+    SlotPassed,
     StartFailed,
     Terminated,
 )
@@ -49,6 +50,7 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.spec import gpu_shares
 from titan.wire.log_streams import MARKS
 from titan.wire.messages import RunAttempt, ServiceHealth
 
@@ -57,6 +59,7 @@ log = logging.getLogger(__name__)
 _IN_BACKGROUND: Final = (
     "it went to the background, where nothing outlives it; run it in the foreground"
 )
+_CARDS: Final = frozenset((gpu_shares.GPUS, gpu_shares.MILLI, gpu_shares.MEMORY))
 _OF_THE_MACHINE: Final = (errors.EAGAIN, errors.EMFILE, errors.ENFILE, errors.ENOMEM, errors.ENOSPC)
 
 
@@ -88,6 +91,7 @@ class Runner:
         context: RunnerContext,
         isolation: Isolation,
         on_warden_lost: Callable[[], None],
+        on_passing_stopped: Callable[[], None],
         on_health: Callable[[ServiceHealth], None],
         on_unfit: Callable[[], None],
         on_broken: Callable[[BaseException], None],
@@ -99,6 +103,7 @@ class Runner:
         self._shipper = shipper
         self._around = context
         self._on_warden_lost = on_warden_lost
+        self._on_passing_stopped = on_passing_stopped
         self._on_unfit = on_unfit
         self._held: dict[AttemptId, tuple[RunAttempt, Workspace]] = {}
         self._files: dict[AttemptId, Path] = {}  # where their output goes
@@ -106,6 +111,7 @@ class Runner:
         self._signalled: set[AttemptId] = set()
         self._in_background: set[AttemptId] = set()  # services that left processes behind
         self._preparing: dict[AttemptId, asyncio.Task[None]] = {}
+        self._unprepared = AttemptId(0)  # the last that could not be prepared for standby
         self.started: list[AttemptId] = []  # since the last heartbeat took them
         self._warden = WardenClient(self)
         self._tools = HelperPrograms(
@@ -194,10 +200,7 @@ class Runner:
             except Exception as error:
                 self._not_prepared(order.attempt, error)
             return
-        takes_time = self._isolation.takes_time(order.spec) or self._transfers.needs_preparing(
-            order
-        )
-        if not order.port and not takes_time and self._workspaces.is_ready(order.bundle):
+        if not self._takes_time(order) and self._workspaces.is_ready(order.bundle):
             self._make_and_spawn(order)
             return
         task = asyncio.create_task(self._prepare(order), name=f"prepare attempt {order.attempt}")
@@ -251,7 +254,50 @@ class Runner:
         """What has been told of the services that run."""
         return self._care.health
 
+    # --- standby: see `StandbyOrders` ---------------------------------------------------------
+
+    def stand_by(self, order: RunAttempt) -> bool:
+        """Only a process that needs nothing but a slot and a folder waits in the warden."""
+        spec = order.spec
+        if spec.call is not None or spec.artifacts_out or _CARDS & spec.resources.keys():
+            return False
+        if self._takes_time(order) or self._ends.is_storing or order.attempt == self._unprepared:
+            return False
+        if not self._workspaces.is_ready(order.bundle):
+            self._workspaces.fill_spare(order.bundle)
+            return False
+        try:
+            workspace = self._make(order)
+            self._hand_over(order, workspace)
+            self._spawn(order, workspace, is_standby=True)
+        except Exception:  # it is tried again in its turn, and then the reason is told
+            self._unprepared = order.attempt
+            self.withdraw(order.attempt)
+            return False
+        return True
+
+    def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
+        """Start it, unless a slot was passed to it already."""
+        self._warden.release(attempt, passes_slot=passes_slot)
+
+    def withdraw(self, attempt: AttemptId) -> None:
+        """Undo `stand_by`."""
+        self._warden.withdraw(attempt)
+        with contained(attempt, doing="the removal"):
+            self._logs.abandon(attempt)
+            self._clean_up(attempt)
+
+    def stop_passing(self) -> None:
+        """Let no job that runs now pass its slot on."""
+        self._warden.stop_passing()
+
     # --- preparing ----------------------------------------------------------------------------
+
+    def _takes_time(self, order: RunAttempt) -> bool:
+        """Whether more than its folder has to be waited for."""
+        if order.port or self._isolation.takes_time(order.spec):
+            return True
+        return self._transfers.needs_preparing(order)
 
     def _make_and_spawn(self, order: RunAttempt) -> None:
         try:
@@ -313,7 +359,7 @@ class Runner:
         if (user := self._user_of(order)) is not None:
             user.hand_over(workspace, order.attempt)
 
-    def _spawn(self, order: RunAttempt, workspace: Workspace) -> None:
+    def _spawn(self, order: RunAttempt, workspace: Workspace, *, is_standby: bool = False) -> None:
         env = self._env(order, workspace)
         self._transfers.starts(order, workspace)
         if order.spec.call is not None:
@@ -325,7 +371,7 @@ class Runner:
         launch = self._isolation.launch(order, workspace, env=env)
         if self._isolation.needs_look(order.attempt):
             self._warden.set_farewell(*self._isolation.farewell())
-        how = dict(launch.how)
+        how = dict(launch.how, is_standby=is_standby)
         if order.spec.type == "service":
             how["is_service"] = True
         if order.spec.tells_files:
@@ -464,6 +510,14 @@ class Runner:
         with contained(end.attempt, doing="the removal"):
             self._clean_up(end.attempt, log_bytes=end.log_bytes)
         self._feed(end)
+
+    def on_slot_passed(self, attempt: AttemptId) -> None:
+        """The first order on standby starts in its place."""
+        self._feed(SlotPassed(attempt=attempt))
+
+    def on_passing_stopped(self) -> None:
+        """Nothing starts without an order any more."""
+        self._on_passing_stopped()
 
     def on_background(self, attempt: AttemptId) -> None:
         """A service has gone to the background, or has crashed beside its helpers."""

@@ -107,6 +107,12 @@ class LogStore:
         self._make_room()
         return running.at
 
+    def abandon(self, attempt: AttemptId) -> None:
+        """Undo `begin`: no process was started."""
+        running = self._running.pop(attempt, None)
+        if running is not None:
+            running.at.unlink(missing_ok=True)
+
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
         self._folders.clear()

@@ -61,6 +61,12 @@ class WardenListener(Protocol):
         `cpu_us` is of all its processes, `memory_kb` the most that one of them had.
         """
 
+    def on_slot_passed(self, attempt: AttemptId) -> None:
+        """The first order on standby starts in its place; its end is told next."""
+
+    def on_passing_stopped(self) -> None:
+        """The answer to `stop_passing`."""
+
     def on_background(self, attempt: AttemptId) -> None:
         """The main process of a service has ended, and others of it run: they are killed next."""
 
@@ -143,6 +149,18 @@ class WardenClient:
     ) -> None:
         """The same for a Python and its script."""
         self.spawn(attempt, argv=argv, cwd=cwd, env=env, log=log, how={"is_script": True})
+
+    def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
+        """Start what was ordered with `is_standby`, unless a slot was passed to it already."""
+        self._order("release", attempt, passes_slot)
+
+    def withdraw(self, attempt: AttemptId) -> None:
+        """Forget such an order."""
+        self._order("withdraw", attempt)
+
+    def stop_passing(self) -> None:
+        """Let no job that runs now pass its slot on."""
+        self._order("stop passing")
 
     def set_farewell(self, argv: Sequence[bytes], env: Mapping[bytes, bytes]) -> None:
         """What the warden runs last, when everything is dead, however this worker ends."""
@@ -251,6 +269,10 @@ class WardenClient:
                     cpu_us=cpu_us,
                     memory_kb=memory_kb,
                 )
+            case ("passed", attempt):
+                self._reports.on_slot_passed(attempt)
+            case ("passing stopped",):
+                self._reports.on_passing_stopped()
             case ("background", attempt):
                 self._reports.on_background(attempt)
             case ("terminated",):

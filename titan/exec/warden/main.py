@@ -30,6 +30,7 @@ from titan.exec.warden.masking import MaskedLog
 from titan.exec.warden.process_table import JobProcess, ProcessTable
 from titan.exec.warden.signals import kill, kill_group
 from titan.exec.warden.spawn import SpawnOrder, give, spawn
+from titan.exec.warden.standby_queue import StandbyQueue
 from titan.exec.warden.warm_pool import Server, WarmPool, WarmProcess
 
 _SHUTDOWN_PATIENCE_S = 10.0  # a process in an uninterruptible wait cannot be killed by anyone
@@ -56,6 +57,8 @@ class Warden:
         self._poll = select.poll()
         self._warm = WarmPool(self._poll, null_fd=self._null)
         self._jobs = ProcessTable()
+        self._standby = StandbyQueue()
+        self._successors: deque[SpawnOrder] = deque()  # started once the ended are swept away
         self._masked: dict[int, MaskedLog] = {}  # by the descriptor that is read
         self._inbox = bytearray()
         self._outbox = bytearray()
@@ -85,6 +88,8 @@ class Warden:
                 else:
                     self._hear_warm(fd)
             self._reap()
+            while self._successors and not self._is_over:
+                self._start(self._successors.popleft())
             self._flush()
             if os.getppid() != self._parent:
                 self._is_over = True
@@ -97,6 +102,7 @@ class Warden:
         """
         if signal.SIGTERM in signals and os.getppid() == self._parent:
             self._say("terminated")
+            self._standby.stop_passing()
             for job in self._jobs.by_pid.values():
                 job.is_asked = True
 
@@ -121,7 +127,16 @@ class Warden:
         match frame:
             case ("spawn", key, argv, cwd, env, log, how):
                 door = self._doors.popleft() if how.get("has_door") else -1
-                self._start(SpawnOrder(key, argv, cwd, env, log, how=how, door=door))
+                take = self._standby.add if how.get("is_standby") else self._start
+                take(SpawnOrder(key, argv, cwd, env, log, how=how, door=door))
+            case ("release", key, passes_slot):
+                if (order := self._standby.take(key, passes_slot=passes_slot)) is not None:
+                    self._start(order)
+            case ("withdraw", key):
+                self._standby.take(key)
+            case ("stop passing",):
+                self._standby.stop_passing()
+                self._say("passing stopped")
             case ("signal", key, signum):
                 self._signal(key, signum)
             case ("farewell", argv, env):
@@ -174,7 +189,7 @@ class Warden:
             if blank is not None:
                 blank.dismiss()
             order.close_door()
-            self._say("failed", order.key, error.errno, f"cannot open the log: {error.strerror}")
+            self._failed(order, error.errno, f"cannot open the log: {error.strerror}")
             return
         started_ns = time.monotonic_ns()
         try:
@@ -185,7 +200,7 @@ class Warden:
         except (OSError, ValueError) as error:
             for pipe in pipes:
                 pipe.close()
-            self._say("failed", order.key, getattr(error, "errno", None) or 0, str(error))
+            self._failed(order, getattr(error, "errno", None) or 0, str(error))
             return
         finally:
             for fd in {log_fd, err_fd}:
@@ -198,6 +213,10 @@ class Warden:
             self._poll.register(pipe.source, select.POLLIN)
         self._jobs.add(job)
         self._say("started", order.key, pid, is_warm)
+
+    def _failed(self, order: SpawnOrder, errno: int | None, text: str) -> None:
+        self._standby.job_ended(order.key, has_succeeded=False)
+        self._say("failed", order.key, errno, text)
 
     def _pump(self, fd: int) -> None:
         if not self._masked[fd].pump():
@@ -285,6 +304,10 @@ class Warden:
             pipe.close()
         log_bytes = _size(job.log)
         code = code if code >= 0 else 128 - code
+        successor = self._standby.job_ended(job.key, has_succeeded=not code and not job.is_asked)
+        if successor is not None:
+            self._successors.append(successor)
+            self._say("passed", job.key)
         self._say("exited", job.key, code, duration_us, log_bytes, job.cpu_us, job.memory_kb)
 
     def _signal(self, key: int, signum: int) -> None:

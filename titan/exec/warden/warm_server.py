@@ -282,7 +282,11 @@ def _needs_interpreters_end(made: list[str]) -> bool:
     """Whether anything would happen in it but the freeing of memory. `made`: the job's modules."""
     if "atexit" in sys.modules or "threading" in sys.modules or sys.gettrace() or sys.getprofile():
         return True
-    if sys.stdout is not STREAMS[1]() or sys.stderr is not STREAMS[2]() or not STREAMS[2]().write_through:
+    if (
+        sys.stdout is not STREAMS[1]()
+        or sys.stderr is not STREAMS[2]()
+        or not STREAMS[2]().write_through
+    ):
         return True
     if any(_library_of(name) for name in made) or sys.getallocatedblocks() > BLOCKS_MAX:
         return True

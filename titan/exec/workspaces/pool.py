@@ -9,10 +9,12 @@ in doubt it is removed.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any, Final
 
+from titan.errors import TitanError
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
 from titan.exec.workspaces.plain_paths import PlainPaths
@@ -36,6 +38,7 @@ class WorkspacePool:
         self._bundles = bundles
         self._free: list[Workspace] = []  # the one that was used last is at the end
         self._made = 0
+        self._spare: asyncio.Task[None] | None = None
         self._leaving: set[asyncio.Task[None]] = set()
         remove_tree(root)
         root.mkdir(parents=True, exist_ok=True)
@@ -71,6 +74,22 @@ class WorkspacePool:
                 await asyncio.wait({copying})  # the folder is removed next: let the thread leave it
                 raise
 
+    def fill_spare(self, bundle: Digest) -> None:
+        """Begin to fill one more, for an attempt that is queued; of small bundles that are here."""
+        is_filling = self._spare is not None and not self._spare.done()
+        if not is_filling and self._bundles.size_of(bundle) in range(1, WORKSPACE_KEPT_BYTES_MAX):
+            self._spare = asyncio.create_task(self._fill_spare(bundle), name="spare workspace")
+
+    async def _fill_spare(self, bundle: Digest) -> None:
+        with contextlib.suppress(TitanError, OSError):  # the attempt meets the same, and tells it
+            workspace = self.take()
+            try:
+                await self.fill(workspace, bundle)
+            except (TitanError, OSError):
+                await asyncio.to_thread(workspace.remove)
+            else:
+                self._keep(workspace)
+
     def give_back(self, workspace: Workspace) -> None:
         """Its attempt is over: keep it for another, or have it removed."""
         if workspace.is_pristine():
@@ -83,7 +102,9 @@ class WorkspacePool:
         self._free = [one for one in self._free if one.cwd.is_dir() and one.tmp.is_dir()]
 
     async def close(self) -> None:
-        """Wait for what is being removed."""
+        """Wait for what is being filled or removed."""
+        if self._spare is not None:
+            await asyncio.wait({self._spare})
         await asyncio.gather(*self._leaving, return_exceptions=True)
         self.told.close()
 
