@@ -2,13 +2,15 @@
 
 Each has a connection of its own, registers, beats and reconnects by the worker's own session; only there is
 no process to start: every attempt has ended as soon as it is ordered. What is left is what the masters
-can do. Ends with its standard input.
+can do. With a fourth argument, `hold`, attempts last until a line comes on standard input. Ends with its
+standard input.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import sys
 from pathlib import Path
 
@@ -29,6 +31,7 @@ from titan.wire.messages import (
     Registered,
     RunAttempt,
 )
+from titan.wire.room import make_room
 
 TOOK_US = 1000  # what every attempt says that it took
 
@@ -36,12 +39,13 @@ TOOK_US = 1000  # what every attempt says that it took
 class AnsweringWorker:
     """One worker. What it has told is kept until it is confirmed, as in a worker's outbox."""
 
-    def __init__(self, masters: tuple[str, ...], *, slots: int, number: int) -> None:
+    def __init__(self, masters: tuple[str, ...], *, slots: int, number: int, holds: bool) -> None:
         self._id = WorkerId(new_worker_id())
         self._slots = slots
         self._name = f"answering-{number}"
         self._epoch = 0
         self._told: dict[AttemptId, AttemptEnded] = {}
+        self._holds = holds
         config = WorkerConfig(masters=masters, data_dir=Path(), slots=slots)
         hello = Hello(role=ROLE_WORKER, id=self._id, incarnation=1)
         self.session = LeaderSession(self, config=config, hello=hello)
@@ -64,6 +68,12 @@ class AnsweringWorker:
 
     def on_registered(self, registered: Registered) -> None:
         self._epoch = registered.epoch
+        if not self._holds:
+            self.release()
+
+    def release(self) -> None:
+        """Tell every result, and those to come at once."""
+        self._holds = False
         for ended in list(self._told.values()):
             self.session.send(ended)
 
@@ -71,7 +81,8 @@ class AnsweringWorker:
         if isinstance(message, RunAttempt):
             ended = AttemptEnded(attempt=message.attempt, exit_code=0, duration_us=TOOK_US)
             self._told[message.attempt] = ended
-            self.session.send(ended)
+            if not self._holds:
+                self.session.send(ended)
         elif isinstance(message, Confirmed):
             for attempt in message.attempts:
                 self._told.pop(attempt, None)
@@ -80,11 +91,18 @@ class AnsweringWorker:
         raise AssertionError("nobody asks for logs of jobs that print nothing")
 
 
-async def serve(masters: tuple[str, ...], *, count: int, slots: int) -> None:
+async def _obey(workers: list[AnsweringWorker]) -> None:
+    while await asyncio.to_thread(sys.stdin.readline):
+        for one in workers:
+            one.release()
+            await asyncio.sleep(0)
+
+
+async def serve(masters: tuple[str, ...], *, count: int, slots: int, holds: bool) -> None:
     """Until standard input ends."""
-    workers = [AnsweringWorker(masters, slots=slots, number=n) for n in range(count)]
+    workers = [AnsweringWorker(masters, slots=slots, number=n, holds=holds) for n in range(count)]
     tasks = [asyncio.create_task(one.session.run(), name=one._name) for one in workers]
-    ended = asyncio.create_task(asyncio.to_thread(sys.stdin.read), name="stdin")
+    ended = asyncio.create_task(_obey(workers), name="stdin")
     await asyncio.wait([*tasks, ended], return_when=asyncio.FIRST_COMPLETED)
     for one in workers:
         one.session.close()
@@ -94,5 +112,12 @@ async def serve(masters: tuple[str, ...], *, count: int, slots: int) -> None:
             await task
 
 
+def main(masters: str, count: str, slots: str, mode: str = "") -> None:
+    make_room()
+    gc.disable()  # real workers do not all stand still at once
+    addresses = tuple(masters.split(","))
+    uvloop.run(serve(addresses, count=int(count), slots=int(slots), holds=mode == "hold"))
+
+
 if __name__ == "__main__":
-    uvloop.run(serve(tuple(sys.argv[1].split(",")), count=int(sys.argv[2]), slots=int(sys.argv[3])))
+    main(*sys.argv[1:])

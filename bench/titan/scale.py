@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -40,9 +41,12 @@ def resident_bytes(pid: int) -> int:
 
 
 def metric(cluster: BenchCluster, name: str) -> list[float]:
-    """What each master that is alive says of itself."""
-    alive = [one for one in cluster.local.masters if one.is_alive]
-    return [rows_of(one)[name] for one in alive]
+    """What each master that listens says of itself."""
+    found = []
+    for master in cluster.local.masters:
+        with contextlib.suppress(OSError):  # it is dead, or starts
+            found.append(rows_of(master).get(name, 0.0))
+    return found
 
 
 def rows_of(master: Member) -> dict[str, float]:
@@ -81,18 +85,19 @@ class Standstills:
         for kind in ("lag", "busy"):
             name = f"titan_loop_{kind}_recent_max_ms"
             longest = await asyncio.to_thread(metric, self._cluster, name)
-            self.longest_ms[kind, phase] = max(self.longest_ms.get((kind, phase), 0.0), *longest)
+            self.longest_ms[kind, phase] = max([self.longest_ms.get((kind, phase), 0.0), *longest])
 
 
 @contextlib.asynccontextmanager
-async def answering(addresses: tuple[str, ...], *, count: int = WORKERS) -> AsyncIterator[None]:
-    """The workers, in a process of their own."""
-    arguments = [",".join(addresses), str(count), str(SLOTS)]
+async def answering(addresses: tuple[str, ...], *, count: int = WORKERS, holds: bool = False) -> AsyncIterator[Callable[[], None]]:
+    """The workers, in a process of their own. With `holds` no attempt ends before the answer is called."""
+    arguments = [",".join(addresses), str(count), str(SLOTS), "hold" if holds else ""]
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "bench.titan.answering", *arguments, stdin=subprocess.PIPE
     )
+    assert process.stdin is not None
     try:
-        yield
+        yield functools.partial(process.stdin.write, b"\n")
     finally:
         process.terminate()
         await process.wait()

@@ -27,6 +27,7 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first
 from titan.fsm.kernel.request_dedup import encode_outcome
 from titan.fsm.machine import Machine, Result
+from titan.fsm.snapshot import frozen_runs
 from titan.fsm.state.model import is_ready
 from titan.fsm.state.propagation import Starting
 from titan.fsm.views import read
@@ -85,6 +86,23 @@ def test_a_long_life_leaves_a_sound_state_at_every_step(seed: int, steps: int) -
     restored = Machine()
     restored.restore(machine.freeze())
     assert restored.state == machine.state
+
+
+@pytest.mark.parametrize("short_run_jobs", [0, 2, 64])
+@pytest.mark.parametrize(("seed", "steps"), list(enumerate(BUDGETS)))
+def test_a_snapshot_and_the_entries_applied_while_it_is_drawn_do_not_notice_each_other(
+    seed: int, steps: int, short_run_jobs: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(frozen_runs, "_SHORT_RUN_JOBS", short_run_jobs)
+    machine, undisturbed = Machine(), Machine()
+    with steps_at_most(steps):
+        log = list(long_log(seed, steps=500, steps_each=steps))
+        for at in range(0, len(log), 7):
+            expected, frozen = list(undisturbed.freeze()), machine.freeze().at_once()
+            for one in (machine, undisturbed):
+                play(one, log[at : at + 7])
+            assert list(frozen) == expected
+            assert machine.state == undisturbed.state
 
 
 @pytest.mark.parametrize("steps", BUDGETS)

@@ -9,6 +9,7 @@ differ from the others) and a fault in a handler (consensus then stops the proce
 from __future__ import annotations
 
 import hashlib
+import weakref
 from collections.abc import Iterable
 from typing import Final
 
@@ -17,8 +18,6 @@ import msgspec
 from titan import limits
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, decode_entry
-from titan.api.mutations import MutateRun
-from titan.api.runs import AddJobs, RetryJob
 from titan.errors import Fatal
 from titan.fsm import audit, due_timers, effects, epochs
 from titan.fsm.backups import handlers as backups
@@ -106,7 +105,8 @@ class Machine:
 
     def __init__(self) -> None:
         self.state = State()
-        self._frozen: Frozen | None = None
+        # Weak: a snapshot that is given up, as on a full disk, saves no more rows.
+        self._frozen: weakref.ref[Frozen] | None = None
 
     @property
     def digest(self) -> bytes:
@@ -115,9 +115,16 @@ class Machine:
 
     def apply(self, index: int, payload: bytes) -> Result:
         """Apply the entry at `index` of the log. Raises `Fatal` when this version cannot read it."""
+        frozen = None if self._frozen is None else self._frozen()
+        if frozen is None or frozen.is_drawn:
+            return self._apply(index, payload)
+        assert frozen.is_whole, "the state is being frozen"
+        with frozen.runs.watching(self.state):
+            return self._apply(index, payload)
+
+    def _apply(self, index: int, payload: bytes) -> Result:
         state = self.state
         assert index > state.index, f"entry {index} after entry {state.index}"
-        assert self._frozen is None or self._frozen.is_whole, "the state is being frozen"
         entry = _decode(index, payload)
         due_ms = state.next_due_ms
         if entry.epoch >= state.epoch:
@@ -128,10 +135,6 @@ class Machine:
         answers: list[bytes] = []
         events: list[AnyEvent] = []
         for proposal in entry.proposals:
-            if self._frozen is not None and isinstance(
-                proposal.command, RetryJob | AddJobs | MutateRun
-            ):
-                self._frozen.let_go(state, proposal.command.run)  # nothing else revives a run
             outcome, answer = _take(state, proposal, at)
             outcomes.append(outcome)
             answers.append(answer)
@@ -147,8 +150,9 @@ class Machine:
     def freeze(self) -> Frozen:
         """Begin to set the whole state of now aside; no entry may be applied before its last step. Then
         another thread may draw blocks that later entries do not touch; one freeze at a time."""
-        self._frozen = Frozen(self.state)
-        return self._frozen
+        frozen = Frozen(self.state)
+        self._frozen = weakref.ref(frozen)
+        return frozen
 
     def restore(self, blocks: Iterable[bytes]) -> None:
         """Replace the whole state. Raises `Fatal` and keeps the old one when the blocks are not a state."""

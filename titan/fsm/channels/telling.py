@@ -17,6 +17,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.channels import Notice, Subject, Trouble
+from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Schedule
 from titan.fsm.state.triggers import Trigger
@@ -171,7 +172,7 @@ def _follow_failure(turn: Turn, run: Run) -> None:
                 return
             forget(state, kinds.FAILED, about)  # run again, and failed again
         ends = (JobState.FAILED, JobState.DEAD)
-        job = next(job for job in run.jobs.values() if job.state in ends)
+        job = next(job for job in read_only(run.jobs).values() if job.state in ends)
         subject = _about(run, kinds.FAILED, job=job.id, what=job.reason)
         begin(turn, about, subject, wanted=wanted(state, kinds.FAILED, run.notify))
     elif run.state is RunState.COMPLETED:

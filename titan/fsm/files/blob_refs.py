@@ -8,6 +8,7 @@ hand to their children, checkpoints, steps, artifact keys and packs of logs; eac
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -16,6 +17,7 @@ import msgspec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Blob, Job, Run, State
+from titan.fsm.state.watched import read_only
 from titan.ids import Digest
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
@@ -33,6 +35,7 @@ class _SpecOf(msgspec.Struct, gc=False):
 
 
 _spec_decoder = msgspec.msgpack.Decoder(_SpecOf)
+_WORDS: Final = re.compile(b"bundle|blobs").search
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -88,14 +91,14 @@ def of_run(run: Run) -> Iterator[Digest]:
     """The bundles of a run and of its jobs."""
     if run.bundle:
         yield run.bundle
-    yield from of_jobs(run.jobs.values())
+    yield from of_jobs(read_only(run.jobs).values())
 
 
 def of_jobs(jobs: Iterable[Job]) -> Iterator[Digest]:
     """The bundles that jobs name themselves, and the large arguments of calls. Most specs are not
     decoded: they do not hold these words."""
     for job in jobs:
-        if b"bundle" in job.spec or b"blobs" in job.spec:
+        if _WORDS(job.spec):
             spec = _spec_decoder.decode(job.spec)
             if spec.bundle:
                 yield spec.bundle

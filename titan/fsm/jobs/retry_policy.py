@@ -52,7 +52,8 @@ def encode_spec(spec: JobSpec) -> bytes:
     """The bytes that `Job.spec` keeps: all but the parents, which `Job.parents` has, shared."""
     if spec.depends_on:
         spec = msgspec.structs.replace(spec, depends_on=())
-    return _encoder.encode(spec)
+    # A copy: the encoder leaves up to half as much again unused behind its bytes.
+    return bytes(memoryview(_encoder.encode(spec)))
 
 
 def decode_spec(job: Job) -> JobSpec:

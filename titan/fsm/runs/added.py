@@ -16,6 +16,7 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import Added
 from titan.ids import Digest, JobId
@@ -93,7 +94,7 @@ def orphans(run: Run) -> list[JobId]:
     """The live jobs that such tasks have added, unless they were told to go on or the task runs again."""
     return [
         job.id
-        for job in run.jobs.values()
+        for job in read_only(run.jobs).values()
         if job.added is not None
         and not job.state.is_over
         and not job.added.is_detached

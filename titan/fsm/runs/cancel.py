@@ -51,7 +51,8 @@ def go_on_with_run(turn: Turn, run: Run, work: CancellingRun, *, steps: int) -> 
     endings = _endings(turn, run, reason=work.reason)
     first = work.at
     work.at = min(len(run.jobs), first + steps)
-    for job in islice(run.jobs.values(), first, work.at):
+    for name in islice(run.jobs, first, work.at):
+        job = run.jobs[name]
         if not job.state.is_over:
             _end(turn, run, job, endings)
         job.waiting_for = 0  # nobody is left to wait for: no need to go along the edges

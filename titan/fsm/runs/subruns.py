@@ -21,6 +21,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.runs import cancel, subrun_links
 from titan.fsm.runs import submit as runs
+from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run
 from titan.ids import RunId
 from titan.limits import (
@@ -150,7 +151,7 @@ def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
 
 
 def _first_failure(child: Run) -> str:
-    for job in child.jobs.values():
+    for job in read_only(child.jobs).values():
         if job.state in (JobState.FAILED, JobState.DEAD):
             return f": job '{job.id}' {job.reason}" if job.reason else f": job '{job.id}'"
     return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -20,12 +21,13 @@ class _Named(msgspec.Struct, frozen=True, gc=False):
 
 
 _decode = msgspec.msgpack.Decoder(_Named).decode
-_FIELD: Final = b"\xa7secrets"  # as msgpack spells its name: a look at it saves decoding every job
+# As msgpack spells its name: a look at it saves decoding every job. `in` takes twice as long.
+_FIELD: Final = re.compile(b"\xa7secrets")
 
 
 def names_of(job: Job) -> tuple[str, ...]:
     """The secrets that the job refers to."""
-    return secrets.names_in(_decode(job.spec).secrets) if _FIELD in job.spec else ()
+    return secrets.names_in(_decode(job.spec).secrets) if _FIELD.search(job.spec) else ()
 
 
 def why_not_jobs(

@@ -22,6 +22,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import submit as runs
 from titan.fsm.services import deployments, ports
+from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.ids import AttemptId, JobId, RunId
@@ -207,8 +208,8 @@ def _why_not_name(state: State, name: JobId) -> Rejected | None:
 def live_runs(state: State, name: JobId) -> list[Run]:
     """The runs with a service of this name that has not ended, newest first."""
     return [
-        run
-        for run in reversed(state.runs.values())
+        state.runs[run.id]
+        for run in reversed(list(read_only(state.runs).values()))
         if name in run.services and not run.jobs[name].state.is_over
     ]
 

@@ -16,7 +16,7 @@ from titan.api import commands
 from titan.api.cluster import Retention
 from titan.errors import Fatal
 from titan.fsm import audit
-from titan.fsm.snapshot.indexes import rebuild
+from titan.fsm.snapshot.indexes import Shared, rebuild
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.channels import Channel, Notice, Trouble
 from titan.fsm.state.model import (
@@ -151,7 +151,7 @@ _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
 
 def decode(blocks: Iterable[bytes]) -> State:
     """The state in `blocks`. Raises `Fatal` when they are cut, damaged or from a newer version."""
-    state = State()
+    state, shared = State(), Shared()
     count, is_whole = 0, False
     try:
         for block in blocks:
@@ -160,13 +160,18 @@ def decode(blocks: Iterable[bytes]) -> State:
                 raise Fatal("the snapshot is damaged: its blocks are out of order")
             is_whole = section == "end" and data == count
             count += 1
-            _take(state, section, data)
+            _take(state, section, data, shared=shared)
         if not is_whole:
             raise Fatal("the snapshot is damaged: blocks are missing")
         rebuild(state)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, KeyError) as error:
         raise Fatal(f"the snapshot is damaged: {error!r}") from error
     return state
+
+
+def encode_block(section: str, data: Any) -> bytes:
+    """One block of a section."""
+    return msgspec.msgpack.encode((section, data))
 
 
 def decode_rows(block: bytes) -> tuple[str, Any]:
@@ -182,17 +187,22 @@ def _decoder(section: str) -> msgspec.msgpack.Decoder[Any]:
     return decoder
 
 
-def _take(state: State, section: str, data: Any) -> None:
+def _take(state: State, section: str, data: Any, *, shared: Shared) -> None:
     if section == "header":
         _take_header(state, data)
     elif section == "runs":
-        state.runs.update((run.id, run) for run in data)
+        for run in data:
+            run.jobs = shared.by_id(run.jobs.values())
+            state.runs[run.id] = run
     elif section == "jobs":
-        state.runs[data.run].jobs.update((job.id, job) for job in data.jobs)
+        state.runs[data.run].jobs.update(shared.by_id(data.jobs))
     elif section == "stage":
+        data.run.jobs = shared.by_id(data.run.jobs.values())
+        for part in data.ahead.values():
+            shared.by_id(part)
         state.stages[data.run.id] = data
     elif section == "staged":
-        state.stages[data.run].run.jobs.update((job.id, job) for job in data.jobs)
+        state.stages[data.run].run.jobs.update(shared.by_id(data.jobs))
     elif section == "mail":
         for run, boxes in data.items():
             state.mail.setdefault(run, {}).update(boxes)

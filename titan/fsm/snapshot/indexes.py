@@ -6,8 +6,12 @@ restored master needs no more memory than the one that froze.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Iterable
+from operator import attrgetter
 from typing import Any
+
+import msgspec
 
 from titan.api.states import AttemptRecord
 from titan.fsm.budgets import debits
@@ -19,31 +23,58 @@ from titan.fsm.runs.admission import PLAIN
 from titan.fsm.runs.run_state import run_state
 from titan.fsm.runs.staging import note_roots
 from titan.fsm.services import ports
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers import outbox
 from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId
 
 
+class Shared:
+    """Lets jobs share equal values, block by block: the next block reuses the memory of what this one
+    had twice, where a pass at the end would leave holes that are never given back."""
+
+    def __init__(self) -> None:
+        self._known: dict[Any, Any] = {PLAIN: PLAIN, NOBODY: NOBODY}
+
+    def by_id(self, jobs: Iterable[Job]) -> dict[JobId, Job]:
+        """Take in jobs that were just decoded; they know no children until `rebuild`."""
+        share, found, demand = self._known.setdefault, {}, PLAIN
+        for job in jobs:
+            found[job.id] = job
+            if job.demand != demand:
+                demand = share(job.demand, job.demand)
+            job.demand = demand
+            job.children = ()
+            job.trigger = share(job.trigger, job.trigger)
+            if job.attempts or job.ended_ms:
+                job.worker = share(job.worker, job.worker)
+                job.reason = share(job.reason, job.reason)
+                job.started_ms = share(job.started_ms, job.started_ms)
+                job.ended_ms = share(job.ended_ms, job.ended_ms)
+                job.history = tuple(map(self._record, job.history))
+        return found
+
+    def _record(self, record: AttemptRecord) -> AttemptRecord:
+        share = self._known.setdefault
+        return msgspec.structs.replace(
+            record,
+            worker=share(record.worker, record.worker),
+            assigned_ms=share(record.assigned_ms, record.assigned_ms),
+            ended_ms=share(record.ended_ms, record.ended_ms),
+            cause=share(record.cause, record.cause),
+        )
+
+
 def rebuild(state: State) -> None:
     """Make all index fields of `state` what they are in the state that was frozen."""
-    memo: dict[Any, Any] = {PLAIN: PLAIN, NOBODY: NOBODY}
-
-    def share(value: Any) -> Any:
-        return memo.setdefault(value, value)
-
     for worker in state.workers.values():
-        share(worker.id)
         worker.live = {}
     for run in state.runs.values():
-        _rebuild_run(run, share=share, is_settled=run.id not in state.unsettled)
+        _rebuild_run(run, is_settled=run.id not in state.unsettled)
     for stage in state.stages.values():
-        _rebuild_run(stage.run, share=share, is_settled=True)
+        _rebuild_run(stage.run, is_settled=True)
         stage.roots, stage.timed = [], []
         note_roots(stage, list(stage.run.jobs.values()))
-        for job in (job for part in stage.ahead.values() for job in part):
-            job.children = ()
-            job.demand = share(job.demand)
     state.staged_bytes = sum(stage.size for stage in state.stages.values())
     _rebuild_families(state)
     _rebuild_budgets(state)
@@ -93,41 +124,17 @@ def _rebuild_budgets(state: State) -> None:
             budget.runs[run.id] = None
 
 
-def _rebuild_run(run: Run, *, share: Callable[[Any], Any], is_settled: bool) -> None:
-    run.jobs = {job.id: job for job in run.jobs.values()}  # one string for key and id
-    run.counts = {}
+def _rebuild_run(run: Run, *, is_settled: bool) -> None:
+    run.counts = dict(Counter(map(attrgetter("state"), run.jobs.values())))
     run.services = {run.jobs[name].id: service for name, service in run.services.items()}
+    last: tuple[JobId, ...] = ()  # neighbours often have the same parents
     for job in run.jobs.values():
-        job.demand = share(job.demand)
-        job.children = ()
-        job.worker = share(job.worker)
-        job.trigger = share(job.trigger)
-        job.started_ms = share(job.started_ms)
-        job.ended_ms = share(job.ended_ms)
-        job.history = tuple([_share_record(record, share=share) for record in job.history])
-        run.counts[job.state] = run.counts.get(job.state, 0) + 1
-    for job in run.jobs.values():
-        parents: list[JobId] = []
-        for name in job.parents:
-            parent = run.jobs[name]
-            parents.append(parent.id)
-            lifecycle.link(parent, child=job.id)
-        job.parents = tuple(parents)
+        if job.parents:
+            for name in job.parents:
+                lifecycle.link(run.jobs[name], child=job.id)
+            if job.parents != last:
+                last = tuple([run.jobs[name].id for name in job.parents])
+            job.parents = last
         if is_settled:  # otherwise states do not tell who has heard of what
-            job.waiting_for = lifecycle.waiting_for(run, job)
+            job.waiting_for = lifecycle.waiting_for(run, job) if job.parents else 0
     run.state = run_state(run)
-
-
-def _share_record(record: AttemptRecord, *, share: Callable[[Any], Any]) -> AttemptRecord:
-    return AttemptRecord(
-        record.attempt,
-        share(record.worker),
-        share(record.assigned_ms),
-        share(record.ended_ms),
-        record.exit_code,
-        share(record.cause),
-        record.detail,
-        record.log_bytes,
-        record.cpu_ms,
-        record.memory_mb,
-    )

@@ -1,0 +1,123 @@
+"""Runs and their jobs in a snapshot, copy-on-write: nearly all of a large state, and no entry waits for them.
+
+A freeze only notes which runs and jobs there are. The thread that writes the snapshot encodes them while
+entries are applied. Before a handler gets a run or a job, that is encoded as it still is, and the thread
+takes these bytes instead. So a new field or a new handler needs nothing here.
+
+There is no lock. The loop saves a record before it changes it; the thread encodes a record before it looks
+whether that was saved; encoding holds the interpreter. What was not saved by then had not changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from itertools import islice
+from typing import Final
+
+import msgspec
+
+from titan.fsm.snapshot.codec import encode_block
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.watched import watched
+from titan.ids import JobId, RunId
+
+JOBS_PER_BLOCK: Final = 2048  # the thread keeps the loop waiting for a millisecond
+_SHORT_RUN_JOBS: Final = 64  # saved as a whole; one entry may reach a thousand runs
+
+_Saved = dict[str, msgspec.Raw]  # records as they were, by id
+
+
+class Later(msgspec.Struct, frozen=True):
+    """A block that is encoded when it is drawn."""
+
+    encode: Callable[[], bytes]
+    rows: int  # that were looked at to set it aside
+
+
+class FrozenRuns:
+    """See the module."""
+
+    def __init__(self) -> None:
+        self._runs: _Saved = {}  # short ones
+        self._jobs: dict[RunId, _Saved] = {}  # of each long run
+
+    def parts(self, state: State) -> Iterator[bytes | Later]:
+        """The runs in their order: short ones many to a block, a long one before blocks of its jobs."""
+        batch: list[Run] = []
+        rows = 0
+        for run in state.runs.values():
+            is_long = len(run.jobs) > _SHORT_RUN_JOBS
+            if batch and (is_long or rows >= JOBS_PER_BLOCK):
+                yield self._short(batch)
+                batch, rows = [], 0
+            if is_long:
+                yield from self._long(run)
+            else:
+                batch.append(run)
+                rows += len(run.jobs) + 1
+        if batch:
+            yield self._short(batch)
+
+    def _short(self, runs: list[Run]) -> Later:
+        def encode() -> bytes:
+            return encode_block("runs", _as_they_were(runs, self._runs))
+
+        return Later(encode, rows=len(runs))
+
+    def _long(self, run: Run) -> Iterator[bytes | Later]:
+        saved = self._jobs[run.id] = {}
+
+        def encode(jobs: list[Job]) -> bytes:
+            return encode_block("jobs", (run.id, _as_they_were(jobs, saved)))
+
+        yield encode_block("runs", [msgspec.structs.replace(run, jobs={})])
+        for jobs in in_blocks(run):
+            yield Later(partial(encode, jobs), rows=len(jobs))
+
+    @contextmanager
+    def watching(self, state: State) -> Iterator[None]:
+        """Handlers may change the state inside. Outside its tables are plain: readers cost nothing."""
+        runs = state.runs
+        reached: dict[int, tuple[Run, dict[JobId, Job]]] = {}
+
+        def reach(run: Run) -> None:
+            saved = self._jobs.get(run.id)
+            if saved is None:
+                if len(run.jobs) <= _SHORT_RUN_JOBS:  # else it is new, or was saved before it grew
+                    _save(self._runs, run)
+            elif id(run) not in reached:
+                reached[id(run)] = run, run.jobs
+                run.jobs = watched(run.jobs, tell=partial(_save, saved))
+
+        state.runs = watched(runs, tell=reach)
+        try:
+            yield
+        finally:
+            state.runs = runs
+            for run, jobs in reached.values():
+                run.jobs = jobs
+
+
+def in_blocks(run: Run) -> Iterator[list[Job]]:
+    """The jobs of a run, a block's worth at a time."""
+    jobs = iter(run.jobs.values())
+    while some := list(islice(jobs, JOBS_PER_BLOCK)):
+        yield some
+
+
+def _save(saved: _Saved, record: Run | Job) -> None:
+    if record.id not in saved:
+        saved[record.id] = _encoded(record)
+
+
+def _as_they_were(records: Sequence[Run | Job], saved: _Saved) -> msgspec.Raw:
+    together = _encoded(records)
+    if not saved or not any(record.id in saved for record in records):
+        return together
+    return _encoded([saved.get(record.id, _encoded(record)) for record in records])
+
+
+def _encoded(value: object) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.msgpack.encode(value))
