@@ -23,7 +23,7 @@ CHANNEL_WINDOW_BYTES: Final = 1 * MIB  # unacknowledged stream data per channel
 CHANNELS_PER_CONNECTION_MAX: Final = 1024
 CALLS_PER_CONNECTION_MAX: Final = 16_384  # being served at once; a forwarding master has many
 SEND_BUFFER_BYTES_MAX: Final = 32 * MIB  # a peer that does not read is cut off
-CONNECTIONS_MAX: Final = 4096  # per master: of masters, workers and clients
+CONNECTIONS_MAX: Final = 49_152  # per master: two for each worker (orders, files), and clients
 HTTP_CONNECTIONS_MAX: Final = 1024  # per master: of pages, programs and proxies
 HTTP_BODY_S: Final = 300.0  # until a body is there; one of 16 MiB needs 56 KB/s
 DESCRIPTORS_RESERVED: Final = 96  # never taken by connections: the log, blobs, peers
@@ -124,7 +124,7 @@ KEY_CHANGES_KEPT: Final = 16_384  # on each master, for watchers that come back
 KEY_CHANGES_BYTES_MAX: Final = 32 * MIB  # the same bound in values
 # --- pools ---------------------------------------------------------------------------------
 POOLS_MAX: Final = 256  # looked at twice a second by the leader
-POOL_WORKERS_MAX: Final = 4096  # one master has as many connections
+POOL_WORKERS_MAX: Final = 4096  # of one pool; the state machine checks it
 LAUNCHES_MAX: Final = 8192  # of all pools; each is looked at twice a second
 LAUNCHES_PER_COMMAND_MAX: Final = 256  # asked for at once; keeps the answer quick
 URL_CHARS_MAX: Final = 2048  # longer ones are cut by somebody on the way
@@ -148,7 +148,7 @@ WHY_WORKERS_MAX: Final = 50  # named in one answer, the closest first
 QUEUES_TOLD_MAX: Final = (
     16  # requirements named in one answer, the deepest first: each asks every worker
 )
-FLEET_WORKERS_MAX: Final = 4096  # whose load one answer tells; one master has as many connections
+FLEET_WORKERS_MAX: Final = WORKERS_MAX  # whose load one answer tells: 120 bytes each
 OVERVIEW_RUNS_MAX: Final = 100  # in what `titan top` asks for each second
 OVERVIEW_WORKERS_MAX: Final = 200
 OVERVIEW_JOBS_MAX: Final = 200
@@ -341,6 +341,8 @@ SNAPSHOT_STEP_BYTES: Final = (
 )
 SNAPSHOT_BLOCK_BYTES: Final = 4 * MIB  # one checksummed block of a snapshot file
 SNAPSHOT_CHUNK_BYTES: Final = 256 * KIB  # one piece of a snapshot on its way to a laggard
+REPLAY_S: Final = 1.0  # a snapshot is due when a restart would apply the log for longer …
+REPLAY_PER_SNAPSHOT: Final = 4  # … and for so many times as long as the last snapshot took
 SNAPSHOT_GENERATIONS: Final = 2  # the newest may turn out damaged
 PEERS_MAX: Final = 8  # members of a cluster besides this one
 LEARNER_LAG_ENTRIES: Final = 64  # a newcomer that lacks no more than this may count

@@ -19,6 +19,7 @@ import uvloop
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.ids import AttemptId, WorkerId, new_worker_id
+from titan.master.gc_tuning import THRESHOLDS
 from titan.wire.channel import Channel
 from titan.wire.messages import (
     ROLE_WORKER,
@@ -114,7 +115,9 @@ async def serve(masters: tuple[str, ...], *, count: int, slots: int, holds: bool
 
 def main(masters: str, count: str, slots: str, mode: str = "") -> None:
     make_room()
-    gc.disable()  # real workers do not all stand still at once
+    gc.set_threshold(
+        *THRESHOLDS
+    )  # no full collections: real workers do not all stand still at once
     addresses = tuple(masters.split(","))
     uvloop.run(serve(addresses, count=int(count), slots=int(slots), holds=mode == "hold"))
 

@@ -136,7 +136,7 @@ def through_socket(path: str, times: int = 1) -> None:
 async def _plain_socket(trial: Trial, path: Path, *, times: int = 1) -> None:
     code = f"from bench.titan.large import through_socket as go; go({str(path)!r}, {times})"
     command = shlex.join([sys.executable, "-c", code])
-    await trial.timed("  a plain socket", f"cd {shlex.quote(os.getcwd())} && {command}")
+    await trial.timed("  a plain socket", f"cd {shlex.quote(str(Path.cwd()))} && {command}")
 
 
 async def _hand_on(trial: Trial) -> None:

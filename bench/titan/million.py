@@ -1,13 +1,13 @@
 """A million live jobs in one cluster: `python -m bench.titan.million [--jobs N] [--workers N]`.
 
 Three masters with their defaults. Simulated workers (`answering.py`) take what fits into their slots and
-hold it, so all jobs stay live through a snapshot, a restart, a failover and the restart of all masters. Then
-the workers answer at once and every job runs to its end. A line for each phase:
+hold it, so all jobs stay live through a snapshot, a restart, a failover and the restart of all masters.
+Then the workers answer at once and every job runs to its end. A line for each phase:
 
   s          how long it lasted
   cpu s      processor time of the master that used most
   no write   the longest that one of a series of puts waited, in ms
-  lag, busy  the longest standstill of any master's loop, and the longest that one computed at a stretch, in ms
+  lag, busy  the longest standstill of any master's loop, and how long it computed in one, in ms
   B a job    resident memory beyond that before the first job: of the smallest master, and of the largest
   terms      elections; one is expected where the leader is killed
   load       the machine's load average: far above its cores, only processor time and bytes mean something

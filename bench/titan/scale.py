@@ -89,7 +89,9 @@ class Standstills:
 
 
 @contextlib.asynccontextmanager
-async def answering(addresses: tuple[str, ...], *, count: int = WORKERS, holds: bool = False) -> AsyncIterator[Callable[[], None]]:
+async def answering(
+    addresses: tuple[str, ...], *, count: int = WORKERS, holds: bool = False
+) -> AsyncIterator[Callable[[], None]]:
     """The workers, in a process of their own. With `holds` no attempt ends before the answer is called."""
     arguments = [",".join(addresses), str(count), str(SLOTS), "hold" if holds else ""]
     process = await asyncio.create_subprocess_exec(

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from titan.cli.local import LocalCluster, Member, free_ports, quiet_ports
-from titan.cli.up import remembered_ports
+from titan.cli.up import patience_s, remembered_ports
 from titan.errors import UserError
 
 
@@ -102,3 +102,11 @@ def test_ports_that_are_asked_for_are_taken_or_refused(tmp_path: Path) -> None:
         taken.listen()
         with pytest.raises(UserError, match=f"port {port} is taken"):
             remembered_ports(tmp_path / "other", 1, port=port, http_port=http)
+
+
+def test_up_waits_longer_for_masters_that_have_much_to_load(tmp_path: Path) -> None:
+    assert patience_s(tmp_path) == 30
+    (tmp_path / "master-1/raft").mkdir(parents=True)
+    with (tmp_path / "master-1/raft/snapshot-1.titan").open("wb") as snapshot:
+        snapshot.truncate(100_000_000)
+    assert patience_s(tmp_path) == 230

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -176,6 +177,40 @@ async def test_a_log_of_many_small_entries_is_due_for_a_snapshot_too() -> None:
         while shell.node.counters["snapshot begun"] < 3:
             await asyncio.sleep(0.001)
     await shell.node.close()
+
+
+async def test_a_short_log_that_took_long_to_apply_is_due_for_a_snapshot_too(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "REPLAY_S", 0.0)
+    shell = Shell("A")
+    await shell.node.open()
+    await shell.ready()
+    await shell.node.propose(b"k=1")
+    async with asyncio.timeout(5):
+        while shell.node._replica.installer.newest() is None:
+            await asyncio.sleep(0.001)
+    await shell.node.close()
+
+
+async def test_a_backup_has_what_was_written_while_an_earlier_snapshot_was_on_its_way(
+    single: Shell,
+) -> None:
+    first_may, second_may = threading.Event(), threading.Event()
+    single.node._threads.submit(first_may.wait, 10)
+    await single.node.propose(b"early=1")
+    first = asyncio.create_task(single.node.backup(timeout_s=10))
+    while not single.node.counters["snapshot begun"]:
+        await asyncio.sleep(0)
+    index = await single.node.propose(b"late=1")
+    second = asyncio.create_task(single.node.backup(timeout_s=10))
+    await asyncio.sleep(0)
+    single.node._threads.submit(second_may.wait, 10)
+    first_may.set()
+    await first
+    await asyncio.wait([second], timeout=0.1)
+    second_may.set()
+    assert await second == single.node._replica._files.path(index)
 
 
 async def test_listeners_hear_of_every_change_of_role(single: Shell) -> None:

@@ -32,6 +32,7 @@ from titan.errors import Fatal, UserError
 from titan.spec import data_folders
 
 READY_TIMEOUT_S: Final = 30.0
+LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
 WATCH_EVERY_S: Final = 0.2
 _MASTERS: Final = 3
 _PORTS: Final = "ports.json"
@@ -154,17 +155,27 @@ def _known_ports(home: Path) -> list[tuple[int, int]]:
 
 async def wait_ready(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
     """Until a leader serves and every worker has joined, or `stop`. Raises `Fatal` when a member dies."""
-    deadline = time.monotonic() + READY_TIMEOUT_S
+    timeout_s = patience_s(cluster.data)
+    deadline = time.monotonic() + timeout_s
     while not stop.is_set():
         refuse_dead(cluster)
         if await ask.is_ready(cluster.addresses, workers=len(cluster.workers)):
             return
         if time.monotonic() > deadline:
             raise Fatal(
-                f"the cluster was not ready after {READY_TIMEOUT_S:.0f} s",
+                f"the cluster was not ready after {timeout_s:.0f} s",
                 hint=f"see the logs in {cluster.data}",
             )
         await pause(stop, timeout_s=0.05)
+
+
+def patience_s(data: Path) -> float:
+    """How long a start may take: the masters first load what they had."""
+    size = 0
+    for file in data.glob("master-*/raft/*.titan"):
+        with contextlib.suppress(OSError):  # its master has just trimmed the log
+            size += file.stat().st_size
+    return READY_TIMEOUT_S + size / LOADED_BYTES_PER_S_MIN
 
 
 def refuse_dead(cluster: LocalCluster) -> None:

@@ -6,8 +6,10 @@ members are brought to the same index, or not at all.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
+from titan import limits
 from titan.consensus.api import ReplicatedMachine
 from titan.consensus.config import RaftConfig
 from titan.consensus.journal import Entry, Journal
@@ -29,6 +31,7 @@ class Installer:
         members: Membership,
         files: SnapshotFiles,
         snapshotter: Snapshotter,
+        clock: Callable[[], float],
     ) -> None:
         self._machine = machine
         self._config = config
@@ -38,6 +41,10 @@ class Installer:
         self._snapshotter = snapshotter
         self._incoming: Place | None = None
         self.log_bytes_max = 0  # a snapshot is due when the log is larger
+        self._clock = clock
+        self.replay_s = 0.0  # what the entries since the last snapshot took to apply
+        self._replay_s_max = limits.REPLAY_S  # one is due beyond this as well
+        self._begun_s: float | None = None  # of the one that is being taken
 
     def recover(self, place: Place | None) -> None:
         """At the start: the state of the newest snapshot, and a log that fits it. Raises `Fatal`."""
@@ -74,6 +81,7 @@ class Installer:
         return place
 
     def _restore(self, place: Place) -> None:
+        begun_s = self._clock()
         try:
             self._machine.restore(self._files.state_blocks(place.index))
         except Exception as error:
@@ -81,13 +89,18 @@ class Installer:
                 f"{self._files.path(place.index)} is intact but is not a state: {error}",
                 hint="run the release that wrote it",
             ) from error
+        self.replay_s, self._replay_s_max = 0.0, max(limits.REPLAY_S, self._clock() - begun_s)
 
     def begin(self, *, previous: Entry, last: Entry) -> None:
         """Take a snapshot that ends with `last`."""
+        self.replay_s, self._begun_s = 0.0, self._clock()
         self._snapshotter.begin(Place(previous, last, self._members.at(last[1])))
 
     def trim(self, index: int) -> None:
         """Let go of covered entries; a few stay for laggards, as long as they are small."""
+        if self._begun_s is not None:
+            took_s, self._begun_s = self._clock() - self._begun_s, None
+            self._replay_s_max = max(limits.REPLAY_S, limits.REPLAY_PER_SNAPSHOT * took_s)
         self._weigh()
         kept_from = max(
             self._journal.last_index - self._config.keep_entries,
@@ -99,7 +112,12 @@ class Installer:
 
     @property
     def is_due(self) -> bool:
-        """Whether a restart had better load a snapshot than apply all this log again."""
+        """Whether a restart had better load a snapshot than apply all this log again.
+
+        Bytes alone do not tell: a few cancel a run of 100,000 jobs.
+        """
+        if self.replay_s > self._replay_s_max:
+            return True
         entry_bytes = self._config.snapshot_entry_bytes
         return self._journal.weight(entry_bytes=entry_bytes) > self.log_bytes_max
 
@@ -122,6 +140,6 @@ class Installer:
         index = self._files.newest_index()
         return self._files.path(index) if index else None
 
-    def covers(self, snapshot: Path, *, applied_index: int) -> bool:
-        """Whether a snapshot holds everything up to an index."""
-        return snapshot == self._files.path(applied_index)
+    def covers(self, index: int) -> bool:
+        """Whether the newest snapshot holds everything up to an index."""
+        return self._files.newest_index() >= index

@@ -203,19 +203,17 @@ class RaftNode:
 
     async def backup(self, *, timeout_s: float) -> Path:
         """See `api.Raft.backup`."""
-        known = self._replica.installer.newest()
+        applied = self._replica.core.applied_index
         self._replica.core.request_compaction()
         self._wake()
         try:
             async with asyncio.timeout(timeout_s):
-                while (newest := self._replica.installer.newest()) == known:
-                    if known is not None and self._replica.installer.covers(
-                        known, applied_index=self._replica.core.applied_index
-                    ):
-                        break  # nothing has happened since the last one
+                # One that is being written may have begun before what the caller was answered.
+                while not self._replica.installer.covers(applied):
                     await asyncio.sleep(_SNAPSHOT_POLL_S)
         except TimeoutError:
             raise TimedOut(f"no snapshot was finished in {timeout_s} s") from None
+        newest = self._replica.installer.newest()
         if newest is None:
             raise Unavailable("there is nothing to take a snapshot of yet")
         return newest

@@ -78,7 +78,7 @@ class Replica:
         )
         self.installer = Installer(
             machine, config=config, journal=self._journal, members=self.members,
-            files=self._files, snapshotter=self._snapshotter,
+            files=self._files, snapshotter=self._snapshotter, clock=clock,
         )  # fmt: skip
         self._replication = Replication(log=self._journal, snapshots=self._files, send=link.send)
         self._applier = Applier(
@@ -285,7 +285,9 @@ class Replica:
 
     def apply(self, index: int, command: bytes) -> None:
         """One committed entry. The machine is total, so an exception here stops the member."""
+        begun_s = self._clock()
         result = self._applier.apply(index, command)
+        self.installer.replay_s += self._clock() - begun_s
         self._leading.applied(index, term=self._journal.term_at(index) or 0, result=result)
         self._applier.compare_digests(index)
 

@@ -30,6 +30,7 @@ from titan.wire.own_troubles import ends_soon, low_bytes
 from titan.wire.room import WANTED
 
 SYNCS: Final = 15
+FILES_FEW: Final = 5216  # enough for two thousand workers
 FILES_WRONG: Final = 2 * DESCRIPTORS_RESERVED  # hardly anybody can connect
 ENGINE_TIMEOUT_S: Final = 10.0
 SYNC_SLOW_S: Final = 0.02  # every commit waits for a majority of disks
@@ -69,7 +70,7 @@ def _files(process: Process | None) -> Finding:
         f"open files of the {process.kind}" if process else "open files",
         "no limit" if is_unlimited else f"{most:,} at most",
         wrong=not is_unlimited and most < FILES_WRONG,
-        note=not is_unlimited and most < WANTED,
+        note=not is_unlimited and most < FILES_FEW,
         remedy=f"a master of a large cluster wants {WANTED:,}: LimitNOFILE= in its unit, or ulimit -Hn",
     )
 

@@ -17,10 +17,10 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.channels import Notice, Subject, Trouble
-from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Schedule
 from titan.fsm.state.triggers import Trigger
+from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.limits import FAILING_QUIET_MS, NOTICE_CHARS_MAX, NOTICES_MAX, TROUBLES_MAX
 from titan.spec import notify as kinds

@@ -16,9 +16,9 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import Added
+from titan.fsm.state.watched import read_only
 from titan.ids import Digest, JobId
 from titan.spec.model import JobSpec
 

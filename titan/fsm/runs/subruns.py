@@ -21,8 +21,8 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.runs import cancel, subrun_links
 from titan.fsm.runs import submit as runs
-from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run
+from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.limits import (
     ERROR_TEXT_BYTES_MAX,

@@ -22,9 +22,9 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import submit as runs
 from titan.fsm.services import deployments, ports
-from titan.fsm.state.watched import read_only
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
+from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
 from titan.spec.service import DEFAULT_HEALTH

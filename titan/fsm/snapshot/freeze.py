@@ -31,7 +31,6 @@ _NEEDS_SINCE: Final = (
 _SEEN_BYTES: Final = 24  # of an event that a trigger remembers
 
 
-
 _Part = bytes | Later
 
 

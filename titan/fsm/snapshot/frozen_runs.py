@@ -1,4 +1,4 @@
-"""Runs and their jobs in a snapshot, copy-on-write: nearly all of a large state, and no entry waits for them.
+"""Runs and their jobs in a snapshot, copy-on-write: most of a large state, and no entry waits for them.
 
 A freeze only notes which runs and jobs there are. The thread that writes the snapshot encodes them while
 entries are applied. Before a handler gets a run or a job, that is encoded as it still is, and the thread
