@@ -446,6 +446,7 @@ ACCESS_TOKENS_MAX: Final = 16_384  # of programs and browsers, a few for each pe
 # --- who is told -------------------------------------------------------------------------------
 
 RESULTS_KNOWN_MAX: Final = 20_000  # of jobs with `cache`: where each is, the oldest go first
+NAMESPACES_MAX: Final = 256  # besides the default one; each keeps an audit of its own
 PAUSES_MAX: Final = 1000  # of runs and pipelines at once
 CHANNELS_MAX: Final = 100  # of a cluster; each may have a message on its way at any time
 NOTICES_MAX: Final = 1000  # messages, also those that have arrived: the oldest of these go first

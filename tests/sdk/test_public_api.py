@@ -53,7 +53,7 @@ JOB_NEW = (
 )
 CLIENT = {
     "wait_job": "job_id, run=None, timeout=None",
-    "__init__": "masters=None, *, deadline_s=30.0, who=None",
+    "__init__": "masters=None, *, deadline_s=30.0, who=None, namespace=None",
     "close": "",
     "trust": "",
     "list_authorities": "",

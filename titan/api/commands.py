@@ -24,6 +24,7 @@ from titan.api import (
     gates,
     jobs,
     mutations,
+    namespaces,
     pauses,
     pipelines,
     runs,
@@ -40,7 +41,7 @@ from titan.api import (
 from titan.api.base import ClientCommand, Command
 from titan.errors import Unavailable
 from titan.ids import AttemptId
-from titan.spec.versions import Since2, Since3, Since4, Since5, newest_part
+from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, newest_part
 from titan.wire.tagged import kinds_in
 
 ENTRY_FORMAT: Final = 1
@@ -59,6 +60,7 @@ KINDS: Final = kinds_in(
         gates,
         jobs,
         mutations,
+        namespaces,
         pauses,
         pipelines,
         runs,
@@ -95,6 +97,7 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True):
         ""  # the id of the access token it was ordered with, which may narrow what runs may
     )
     trace: Since5[str] = ""  # the `traceparent` that a run which it starts continues
+    namespace: Since6[str] = ""  # where it takes effect; "": that of the attempt, else the default
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):

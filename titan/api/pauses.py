@@ -48,6 +48,7 @@ class PauseView(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     by: str
     since_ms: int
+    namespace: str = ""  # everything in this one; "": in the whole cluster
 
 
 def paused_thing(run: str, pipeline: str) -> str:
@@ -58,6 +59,7 @@ def paused_thing(run: str, pipeline: str) -> str:
 def pause_words(pause: PauseView) -> str:
     """`ann has paused pipeline etl: the warehouse moves`."""
     words = f"{pause.by or 'somebody'} has paused {paused_thing(pause.run, pause.pipeline)}"
+    words += f" in {pause.namespace}" if pause.namespace else ""
     return f"{words}: {pause.reason}" if pause.reason else words
 
 

@@ -6,7 +6,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Query
 from titan.api.pauses import PauseView
-from titan.ids import Digest, JobId, RunId
+from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import JobSpec
 from titan.spec.notify import Rules
@@ -108,3 +108,4 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     budgets: tuple[str, ...] = ()  # that it is under, its own first
     labels: dict[str, str] = {}
     pause: PauseView | None = None  # that keeps it from starting anything
+    namespace: str = DEFAULT_NAMESPACE

@@ -8,6 +8,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.ids import AttemptId, JobId, RunId
+from titan.spec.namespaces import plain
 
 
 class Wait(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -26,7 +27,7 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return f"'{self.jobs[0]}'" + (" and others" if len(self.jobs) > 1 else "")
         if self.run:
             return f"run {self.run}"
-        named = (("signal", self.signal), ("key", self.key), ("lock", self.lock))
+        named = (("signal", self.signal), ("key", plain(self.key)), ("lock", plain(self.lock)))
         return next((f"{kind} '{name}'" for kind, name in named if name), "the end of a sleep")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from titan.config import split_addresses
 from titan.errors import UserError
 from titan.limits import SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
 from titan.spec.labels import read_pairs
+from titan.spec.namespaces import VARIABLE, checked_namespace
 from titan.spec.values import resources
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
@@ -48,15 +50,36 @@ def amounts(
         raise UserError(f"a resource cannot be offered: {why}") from None
 
 
-def masters_option() -> Decorator:
-    """`--masters a,b,c`: any of them is enough, the rest is learnt."""
-    return click.option(
+def _enter_namespace(ctx: click.Context, _param: click.Parameter, name: str | None) -> None:
+    """By the environment, while the command lasts: so the clients of a pipeline in Python follow."""
+    if name is None:
+        return
+    before = os.environ.get(VARIABLE)
+    os.environ[VARIABLE] = checked_namespace(name)
+    if before is None:
+        ctx.call_on_close(lambda: os.environ.pop(VARIABLE, None))
+    else:
+        ctx.call_on_close(lambda: os.environ.update({VARIABLE: before}))
+
+
+def masters_option(*, with_namespace: bool = True) -> Decorator:
+    """`--masters a,b,c`: any of them is enough, the rest is learnt. With it comes `--namespace`, which the
+    command need not take: its clients do."""
+    namespace = click.option(
+        "--namespace",
+        metavar="NAME",
+        callback=_enter_namespace,
+        expose_value=False,
+        help="Namespace to work in.  [default: $TITAN_NAMESPACE or default]",
+    )
+    masters = click.option(
         "--masters",
         envvar="TITAN_MASTERS",
         metavar="H:P,…",
         callback=_addresses,
         help="Masters to ask; one is enough.  [default: $TITAN_MASTERS or 127.0.0.1:9090]",
     )
+    return (lambda command: masters(namespace(command))) if with_namespace else masters
 
 
 def json_option() -> Decorator:

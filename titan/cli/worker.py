@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@masters_option()
+@masters_option(with_namespace=False)
 @click.option("--capability", "capabilities", multiple=True, metavar="TAG",
               help=f"What it can do besides {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,

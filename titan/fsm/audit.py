@@ -28,6 +28,7 @@ from titan.api.coordination import KvWrite, SendSignal
 from titan.api.files import DeleteArtifact, PublishArtifact
 from titan.api.gates import DecideGate
 from titan.api.mutations import MutateRun
+from titan.api.namespaces import RemoveNamespace
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
@@ -46,9 +47,11 @@ from titan.api.sign_in import AdmitPerson, RemoveSignIn, SetSignIn
 from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers, TakeEvent
 from titan.api.workers import RecordLaunch, RemovePool, SetPool, SetWorkerMode
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.namespaces.writing import namespace_for
 from titan.fsm.state.model import State
 from titan.fsm.state.records import AuditEntry
 from titan.limits import AUDIT_CHARS_MAX, AUDIT_KEPT_PER_KIND, LIST_PAGE_MAX
+from titan.spec.namespaces import plain, qualified
 
 SINCE: Final = 2  # the version of the cluster from which on every master notes alike
 DRAFTS: Final = "titan/drafts/"  # what the dashboard saves by itself while somebody draws
@@ -71,6 +74,8 @@ def note(state: State, proposal: Proposal, outcome: Applied, *, index: int, now_
     kind, name, detail = tell(command, outcome.value)
     if name.startswith(DRAFTS) and kind == "key":
         return
+    if proposal.namespace:
+        kind = qualified(namespace_for(state, proposal), kind)
     ring = state.orders.get(kind)
     if ring is None:
         ring = state.orders[kind] = deque(maxlen=AUDIT_KEPT_PER_KIND)
@@ -128,7 +133,7 @@ def list_orders(state: State, query: ListOrders) -> list[OrderView]:
             at_ms=order.at_ms,
             who=order.who,
             action=order.action,
-            kind=order.kind,
+            kind=plain(order.kind),
             object=order.object,
             detail=order.detail,
         )
@@ -236,6 +241,7 @@ _TELLERS: Final[dict[type[Command], _Teller]] = {
     Bar: lambda cmd, _: ("machine", cmd.holder, "let in again" if cmd.lift else "shut out"),
     KeepSecret: _kept,
     FinishRotation: lambda _, count: ("secret", "all", f"{_many(count, 'secret')} by a new key"),
+    RemoveNamespace: lambda cmd, _: ("cluster", f"namespace {cmd.name}", "removed"),
     RemoveSecret: lambda cmd, _: ("secret", cmd.name, ""),
     SetChannel: lambda cmd, what: ("channel", cmd.name, what),
     TryChannel: lambda cmd, _: ("channel", cmd.name, "tried"),

@@ -24,6 +24,7 @@ from titan.fsm.jobs.retry_policy import asks_first, decode_spec, policy_of
 from titan.fsm.jobs.triggers import TriggerVerdict, as_parent, assess, fires_early, has_settled
 from titan.fsm.kernel import timers
 from titan.fsm.mutations.invariants import validate_dead, validate_histories
+from titan.fsm.namespaces.handlers import validate_namespaces
 from titan.fsm.pauses.invariants import validate_pauses
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs.run_state import is_over, run_state
@@ -87,6 +88,7 @@ def validate(state: State) -> None:
     _validate_secrets(state)
     validate_channels(state, counted)
     validate_pauses(state)
+    validate_namespaces(state)
     assert len(state.results) <= RESULTS_KNOWN_MAX, "too many results are known"
     validate_triggers(state)
     _validate_pools(state, counted)

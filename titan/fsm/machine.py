@@ -32,6 +32,8 @@ from titan.fsm.kernel.handlers import HANDLERS, UNBOUNDED, Budget, Stamp
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.request_dedup import encode_outcome, recall, remember
 from titan.fsm.mutations import apply as mutations
+from titan.fsm.namespaces import handlers as namespaces
+from titan.fsm.namespaces.writing import apply_inside
 from titan.fsm.pauses import handlers as pauses
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.propagation import pending
@@ -71,6 +73,7 @@ HANDLER_FILES: Final = (
     locks,
     log_packs,
     mutations,
+    namespaces,
     outputs,
     pauses,
     pipelines,
@@ -193,7 +196,10 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
         outcome = Rejected("not_yet", f"needs version {command.since} on every master")
     else:
         fence = pending.why_not_live(state, proposal.attempt) if proposal.attempt else None
-        outcome = fence or HANDLERS[type(command)](state, command, _signed(at, proposal))
+        if proposal.namespace or (state.namespaces and (proposal.client or proposal.attempt)):
+            outcome = fence or apply_inside(state, proposal, _signed(at, proposal))
+        else:
+            outcome = fence or HANDLERS[type(command)](state, command, _signed(at, proposal))
     answer = encode_outcome(outcome)
     if proposal.who and isinstance(outcome, Applied):
         audit.note(state, proposal, outcome, index=at.index, now_ms=at.now_ms)

@@ -22,6 +22,7 @@ from titan.api.files import BlobView, GetArtifact, GetBlob, GetOutputs, ListArti
 from titan.api.gates import GetGate, ListGates
 from titan.api.jobs import GetJob, GetJobSpec, GetOutput, GetResults, JobView, ListJobs, ResultView
 from titan.api.mutations import CountDead, GetGraph, ListDead, ListRevisions
+from titan.api.namespaces import ListNamespaces
 from titan.api.pauses import ListPauses
 from titan.api.pipelines import GetPipeline, ListPipelines
 from titan.api.runs import GetRun, ListRuns, RunView
@@ -50,6 +51,7 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.steps import get_step_values, list_steps
 from titan.fsm.mutations import views as mutation_views
 from titan.fsm.mutations.views import page
+from titan.fsm.namespaces.handlers import list_namespaces
 from titan.fsm.pauses.handlers import list_pauses
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.pipelines.views import get_pipeline, list_pipelines
@@ -68,6 +70,7 @@ from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
 from titan.spec.labels import Wanted, has_labels, read_filters
 from titan.spec.model import JobSpec
+from titan.spec.namespaces import plain
 
 
 def read(state: State, query: Query) -> Any:
@@ -103,7 +106,8 @@ def run_view(state: State, run: Run) -> RunView:
         revision=run.revision,
         caller_run=run.caller_run,
         caller_job=run.caller_job,
-        budgets=tuple(run.budgets),
+        budgets=tuple(map(plain, run.budgets)),
+        namespace=run.namespace,
         labels=run.labels,
         pause=view_of(state, pause) if pause else None,
     )
@@ -139,7 +143,7 @@ def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
 def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) -> WorkerView:
     """A worker as people see it; `held_max` of its jobs are named."""
     mode = "online" if worker.mode == "open" else worker.mode
-    held = (state.attempts[number] for number in islice(worker.live, held_max))
+    held = islice(filter(None, map(state.attempts.get, worker.live)), held_max)
     return WorkerView(
         id=worker.id,
         name=worker.name,
@@ -382,6 +386,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     ListChannels: list_channels,
     ListNotices: list_notices,
     ListBackupPlans: list_backup_plans,
+    ListNamespaces: list_namespaces,
     ListPauses: list_pauses,
     ListAuthorities: list_authorities,
     GetSignIn: get_sign_in,

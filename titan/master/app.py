@@ -501,6 +501,7 @@ class Master:
                 hint="check the addresses, or whose data directory the caller was started with",
             )
         welcome = Welcome(
+            has_namespaces=True,
             cluster_id=ours,
             id=self._identity.member_id,
             leader=self._raft.status.leader,

@@ -33,8 +33,9 @@ from titan.api.triggers import SetTriggers
 from titan.api.workers import ListWorkers
 from titan.consensus.api import Raft
 from titan.errors import AccessDenied, Conflict, NotLeader, ProtocolError, Unavailable, UserError
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
-from titan.ids import JobId, RunId
+from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import WHO_CHARS_MAX
 from titan.master import job_identity, rights
 from titan.master.blobs.keeper import BlobKeeper
@@ -240,6 +241,7 @@ class Gateway:
             who="" if message.attempt else message.who[:WHO_CHARS_MAX] or UNDECLARED,
             token=message.token if self._replica.state.version >= job_identity.SINCE else "",
             trace=self._trace_of(message, command) if message.trace else "",
+            namespace=message.namespace,
         )
         self._foresee(command)
         return answer
@@ -264,17 +266,17 @@ class Gateway:
             tag = str(type(query).__struct_config__.tag)
             need(by, QUERIES.get(tag, NOBODY), what=f"ask for {tag}")
         if message.stale:
-            return self._answer(query, age_ms=self._raft.status.heard_ms_ago)
+            return self._answer(query, message.namespace, age_ms=self._raft.status.heard_ms_ago)
         return await self._routes.at_leader(
-            message, lambda: self._read_here(query), forwarded=forwarded
+            message, lambda: self._read_here(query, message.namespace), forwarded=forwarded
         )
 
-    async def _read_here(self, query: Query) -> Message:
+    async def _read_here(self, query: Query, namespace: str) -> Message:
         await self._raft.read_index(timeout_s=READ_TIMEOUT_S)
-        return self._answer(query, age_ms=0)
+        return self._answer(query, namespace, age_ms=0)
 
-    def _answer(self, query: Query, *, age_ms: int) -> ReadDone:
-        state = self._replica.state
+    def _answer(self, query: Query, namespace: str, *, age_ms: int) -> ReadDone:
+        state = seen_from(self._replica.state, namespace or DEFAULT_NAMESPACE)
         return ReadDone(index=state.index, value=_encode(read(state, query)), age_ms=age_ms)
 
     async def explain(self, message: ExplainJob, *, forwarded: bool) -> Message:

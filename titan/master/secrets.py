@@ -15,12 +15,13 @@ from titan.api.secrets import FinishRotation, KeepSecret, ResealSecret
 from titan.errors import NotFound, UserError
 from titan.fsm.secrets import uses
 from titan.fsm.state.model import Job, Run, State
-from titan.ids import AttemptId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.limits import WHO_CHARS_MAX
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.proposer import Proposer, Settled, write_done
 from titan.master.membership.audit_notes import UNDECLARED
 from titan.security.keyring import SECRETS, Keyring, KeyringMissing
+from titan.spec.namespaces import as_option, namespace_of, plain, qualified, spelt
 from titan.spec.secrets import why_not_name, why_not_value
 from titan.wire.messages import PutSecret, RotateSecrets, WriteDone
 
@@ -53,17 +54,18 @@ class Secrets:
     async def _put(self, message: PutSecret, *, who: str) -> WriteDone:
         if problem := why_not_name(message.name) or why_not_value(message.value):
             raise UserError(problem)
-        await self._need_ring(but_for=message.name)
+        name = qualified(message.namespace or DEFAULT_NAMESPACE, message.name)
+        await self._need_ring(but_for=name)
         key = (await self._keys.for_secrets()).id
         value = message.value.encode()
         kept = KeepSecret(
             name=message.name,
-            sealed=self._keyring.encrypt(value, key_id=key, name=message.name),
+            sealed=self._keyring.encrypt(value, key_id=key, name=name),
             key=key,
             allowed=message.allowed,
             by=who,
         )
-        return write_done(await self._propose(kept, who=who))
+        return write_done(await self._propose(kept, who=who, namespace=message.namespace))
 
     async def _need_ring(self, *, but_for: str) -> None:
         """Begin no second key ring where one is missing: who puts the first back would lose what the second
@@ -74,9 +76,10 @@ class Secrets:
             try:
                 await self._keys.get(secret.key)
             except KeyringMissing as error:
+                remove = f"titan secrets remove {plain(name)}{as_option(namespace_of(name))}"
                 raise KeyringMissing(
-                    f"{error}, which the secret {name} needs",
-                    hint=f"{error.hint}; if it is lost for good: titan secrets remove {name}",
+                    f"{error}, which the secret {spelt(name)} needs",
+                    hint=f"{error.hint}; if it is lost for good: {remove}",
                 ) from None
 
     async def _rotate(self, *, who: str) -> WriteDone:
@@ -100,22 +103,28 @@ class Secrets:
         """The values that the job refers to. Raises `NotFound` for one that is missing or for others,
         `KeyringMissing`, `UserError` when the key ring is of another cluster."""
         return {
-            name: await self.value(name, user=run.name, pipeline=run.pipeline)
+            name: await self.value(
+                name, user=run.name, pipeline=run.pipeline, namespace=run.namespace
+            )
             for name in uses.names_of(job)
         }
 
-    async def value(self, name: str, *, user: str, pipeline: str = "") -> str:
+    async def value(
+        self, name: str, *, user: str, pipeline: str = "", namespace: str = DEFAULT_NAMESPACE
+    ) -> str:
         """The value, for a run or pool called `user`. Raises as `of_job`."""
-        if why := uses.why_not(self._state().secrets, name, run=user, pipeline=pipeline):
+        if why := uses.why_not(
+            self._state().secrets, name, run=user, pipeline=pipeline, namespace=namespace
+        ):
             raise NotFound(why)
-        return (await self._open(name)).decode()
+        return (await self._open(qualified(namespace, name))).decode()
 
     async def _open(self, name: str) -> bytes:
         secret = self._state().secrets[name]
         await self._keys.get(secret.key)
         return self._keyring.decrypt(secret.sealed, key_id=secret.key, name=name)
 
-    async def _propose(self, command: Command, *, who: str) -> Settled:
+    async def _propose(self, command: Command, *, who: str, namespace: str = "") -> Settled:
         refuse_unreadable(command, version=self._state().version)
         return await self._proposer.submit_encoded(
             encode_command(command),
@@ -124,4 +133,5 @@ class Secrets:
             floor=0,
             attempt=AttemptId(0),
             who=who,
+            namespace=namespace,
         )

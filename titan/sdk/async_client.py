@@ -42,6 +42,7 @@ class AsyncClient(
 
     `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
     `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
+    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
     Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
     Close it, or use it in an `async with` block.
     """

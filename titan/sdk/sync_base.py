@@ -35,6 +35,7 @@ class ClientBase:
 
     `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
     `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
+    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
     Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
     `who`: what the audit calls it; by default the program, the user and the machine. It connects with
     the first call. Closing is optional; a `with` block does it. After a fork the child gets a
@@ -47,12 +48,14 @@ class ClientBase:
         *,
         deadline_s: float = CLIENT_DEADLINE_S,
         who: str | None = None,
+        namespace: str | None = None,
     ) -> None:
         from titan.sdk.transport.discovery import first_masters
 
         self._masters = first_masters(masters)
         self._deadline_s = deadline_s
         self._who = who
+        self._namespace = namespace
         self._open()
 
     def _open(self) -> None:
@@ -61,7 +64,9 @@ class ClientBase:
 
         self._pid = os.getpid()
         self._thread_loop = ThreadLoop()
-        self._client = AsyncClient(self._masters, deadline_s=self._deadline_s, who=self._who)
+        self._client = AsyncClient(
+            self._masters, deadline_s=self._deadline_s, who=self._who, namespace=self._namespace
+        )
         self._closer = weakref.finalize(self, _close, self._thread_loop, self._client, self._pid)
 
     def _there(self) -> AsyncClient:

@@ -296,6 +296,7 @@ class TitanClient(ClientBase):
 
     `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
     `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
+    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
     Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
     `who`: what the audit calls it; by default the program, the user and the machine. It connects with
     the first call. Closing is optional; a `with` block does it. After a fork the child gets a
@@ -1613,6 +1614,11 @@ class TitanClient(ClientBase):
         return self._call(self._there().list_pauses())
 
     # --- transport/session.py ---------------------------------------------------------------------
+
+    @property
+    def namespace(self) -> str:
+        """Where this client works."""
+        return self._there().namespace
 
     @property
     def is_safe(self) -> bool:

@@ -66,7 +66,7 @@ TABLE: Final = (
             ),
             *("pipeline", "pipelines", "schedule", "schedules", "service", "services"),
             *("artifact", "artifacts", "blob", "signal.peek", "attempt.returns"),
-            *("trigger", "triggers", "trigger.try", "pauses"),
+            *("trigger", "triggers", "trigger.try", "pauses", "namespaces"),
         ),
         messages=("ExplainJob", "ReadLog", "GetBlob", "WatchRun", "Follow"),
         routes=(
@@ -205,7 +205,7 @@ TABLE: Final = (
         OPERATE,
         commands=(
             *("worker.mode", "pool.set", "pool.remove", "launch.record"),
-            *("budget.set", "retention.set", "pause.set"),
+            *("budget.set", "retention.set", "pause.set", "namespace.remove"),
         ),
         routes=(
             *("PUT /budgets/{id}", "POST /workers/{worker}/mode"),

@@ -30,6 +30,7 @@ _NOT_FOUND: Final = (
     "unknown_budget",
     "unknown_secret",
     "unknown_channel",
+    "unknown_namespace",
 )
 _INVALID: Final = (
     "duplicate_job",
@@ -48,6 +49,7 @@ _HINTS: Final = {
     "job_over": "only a job that has not ended can be told something",
     "lock_lost": "somebody else may hold the lock by now; acquire it again and begin anew",
     "mailbox_full": "let a task take the signals that wait, then try again",
+    "namespace_in_use": "delete what it holds; runs that have ended go as `titan cluster retention` says",
     "not_in_task": "titan.sdk.current() works in jobs that a worker started",
     "run_over": "the run has ended: submit a new one, or retry one of its jobs",
     "pool_full": "raise its maximum: titan pools set NAME --max N",
@@ -75,6 +77,8 @@ def refusal(done: WriteDone) -> TitanError | None:
         return AccessDenied(
             text, hint="say who you are: by a user's name or a role that may decide"
         )
+    if code == "other_namespace":
+        return AccessDenied(text)
     if code == "gate_holds":
         return AccessDenied(text, hint="change it once the gate is open, or ask who may open it")
     if code in _TOO_LARGE:

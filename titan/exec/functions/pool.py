@@ -37,6 +37,7 @@ from titan.exec.python.virtualenvs import of_pip
 from titan.exec.warden.client import WardenClient
 from titan.ids import AttemptId
 from titan.limits import CALL_PROCESS_IDLE_S, CALL_PROCESSES_IDLE_MAX
+from titan.spec import namespaces
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
@@ -177,7 +178,8 @@ class FunctionPool:
         spec = order.spec
         pip = tuple(sorted(of_pip(spec.env).items())) if spec.requirements else ()
         cards = self._cards.of(order.attempt)  # a process is shown them once, before its imports
-        key = (cards, order.bundle, spec.python, spec.requirements, spec.requirements_file, pip)
+        code = (order.env.get(namespaces.VARIABLE), order.bundle)  # no memory across namespaces
+        key = (cards, code, spec.python, spec.requirements, spec.requirements_file, pip)
         process_set = self._function_pool.get(key)
         if process_set is None:
             process_set = self._function_pool[key] = ProcessSet(key, cards=cards)

@@ -18,9 +18,10 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import RunBudget, Spent
-from titan.ids import JobId, RunId
+from titan.ids import JobId
 from titan.limits import BUDGETS_MAX, BUDGETS_PER_RUN_MAX
 from titan.spec.budgets import BudgetSpec, problem_of
+from titan.spec.namespaces import plain, qualified
 
 AGENT: Final = "agent:"
 _ENDLESS: Final = 1 << 62
@@ -33,29 +34,29 @@ def covering(state: State, run: Run) -> list[RunBudget]:
     """The budgets that the run is under, its own first."""
     if not state.budgets:
         return []
-    names = dict.fromkeys((*run.budgets, f"{AGENT}{run.agent_run_id}"))
+    names = dict.fromkeys((*run.budgets, qualified(run.namespace, f"{AGENT}{run.agent_run_id}")))
     return [state.budgets[name] for name in names if name in state.budgets]
 
 
-def inherited(state: State, *, agent: str, parent: Run | None) -> dict[str, int]:
+def inherited(state: State, *, agent: str, parent: Run | None, namespace: str) -> dict[str, int]:
     """What a new run would be under, by name: how many runs below the budget's own it would be."""
     found: dict[str, int] = {}
     if parent is not None:
         for budget in covering(state, parent):
             found[budget.id] = parent.budgets.get(budget.id, 0) + 1
-    if agent and f"{AGENT}{agent}" in state.budgets:
-        found.setdefault(f"{AGENT}{agent}", 0)
+    if agent and (name := qualified(namespace, f"{AGENT}{agent}")) in state.budgets:
+        found.setdefault(name, 0)
     return found
 
 
 def why_not_run(
-    state: State, above: Mapping[str, int], own: BudgetSpec | None, *, run: RunId, jobs: int
+    state: State, above: Mapping[str, int], own: BudgetSpec | None, *, run: Run, jobs: int
 ) -> Rejected | None:
     """Why a run with so many jobs cannot begin under these, with a budget of its own."""
     for name, depth in above.items():
         deepest = state.budgets[name].limit.depth
         if deepest is not None and depth > deepest:
-            why = f"budget {name}: runs are nested {deepest} deep at most, this is one too many"
+            why = f"budget {plain(name)}: runs are nested {deepest} deep at most, this is one too many"
             return Rejected(EXHAUSTED, why)
     refusal = _why_not_add(state, [state.budgets[name] for name in above], jobs=jobs)
     if refusal is not None or own is None:
@@ -63,13 +64,13 @@ def why_not_run(
     why = problem_of(own)
     if why:
         return Rejected("invalid", f"budget: {why}")
-    if run in state.budgets:
-        return Rejected("run_exists", f"the budget of an earlier run {run} is still in use")
+    if qualified(run.namespace, run.id) in state.budgets:
+        return Rejected("run_exists", f"the budget of an earlier run {run.id} is still in use")
     if len(above) >= BUDGETS_PER_RUN_MAX:
         return Rejected("too_large", f"a run is under at most {BUDGETS_PER_RUN_MAX} budgets")
     if why_full(state):
         return why_full(state)
-    return _why_not_add(state, [RunBudget(id=run, limit=own, began_ms=state.now_ms)], jobs=jobs)
+    return _why_not_add(state, [RunBudget(id=run.id, limit=own, began_ms=state.now_ms)], jobs=jobs)
 
 
 def why_full(state: State) -> Rejected | None:
@@ -83,11 +84,11 @@ def why_full(state: State) -> Rejected | None:
 
 def join(state: State, run: Run, above: Mapping[str, int], own: BudgetSpec | None) -> None:
     """A checked run begins, with the jobs that it has. It is in the state."""
-    run.budgets = {run.id: 0, **above} if own is not None else dict(above)
+    run.budgets = dict(above)
     if own is not None:
-        open_budget(state, run.id, own)
+        run.budgets = {open_budget(state, qualified(run.namespace, run.id), own).id: 0, **above}
     if run.agent_run_id:
-        state.agents.setdefault(run.agent_run_id, {})[run.id] = None
+        state.agents.setdefault(qualified(run.namespace, run.agent_run_id), {})[run.id] = None
     for budget in covering(state, run):
         budget.runs[run.id] = None
     debit(state, run, run.jobs.values())
@@ -116,11 +117,12 @@ def forget(state: State, run: Run) -> None:
         del budget.runs[run.id]
         if not budget.runs:
             del state.budgets[budget.id]
-    stages = state.agents.get(run.agent_run_id)
+    agent = qualified(run.namespace, run.agent_run_id)
+    stages = state.agents.get(agent)
     if stages is not None:
         del stages[run.id]
         if not stages:
-            del state.agents[run.agent_run_id]
+            del state.agents[agent]
 
 
 # --- what is left ---------------------------------------------------------------------------------
@@ -193,7 +195,7 @@ def why_unpaid(state: State, run: Run) -> str:
     for budget in covering(state, run):
         why = why_empty(state, budget)
         if why:
-            return f"budget: {why} ({budget.id})"
+            return f"budget: {why} ({budget.name})"
     return "budget: its turn to be paid comes next"
 
 
@@ -205,15 +207,17 @@ def why_not_more(state: State, run: Run, *, jobs: int) -> Rejected | None:
 def _why_not_add(state: State, budgets: Iterable[RunBudget], *, jobs: int) -> Rejected | None:
     for budget in budgets if jobs else ():
         if is_out_of_time(state, budget):
-            return Rejected(EXHAUSTED, f"budget {budget.id}: {why_empty(state, budget)}")
+            return Rejected(EXHAUSTED, f"budget {budget.name}: {why_empty(state, budget)}")
         if budget.mode != "fail":
             continue
         if is_out_of_cpu(budget):
-            return Rejected(EXHAUSTED, f"budget {budget.id}: {why_empty(state, budget)} are spent")
+            return Rejected(
+                EXHAUSTED, f"budget {budget.name}: {why_empty(state, budget)} are spent"
+            )
         most = budget.limit.jobs
         if most is not None and budget.spent.jobs + jobs > most:
             spent = f"{budget.spent.jobs} of {most} jobs are spent"
-            return Rejected(EXHAUSTED, f"budget {budget.id}: {spent}, {jobs} more were asked for")
+            return Rejected(EXHAUSTED, f"budget {budget.name}: {spent}, {jobs} more were asked for")
     return None
 
 

@@ -16,6 +16,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
 from titan.limits import BUDGET_AMOUNT_MAX, BUDGET_UNITS_MAX, NAME_CHARS_MAX
 from titan.spec.budgets import BudgetSpec, changed, problem_of
+from titan.spec.namespaces import plain, qualified
 
 
 @handles(SetBudget)
@@ -39,8 +40,8 @@ def set_budget(state: State, cmd: SetBudget, at: Stamp) -> Outcome:
 
 
 def _make(state: State, cmd: SetBudget, at: Stamp) -> Outcome:
-    agent = cmd.budget.removeprefix(debits.AGENT)
-    if agent == cmd.budget:
+    agent = plain(cmd.budget).removeprefix(debits.AGENT)
+    if agent == plain(cmd.budget):
         why = (
             f"run {cmd.budget[:200]} has no budget of its own: one is given when a run is submitted"
         )
@@ -53,7 +54,7 @@ def _make(state: State, cmd: SetBudget, at: Stamp) -> Outcome:
         return refusal
     turn = Turn(state, at)
     budget = debits.open_budget(state, cmd.budget, changed(BudgetSpec(), cmd.limit))
-    budget.runs.update(state.agents.get(agent, {}))
+    budget.runs.update(state.agents.get(qualified(at.namespace, agent), {}))
     debits.add_all(budget.spent, map(state.runs.__getitem__, budget.runs))
     return turn.done("made")
 

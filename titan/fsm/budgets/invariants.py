@@ -10,6 +10,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.kernel import timers
 from titan.fsm.state.model import Run, State
 from titan.ids import RunId
+from titan.spec.namespaces import qualified
 
 Counted = dict[tuple[str, tuple[str, ...]], int]
 
@@ -21,7 +22,7 @@ def validate_budgets(state: State, counted: Counted) -> None:
     for run in state.runs.values():
         _validate_run(run, counted)
         if run.agent_run_id:
-            agents.setdefault(run.agent_run_id, {})[run.id] = None
+            agents.setdefault(qualified(run.namespace, run.agent_run_id), {})[run.id] = None
         for budget in debits.covering(state, run):
             runs.setdefault(budget.id, {})[run.id] = None
         if run.unpaid:
@@ -32,7 +33,7 @@ def validate_budgets(state: State, counted: Counted) -> None:
         about = f"budget {name}"
         assert name == budget.id, f"{about} is filed as {budget.id}"
         assert list(budget.runs) == list(runs.get(name, {})), f"{about} has runs {budget.runs}"
-        assert budget.runs or name.startswith(debits.AGENT), f"{about} has no run left"
+        assert budget.runs or budget.name.startswith(debits.AGENT), f"{about} has no run left"
         total = deepcopy(budget.gone)
         debits.add_all(total, map(state.runs.__getitem__, budget.runs))
         assert budget.spent == total, f"{about} says {budget.spent}, a recount {total}"

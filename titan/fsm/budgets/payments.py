@@ -94,7 +94,7 @@ def _put_gate(turn: Turn, run: Run, budget: RunBudget, *, why: str) -> None:
     spec = JobSpec(
         id=_gate_id(run),
         type="gate",
-        hitl_message=f"budget {budget.id}: {why} are spent, and {len(run.unpaid)} jobs of run "
+        hitl_message=f"budget {budget.name}: {why} are spent, and {len(run.unpaid)} jobs of run "
         f"{run.id} wait; how many more?",
         form={field: Input("int", required=True, help="how many more")},
     )
@@ -104,7 +104,7 @@ def _put_gate(turn: Turn, run: Run, budget: RunBudget, *, why: str) -> None:
         number=revisions.next_number(turn.state, run, turn.at),
         before=run.revision,
         at_ms=turn.at.now_ms,
-        by=f"budget {budget.id}",
+        by=f"budget {budget.name}",
         note="",
         first_added=turn.state.next_job_seq,
         added=1,
@@ -141,7 +141,7 @@ def gate_closed(turn: Turn, run: Run, gate: Job, answers: Mapping[str, Scalar]) 
     else:
         for name in budget.runs:
             if state.runs[name].unpaid:
-                state.runs[name].refused = f"budget {budget.id}: {gate.reason}"
+                state.runs[name].refused = f"budget {budget.name}: {gate.reason}"
     budgets.look_at_all(state, budget, now_ms=turn.at.now_ms)
 
 
@@ -181,7 +181,7 @@ def charge_cpu(turn: Turn, run: Run, cpu_us: int) -> None:
 
 def _cancel_all(turn: Turn, budget: RunBudget) -> None:
     """Let every live run under the budget be cancelled, each in its turn (`subrun_links.py`)."""
-    why = f"budget {budget.id}: {budgets.why_empty(turn.state, budget)}"
+    why = f"budget {budget.name}: {budgets.why_empty(turn.state, budget)}"
     for name in budget.runs:
         if not turn.state.runs[name].ended_ms:
             kin.call(turn, name, is_orphan=True, why=why)

@@ -13,7 +13,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.channels import Channel, Subject
 from titan.fsm.state.model import State
-from titan.ids import is_job_id
+from titan.ids import DEFAULT_NAMESPACE, is_job_id
 from titan.limits import (
     CHANNELS_MAX,
     DURATION_MS_MAX,
@@ -21,6 +21,7 @@ from titan.limits import (
     NOTICE_CHARS_MAX,
     URL_CHARS_MAX,
 )
+from titan.spec.namespaces import plain, qualified
 from titan.spec.notify import OF_RUNS, SEEN, TEST, UNLESS_SAID, Rules, kinds_of
 from titan.spec.pace import read_pace
 
@@ -55,7 +56,7 @@ def learn_kinds(state: State, *, version: int) -> None:
 
 def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected | None:
     kinds = kinds_of(state.version)
-    if not is_job_id(cmd.name):
+    if not is_job_id(plain(cmd.name)):
         return Rejected("invalid", "a channel's name has 1 to 128 characters of A-Z a-z 0-9 . _ -")
     if not cmd.address and known is None:
         return _unknown(cmd.name)
@@ -80,13 +81,13 @@ def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected |
     return None
 
 
-def why_not_notify(state: State, rules: Rules) -> Rejected | None:
+def why_not_notify(state: State, rules: Rules, *, namespace: str) -> Rejected | None:
     """Why a pipeline cannot have these rules: a typing error would only show when somebody is needed."""
     for kind, told in rules.items():
         if kind not in OF_RUNS:
             return Rejected("invalid", f"notify: {kind[:50]!r} is not one of {', '.join(OF_RUNS)}")
         for name, after in told.items():
-            if name not in state.channels:
+            if qualified(namespace, name) not in state.channels:
                 return _unknown(name)
             if not 0 <= after <= DURATION_MS_MAX:
                 return Rejected(
@@ -147,6 +148,6 @@ def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
     else:
         what = f"{cmd.about}: {cmd.what}"[:NOTICE_CHARS_MAX] if cmd.what else cmd.about
         subject = Subject(kind=cmd.kind, what=what, run=cmd.run, job=cmd.job)
-        wanted = telling.wanted(state, cmd.kind)
+        wanted = telling.wanted(state, cmd.kind, namespace=DEFAULT_NAMESPACE)  # it is the cluster's
         telling.begin(turn, cmd.about, subject, wanted=wanted)
     return turn.done()

@@ -24,6 +24,7 @@ from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.limits import FAILING_QUIET_MS, NOTICE_CHARS_MAX, NOTICES_MAX, TROUBLES_MAX
 from titan.spec import notify as kinds
+from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.notify import Rules
 
 _NO_RULES: Final[Rules] = {}
@@ -118,11 +119,19 @@ def _line(text: str) -> str:
     return first if len(first) <= NOTICE_CHARS_MAX else first[: NOTICE_CHARS_MAX - 1] + "…"
 
 
-def wanted(state: State, kind: str, rules: Rules = _NO_RULES) -> dict[str, int]:
+def wanted(state: State, kind: str, rules: Rules = _NO_RULES, *, namespace: str) -> dict[str, int]:
     """The channels that are told of this kind, each after how many ms: `rules` go over those of the
-    cluster."""
-    everywhere = {name: one.on[kind] for name, one in state.channels.items() if kind in one.on}
-    return {**everywhere, **rules.get(kind, {})}
+    namespace."""
+    everywhere = {
+        name: one.on[kind]
+        for name, one in state.channels.items()
+        if kind in one.on and namespace_of(name) == namespace
+    }
+    return {**everywhere, **_named(rules, kind, namespace=namespace)}
+
+
+def _named(rules: Rules, kind: str, *, namespace: str) -> dict[str, int]:
+    return {qualified(namespace, name): after for name, after in rules.get(kind, {}).items()}
 
 
 # --- runs -------------------------------------------------------------------------------------------
@@ -133,8 +142,10 @@ def run_submitted(turn: Turn, run: Run, *, due_ms: int) -> None:
     state = turn.state
     if not state.channels or run.parent_run or run.services:
         return  # a service has no end to wait for
-    rules = run.notify
-    told = wanted(state, kinds.LATE, rules) if due_ms else dict(rules.get(kinds.LATE, {}))
+    if due_ms:
+        told = wanted(state, kinds.LATE, run.notify, namespace=run.namespace)
+    else:
+        told = _named(run.notify, kinds.LATE, namespace=run.namespace)
     due = datetime.fromtimestamp((due_ms or turn.at.now_ms) / 1000, UTC)
     subject = _about(run, kinds.LATE, what=f"due at {due:%Y-%m-%d %H:%M} UTC")
     begin(turn, run.id, subject, wanted=told, since_ms=due_ms)
@@ -155,7 +166,7 @@ def run_changed(turn: Turn, run: Run, *, is_other: bool, is_over: bool) -> None:
 
 def _failing(run: Run) -> str:
     """What fails: runs of one schedule are one thing that goes on."""
-    return _of_schedule(run.schedule) if run.schedule else run.id
+    return _of_schedule(qualified(run.namespace, run.schedule)) if run.schedule else run.id
 
 
 def _of_schedule(name: str) -> str:
@@ -174,7 +185,12 @@ def _follow_failure(turn: Turn, run: Run) -> None:
         ends = (JobState.FAILED, JobState.DEAD)
         job = next(job for job in read_only(run.jobs).values() if job.state in ends)
         subject = _about(run, kinds.FAILED, job=job.id, what=job.reason)
-        begin(turn, about, subject, wanted=wanted(state, kinds.FAILED, run.notify))
+        begin(
+            turn,
+            about,
+            subject,
+            wanted=wanted(state, kinds.FAILED, run.notify, namespace=run.namespace),
+        )
     elif run.state is RunState.COMPLETED:
         end(turn, kinds.FAILED, about, run=run.id)
     elif known is not None and known.subject.run == run.id:
@@ -202,7 +218,12 @@ def gate_opened(turn: Turn, run: Run, job: Job, *, asks: str) -> None:
     root = state.runs.get(run.root)
     rules = run.notify or (root.notify if root is not None else _NO_RULES)
     subject = _about(run, kinds.WAITING, job=job.id, what=asks)
-    begin(turn, f"{run.id}/{job.id}", subject, wanted=wanted(state, kinds.WAITING, rules))
+    begin(
+        turn,
+        f"{run.id}/{job.id}",
+        subject,
+        wanted=wanted(state, kinds.WAITING, rules, namespace=run.namespace),
+    )
 
 
 def gate_left(turn: Turn, run: Run, job: Job) -> None:
@@ -246,10 +267,15 @@ def _start_failed(turn: Turn, schedule: Schedule | Trigger, *, about: str, why: 
     subject = Subject(
         kind=kinds.FAILED,
         what=_line(why),
-        name=_line(schedule.name),
+        name=_line(plain(schedule.name)),
         owner=_line(schedule.owner),
     )
-    begin(turn, about, subject, wanted=wanted(state, kinds.FAILED, rules))
+    begin(
+        turn,
+        about,
+        subject,
+        wanted=wanted(state, kinds.FAILED, rules, namespace=namespace_of(schedule.name)),
+    )
 
 
 def trigger_forgotten(state: State, name: str) -> None:

@@ -9,13 +9,14 @@ from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import State
 from titan.limits import LIST_PAGE_MAX
 from titan.spec.channels import shown
+from titan.spec.namespaces import plain
 
 
 def list_channels(state: State, _: ListChannels) -> list[ChannelView]:
     """By name."""
     found = []
     for name, one in sorted(state.channels.items()):
-        mine = [notice for notice in state.notices.values() if notice.channel == name]
+        mine = [notice for notice in state.notices.values() if plain(notice.channel) == name]
         settled = [notice for notice in mine if notice.settled_ms]
         last = max(settled, key=lambda notice: notice.settled_ms, default=None)
         found.append(
@@ -41,7 +42,7 @@ def list_notices(state: State, query: ListNotices) -> list[NoticeView]:
     wanted = (
         notice
         for notice in reversed(state.notices.values())
-        if query.channel in ("", notice.channel) and query.number in (0, notice.number)
+        if query.channel in ("", plain(notice.channel)) and query.number in (0, notice.number)
     )
     limit = max(1, min(query.limit, LIST_PAGE_MAX))
     return [notice_view(state, notice) for notice in islice(wanted, limit)]
@@ -53,7 +54,7 @@ def notice_view(state: State, notice: Notice) -> NoticeView:
     return NoticeView(
         number=notice.number,
         id=f"{state.cluster_id}-{notice.index}-{notice.number}",
-        channel=notice.channel,
+        channel=plain(notice.channel),
         kind=about.kind,
         over=notice.is_over,
         at_ms=notice.at_ms,

@@ -27,6 +27,7 @@ from titan.limits import (
     KV_SET_MEMBERS_MAX,
     KV_VALUE_BYTES_MAX,
 )
+from titan.spec.namespaces import plain
 
 _DECIMAL: Final = re.compile(rb"-?[0-9]{1,19}\Z")
 _INT64: Final = range(-(2**63), 2**63)  # what every client can hold
@@ -86,7 +87,8 @@ def _why_not_value(cmd: Any) -> Rejected | None:
 
 
 def _why_not_key(key: str, at: Key | None, *, keys: int) -> Rejected | None:
-    if not key or len(key.encode()) > KV_KEY_BYTES_MAX:
+    is_long = len(key.encode()) > KV_KEY_BYTES_MAX and len(plain(key).encode()) > KV_KEY_BYTES_MAX
+    if not key or is_long:
         return Rejected("too_large", f"a key has 1 to {KV_KEY_BYTES_MAX} bytes")
     if at is None and keys >= KV_KEYS_MAX:
         return Rejected("key_limit", f"the store already has {KV_KEYS_MAX} keys")

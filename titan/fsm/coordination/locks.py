@@ -26,6 +26,7 @@ from titan.limits import (
     LOCKS_MAX,
     NAME_CHARS_MAX,
 )
+from titan.spec.namespaces import plain
 
 
 @handles(AcquireLock)
@@ -59,7 +60,7 @@ def acquire_lock(state: State, cmd: AcquireLock, at: Stamp) -> Outcome:
 
 
 def _why_not(cmd: AcquireLock) -> Rejected | None:
-    if not cmd.name or len(cmd.name.encode()) > KV_KEY_BYTES_MAX:
+    if not cmd.name or len(plain(cmd.name).encode()) > KV_KEY_BYTES_MAX:
         return Rejected("too_large", f"the name of a lock has 1 to {KV_KEY_BYTES_MAX} bytes")
     if not cmd.claim or len(cmd.claim) > NAME_CHARS_MAX:
         return Rejected("invalid", f"a claim has 1 to {NAME_CHARS_MAX} characters")

@@ -19,6 +19,7 @@ from titan.ids import JobId, RunId, is_digest
 from titan.limits import ARTIFACT_KEY_BYTES_MAX, ARTIFACT_KEYS_MAX, NAME_CHARS_MAX
 from titan.spec.manifest import Manifest, is_inside, why_not_manifest
 from titan.spec.model import BlobRef
+from titan.spec.namespaces import plain
 
 
 @handles(PublishArtifact)
@@ -34,7 +35,7 @@ def publish_artifact(state: State, cmd: PublishArtifact, at: Stamp) -> Outcome:
 
 def why_not_publish(state: State, cmd: PublishArtifact) -> Rejected | None:
     """Why the publication cannot be; None when it can. Changes nothing."""
-    if not cmd.key or len(cmd.key.encode()) > ARTIFACT_KEY_BYTES_MAX:
+    if not cmd.key or len(plain(cmd.key).encode()) > ARTIFACT_KEY_BYTES_MAX:
         return Rejected("invalid", f"a key has 1 to {ARTIFACT_KEY_BYTES_MAX} bytes")
     is_name = is_inside(cmd.name) and "/" not in cmd.name and len(cmd.name) <= 2 * NAME_CHARS_MAX
     if not is_name or not 0 <= cmd.mode <= 0o7777:

@@ -17,6 +17,7 @@ from titan.fsm.services.ports import refusal_everywhere
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
 from titan.fsm.waits.awaited import listed, suspension_of
+from titan.spec.namespaces import qualified
 
 _NAMES_SHOWN = 5
 
@@ -138,7 +139,7 @@ def service_reason(state: State, run: Run, job: Job) -> str:
     service = run.services[job.id]
     if job.live:
         words = f"{shown_health(service)} at {service.address}"
-        known = state.services.get(job.id)
+        known = state.services.get(qualified(run.namespace, job.id))
         if known is not None and known.proven_ms and known.candidate == run.id:
             return (
                 f"{words}; replaces run {known.current} at {clock(known.proven_ms)} if it stays so"

@@ -26,6 +26,7 @@ from titan.fsm.state.records import KnownResult
 from titan.ids import JobId
 from titan.limits import RESULTS_KNOWN_MAX
 from titan.spec.model import JobSpec
+from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 
 _encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -84,4 +85,4 @@ def _key_of(state: State, run: Run, job: Job, spec: JobSpec) -> str:
         [getattr(spec, name) for name in _GIVEN],
         [(one.id, one.state.value, one.output, left.get(one.id)) for one in parents],
     )
-    return hashlib.sha256(_encode(given)).hexdigest()
+    return qualified(run.namespace, hashlib.sha256(_encode(given)).hexdigest())

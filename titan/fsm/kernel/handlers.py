@@ -15,7 +15,7 @@ from titan.api.base import Command
 from titan.fsm.kernel.events import Event
 from titan.fsm.kernel.outcomes import Applied, Outcome
 from titan.fsm.state.model import State
-from titan.ids import AttemptId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId
 
 C = TypeVar("C", bound=Command)
 UNBOUNDED: Final = 1 << 62
@@ -47,6 +47,7 @@ class Stamp(msgspec.Struct, frozen=True):
     wall_ms: int = 0  # see `time_of_day_ms`
     token: str = ""  # see `Proposal.token`
     trace: str = ""  # see `Proposal.trace`
+    namespace: str = DEFAULT_NAMESPACE  # of a client's command; the leader's own have none
 
     @property
     def time_of_day_ms(self) -> int:

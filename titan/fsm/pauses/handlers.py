@@ -11,6 +11,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.records import Pause
 from titan.ids import RunId
 from titan.limits import NAME_CHARS_MAX, NOTICE_CHARS_MAX, PAUSES_MAX
+from titan.spec.namespaces import plain
 
 
 @handles(PauseRun)
@@ -31,9 +32,9 @@ def pause_run(state: State, cmd: PauseRun, at: Stamp) -> Outcome:
 @handles(PauseStarts)
 def pause_starts(state: State, cmd: PauseStarts, at: Stamp) -> Outcome:
     """Hold a pipeline or everything, or let it go on."""
-    if len(cmd.pipeline) > NAME_CHARS_MAX:
+    if len(plain(cmd.pipeline)) > NAME_CHARS_MAX:
         return Rejected("too_large", f"a name has at most {NAME_CHARS_MAX} characters")
-    return _set(state, cmd, at, key=key_of(pipeline=cmd.pipeline))
+    return _set(state, cmd, at, key=key_of(pipeline=cmd.pipeline, namespace=at.namespace))
 
 
 def _set(state: State, cmd: PauseRun | PauseStarts, at: Stamp, *, key: str) -> Outcome:

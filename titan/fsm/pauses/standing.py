@@ -6,14 +6,30 @@ from typing import Final
 
 from titan.api.pauses import PauseView
 from titan.fsm.state.model import Run, State
-from titan.ids import RunId
+from titan.ids import DEFAULT_NAMESPACE, RunId
+from titan.spec.namespaces import namespace_of, plain, qualified
 
 EVERYTHING: Final = "all"
 
 
-def key_of(*, run: str = "", pipeline: str = "") -> str:
-    """Where a pause is kept."""
-    return f"run {run}" if run else f"pipeline {pipeline}" if pipeline else EVERYTHING
+def key_of(*, run: str = "", pipeline: str = "", namespace: str = DEFAULT_NAMESPACE) -> str:
+    """Where a pause is kept. `pipeline` is a qualified name."""
+    if run or pipeline:
+        return f"run {run}" if run else f"pipeline {pipeline}"
+    return EVERYTHING if namespace == DEFAULT_NAMESPACE else f"namespace {namespace}"
+
+
+def namespace_of_pause(state: State, key: str) -> str:
+    """Where the pause was ordered, and can be ended."""
+    kind, _, name = key.partition(" ")
+    if kind == "run":
+        return state.runs[RunId(name)].namespace
+    return name if kind == "namespace" else namespace_of(name)
+
+
+def holds_in(state: State, key: str, namespace: str) -> bool:
+    """Whether the pause concerns the namespace."""
+    return key == EVERYTHING or namespace_of_pause(state, key) == namespace
 
 
 def view_of(state: State, key: str) -> PauseView:
@@ -22,7 +38,8 @@ def view_of(state: State, key: str) -> PauseView:
     pause = state.pauses[key]
     return PauseView(
         run=RunId(name if kind == "run" else ""),
-        pipeline=name if kind == "pipeline" else "",
+        pipeline=plain(name) if kind == "pipeline" else "",
+        namespace=name if kind == "namespace" else "",
         reason=pause.reason,
         by=pause.by,
         since_ms=pause.since_ms,
@@ -33,11 +50,13 @@ def pause_over(state: State, run: Run) -> str:
     """The key of the pause that holds the run, itself or a run above it; "" when none does."""
     if not state.pauses:
         return ""
-    if EVERYTHING in state.pauses:
-        return EVERYTHING
+    for key in (EVERYTHING, key_of(namespace=run.namespace)):
+        if key in state.pauses:
+            return key
     at: Run | None = run
     while at is not None:
-        for key in (key_of(run=at.id), key_of(pipeline=at.name), key_of(pipeline=at.pipeline)):
+        name, saved = qualified(at.namespace, at.name), qualified(at.namespace, at.pipeline)
+        for key in (key_of(run=at.id), key_of(pipeline=name), key_of(pipeline=saved)):
             if key in state.pauses:
                 return key
         at = state.runs.get(at.parent_run)

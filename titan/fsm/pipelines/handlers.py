@@ -37,6 +37,7 @@ from titan.limits import (
 from titan.spec.budgets import problem_of
 from titan.spec.inputs import as_typed, fill, why_not_input, with_truths
 from titan.spec.model import JobSpec, Scalar
+from titan.spec.namespaces import namespace_of, plain
 
 TRUTHS_SINCE: Final = 3  # the version of the cluster from which `on` and `off` are truth values
 _encoder = msgspec.msgpack.Encoder()
@@ -52,7 +53,9 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     made = make_jobs(cmd.jobs)
     if isinstance(made, Rejected):
         return made
-    refusal = why_not_graph(made, known={}) or why_not_notify(state, cmd.notify)
+    refusal = why_not_graph(made, known={}) or why_not_notify(
+        state, cmd.notify, namespace=at.namespace
+    )
     if refusal is not None:
         return refusal
     saved = state.pipelines.get(cmd.name) or SavedPipeline(name=cmd.name)
@@ -100,7 +103,7 @@ def _version(saved: SavedPipeline, cmd: SavePipeline, at: Stamp) -> PipelineVers
 
 
 def _why_not(cmd: SavePipeline) -> Rejected | None:
-    if not cmd.name or len(cmd.name) > NAME_CHARS_MAX or len(cmd.owner) > NAME_CHARS_MAX:
+    if not cmd.name or len(plain(cmd.name)) > NAME_CHARS_MAX or len(cmd.owner) > NAME_CHARS_MAX:
         return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} characters")
     if not cmd.jobs:
         return Rejected("invalid", "a pipeline has at least one job")
@@ -166,9 +169,9 @@ def submit_saved(state: State, cmd: SubmitSaved, at: Stamp) -> Outcome:
     stage, last = made
     caller = runs.caller_of(state, at)
     agent = runs.agent_of(cmd.agent_run_id, caller)
-    above = debits.inherited(state, agent=agent, parent=caller)
+    above = debits.inherited(state, agent=agent, parent=caller, namespace=at.namespace)
     own = cmd.budget or version.budget
-    refusal = debits.why_not_run(state, above, own, run=cmd.run, jobs=len(last))
+    refusal = debits.why_not_run(state, above, own, run=stage.run, jobs=len(last))
     if refusal is not None:
         return refusal
     turn = Turn(state, at)
@@ -189,12 +192,12 @@ def find_version(state: State, name: str, number: int) -> PipelineVersion | Reje
     """The version of that number, the latest for 0, or why there is none."""
     saved = state.pipelines.get(name)
     if saved is None:
-        return Rejected("unknown_pipeline", f"there is no saved pipeline '{name[:200]}'")
+        return Rejected("unknown_pipeline", f"there is no saved pipeline '{plain(name)[:200]}'")
     version = saved.versions.get(number) if number else saved.latest
     if version is None:
         numbers = list(saved.versions)
         kept = f"{numbers[0]} to {numbers[-1]}" if len(numbers) > 1 else f"{numbers[0]}"
-        why = f"pipeline '{name[:200]}' has no version {number}; kept: {kept}"
+        why = f"pipeline '{plain(name)[:200]}' has no version {number}; kept: {kept}"
         return Rejected("unknown_pipeline", why)
     return version
 
@@ -208,7 +211,8 @@ def prepare(
     run: RunId, name: str, version: PipelineVersion, given: dict[str, Scalar], *, state: State
 ) -> tuple[StagedRun, list[Job]] | Rejected:
     """A run of this version with all of its jobs, ready for `runs.launch`, or what is wrong with the
-    parameters: everything at once."""
+    parameters: everything at once. `name` is qualified."""
+    namespace, name = namespace_of(name), plain(name)
     given = _meant(version, given, cluster=state.version)
     refusal = why_not_given(name, version, given, cluster=state.version)
     if refusal is not None:
@@ -221,10 +225,10 @@ def prepare(
     made = make_jobs(jobs_of(version))
     if isinstance(made, Rejected):
         return made  # it was saved by masters that allowed more
-    refusal = why_not_jobs(state.secrets, made, run=name)
+    refusal = why_not_jobs(state.secrets, made, run=name, namespace=namespace)
     if refusal is not None:
         return refusal
-    stage = staging.new_stage(run)
+    stage = staging.new_stage(run, namespace)
     stage.run.name = stage.run.pipeline = name
     stage.run.pipeline_version = version.number
     stage.run.bundle = version.bundle

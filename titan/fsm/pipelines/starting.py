@@ -12,6 +12,7 @@ from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
 from titan.ids import RunId
 from titan.spec.model import Scalar
+from titan.spec.namespaces import plain
 
 
 def start_saved(
@@ -46,14 +47,14 @@ def start_saved(
         return made.why
     stage, last = made
     caller = runs.caller_of(state, turn.at)  # when a task has triggered it
-    above = debits.inherited(state, agent="", parent=caller)
-    refusal = debits.why_not_run(state, above, found.budget, run=run, jobs=len(last))
+    above = debits.inherited(state, agent="", parent=caller, namespace=stage.run.namespace)
+    refusal = debits.why_not_run(state, above, found.budget, run=stage.run, jobs=len(last))
     if refusal is not None:
         return refusal.why
     staging.drop(state, run)
     stage.run.owner = owner
     stage.run.token = token
-    stage.run.schedule, stage.run.trigger, stage.run.hops = schedule, trigger, hops
+    stage.run.schedule, stage.run.trigger, stage.run.hops = plain(schedule), plain(trigger), hops
     stage.run.parameters = {**(also or {}), **stage.run.parameters}
     runs.launch(turn, stage, last, above=above, own=found.budget, due_ms=due_ms)
     return ""

@@ -34,7 +34,7 @@ def stage_jobs(state: State, cmd: StageJobs, at: Stamp) -> Outcome:
 
     A part that comes a little before its turn is kept until then.
     """
-    stage = state.stages.get(cmd.run) or new_stage(cmd.run)
+    stage = state.stages.get(cmd.run) or new_stage(cmd.run, at.namespace)
     if cmd.run in state.runs or 0 <= cmd.part < stage.next_part or cmd.part in stage.ahead:
         return Applied()
     made = _why_not(stage, cmd) or make_jobs(cmd.jobs)
@@ -57,9 +57,9 @@ def stage_jobs(state: State, cmd: StageJobs, at: Stamp) -> Outcome:
     return Applied()
 
 
-def new_stage(run: RunId) -> StagedRun:
+def new_stage(run: RunId, namespace: str) -> StagedRun:
     """A run of which nothing is there yet."""
-    return StagedRun(run=Run(id=run, name="", created_ms=0, jobs={}))
+    return StagedRun(run=Run(id=run, name="", created_ms=0, jobs={}, namespace=namespace))
 
 
 def _why_not(stage: StagedRun, cmd: StageJobs) -> Rejected | None:
@@ -125,14 +125,14 @@ def _size(job: Job) -> int:
     return _JOB_BYTES + len(job.spec) + sum(map(len, job.parents))
 
 
-def take(state: State, *, run: RunId, parts: int) -> StagedRun | Rejected:
+def take(state: State, *, run: RunId, parts: int, namespace: str) -> StagedRun | Rejected:
     """The run under construction when exactly the parts 0 to `parts` - 1 are built in, or why not.
 
     It stays where it is until `drop`. Without parts a submission begins with nothing.
     """
     stage = state.stages.get(run)
     if not parts:
-        return new_stage(run)
+        return new_stage(run, namespace)
     if stage is not None and stage.refusal is not None:
         return Rejected(*stage.refusal)
     built = stage.next_part if stage is not None else 0

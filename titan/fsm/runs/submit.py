@@ -58,7 +58,9 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     """Create a run. Answers its id, also when it exists already: a repeat has no effect."""
     if cmd.run in state.runs:
         return Applied(cmd.run)
-    stage = _why_not(cmd) or stages.take(state, run=cmd.run, parts=cmd.parts)
+    stage = _why_not(cmd) or stages.take(
+        state, run=cmd.run, parts=cmd.parts, namespace=at.namespace
+    )
     if isinstance(stage, Rejected):
         return stage
     made = make_jobs(cmd.jobs)
@@ -68,16 +70,18 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
         return Rejected("invalid", "a run has at least one job")
     refusal = (
         stages.why_not_part(stage, made)
-        or why_not_jobs(state.secrets, (*stage.run.jobs.values(), *made), run=cmd.name)
-        or why_not_notify(state, cmd.notify)
+        or why_not_jobs(
+            state.secrets, (*stage.run.jobs.values(), *made), run=cmd.name, namespace=at.namespace
+        )
+        or why_not_notify(state, cmd.notify, namespace=at.namespace)
     )
     if refusal is not None:
         return refusal
     caller = caller_of(state, at)
     agent = agent_of(cmd.agent_run_id, caller)
     count = len(stage.run.jobs) + len(made)
-    above = budgets.inherited(state, agent=agent, parent=caller)
-    refusal = budgets.why_not_run(state, above, cmd.budget, run=cmd.run, jobs=count)
+    above = budgets.inherited(state, agent=agent, parent=caller, namespace=at.namespace)
+    refusal = budgets.why_not_run(state, above, cmd.budget, run=stage.run, jobs=count)
     if refusal is not None:
         return refusal
     turn = Turn(state, at)
@@ -258,7 +262,9 @@ def _check_addition(
     count = len(new) + len(beside or ())
     return (
         why_not_graph(new, known=known)
-        or why_not_jobs(state.secrets, new, run=run.name, pipeline=run.pipeline)
+        or why_not_jobs(
+            state.secrets, new, run=run.name, pipeline=run.pipeline, namespace=run.namespace
+        )
         or budgets.why_not_more(state, run, jobs=count)
         or _Addition(new, again)
     )

@@ -31,6 +31,7 @@ from titan.limits import (
     SUBRUNS_PER_RUN_MAX,
 )
 from titan.spec.json_text import as_json
+from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
 from titan.spec.typed_values import SINCE as TYPED_SINCE
@@ -73,7 +74,8 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
         return f"run {root} has {SUBRUNS_PER_RUN_MAX} sub-runs, which is as many as there may be"
     if below in state.runs:
         return f"the id of its run, {below}, is taken"
-    version = pipelines.find_version(state, spec.pipeline, spec.pipeline_version)
+    saved = qualified(run.namespace, spec.pipeline)
+    version = pipelines.find_version(state, saved, spec.pipeline_version)
     if isinstance(version, Rejected):
         return version.why
     try:
@@ -82,14 +84,14 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
         for _, expression in expressions_in(spec.parameters):
             conditions.refuse_untaken(run, expression, field="with")
         return f"with: {error}"
-    made = pipelines.prepare(below, spec.pipeline, version, values, state=state)
+    made = pipelines.prepare(below, saved, version, values, state=state)
     if isinstance(made, Rejected):
         return made.why
-    above = debits.inherited(state, agent=run.agent_run_id, parent=run)
-    refusal = debits.why_not_run(state, above, version.budget, run=below, jobs=len(last := made[1]))
+    stage, last = made
+    above = debits.inherited(state, agent=run.agent_run_id, parent=run, namespace=run.namespace)
+    refusal = debits.why_not_run(state, above, version.budget, run=stage.run, jobs=len(last))
     if refusal is not None:
         return refusal.why
-    stage, last = made
     child = stage.run
     child.parent_run, child.parent_job = run.id, job.id
     child.root, child.depth = root, run.depth + 1

@@ -32,6 +32,7 @@ from titan.limits import (
     SCHEDULES_MAX,
 )
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
+from titan.spec.namespaces import plain
 
 
 @handles(SetSchedule)
@@ -68,7 +69,7 @@ def _times(spec: ScheduleSpec) -> tuple[str, str]:
 
 def _why_not(state: State, cmd: SetSchedule) -> Rejected | None:
     spec = cmd.spec
-    if not cmd.name or max(map(len, (cmd.name, cmd.owner, spec.timezone))) > NAME_CHARS_MAX:
+    if not cmd.name or max(map(len, (plain(cmd.name), cmd.owner, spec.timezone))) > NAME_CHARS_MAX:
         return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} characters")
     if not spec.cron or len(spec.cron) > CRON_CHARS_MAX:
         return Rejected("invalid", f"cron has 1 to {CRON_CHARS_MAX} characters")

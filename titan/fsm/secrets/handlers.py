@@ -14,6 +14,7 @@ from titan.limits import (
     SECRETS_MAX,
     WHO_CHARS_MAX,
 )
+from titan.spec.namespaces import plain, spelt
 from titan.spec.secrets import why_not_name
 
 _SEAL_BYTES_MAX = 64  # what sealing adds: a nonce and a tag
@@ -40,7 +41,7 @@ def keep_secret(state: State, cmd: KeepSecret, at: Stamp) -> Outcome:
 
 
 def _why_not(cmd: KeepSecret, *, is_new: bool, count: int) -> Rejected | None:
-    if problem := why_not_name(cmd.name):
+    if problem := why_not_name(plain(cmd.name)):
         return Rejected("invalid", problem)
     if len(cmd.sealed) > SECRET_BYTES_MAX + _SEAL_BYTES_MAX:
         return Rejected("too_large", f"a secret has at most {SECRET_BYTES_MAX} bytes")
@@ -73,7 +74,9 @@ def finish_rotation(state: State, cmd: FinishRotation, _at: Stamp) -> Outcome:
     """Changes nothing: it is the proof that no other key is needed, and the order that the audit tells."""
     for name, secret in state.secrets.items():
         if secret.key != cmd.key:
-            return Rejected("conflict", f"the secret {name} is not encrypted by the new key yet")
+            return Rejected(
+                "conflict", f"the secret {spelt(name)} is not encrypted by the new key yet"
+            )
     return Applied(len(state.secrets))
 
 

@@ -12,6 +12,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.secrets import Secret
 from titan.spec import secrets
+from titan.spec.namespaces import as_option, qualified
 
 
 class _Named(msgspec.Struct, frozen=True, gc=False):
@@ -31,33 +32,40 @@ def names_of(job: Job) -> tuple[str, ...]:
 
 
 def why_not_jobs(
-    known: Mapping[str, Secret], jobs: Iterable[Job], *, run: str, pipeline: str = ""
+    known: Mapping[str, Secret],
+    jobs: Iterable[Job],
+    *,
+    namespace: str,
+    run: str,
+    pipeline: str = "",
 ) -> Rejected | None:
     """Why a run of this name, of this saved pipeline, cannot have the jobs: a secret is missing or for
     others."""
     for job in jobs:
         for name in names_of(job):
-            if why := why_not(known, name, run=run, pipeline=pipeline):
+            if why := why_not(known, name, namespace=namespace, run=run, pipeline=pipeline):
                 return Rejected("secret_unavailable", f"job '{job.id}': {why}")
     return None
 
 
-def why_not(known: Mapping[str, Secret], name: str, *, run: str, pipeline: str = "") -> str:
+def why_not(
+    known: Mapping[str, Secret], name: str, *, namespace: str, run: str, pipeline: str = ""
+) -> str:
     """Why a run of that name cannot use the secret, with the remedy; "" when it can."""
-    secret = known.get(name)
+    secret = known.get(qualified(namespace, name))
     if secret is None:
-        return f"there is no secret {name}; set it: titan secrets set {name}"
+        return f"there is no secret {name}; set it: titan secrets set {name}{as_option(namespace)}"
     if secrets.is_allowed(secret.allowed, (run, pipeline)):
         return ""
     return (
         f"the secret {name} is for {', '.join(secret.allowed)}, not for '{run}'; "
-        f"set it again with one more --for: titan secrets set {name}"
+        f"set it again with one more --for: titan secrets set {name}{as_option(namespace)}"
     )
 
 
 def note_use(state: State, run: Run, job: Job, *, now_ms: int) -> None:
     """The job was given to a worker."""
     for name in names_of(job):
-        secret = state.secrets.get(name)
+        secret = state.secrets.get(qualified(run.namespace, name))
         if secret is not None and secrets.is_allowed(secret.allowed, (run.name, run.pipeline)):
             secret.used_ms, secret.used_by = now_ms, run.name or run.id

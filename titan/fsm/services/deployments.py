@@ -10,17 +10,23 @@ from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Deployment
 from titan.ids import JobId, RunId
+from titan.spec.namespaces import qualified
+
+
+def key_of(run: Run, name: JobId) -> str:
+    """Where the deployment of a service of the run is kept."""
+    return qualified(run.namespace, name)
 
 
 def is_candidate(state: State, run: Run, job: Job) -> bool:
     """Whether the service is to replace another version, or to become the first, once it is healthy."""
-    known = state.services.get(job.id)
+    known = state.services.get(key_of(run, job.id))
     return known is not None and known.candidate == run.id
 
 
 def who_stays(state: State, run: Run, job: Job) -> str:
     """What to add to the reason why a candidate failed: which version goes on, if there is one."""
-    known = state.services.get(job.id)
+    known = state.services.get(key_of(run, job.id))
     if known is None or known.candidate != run.id or not known.current:
         return ""
     return f"; the version of run {known.current} stays"
@@ -28,10 +34,10 @@ def who_stays(state: State, run: Run, job: Job) -> str:
 
 def not_proven(turn: Turn, run: Run, job: Job) -> None:
     """The service is not healthy any more: a candidate has to prove itself again, if there is time."""
-    known = turn.state.services.get(job.id)
+    known = turn.state.services.get(key_of(run, job.id))
     if known is not None and known.candidate == run.id and known.proven_ms:
         known.proven_ms = 0
-        timers.set_timer(turn.state, timers.ROLLOUT, known.name, due_ms=known.deadline_ms)
+        timers.set_timer(turn.state, timers.ROLLOUT, key_of(run, job.id), due_ms=known.deadline_ms)
 
 
 def follow_ends(turn: Turn, run: Run) -> None:
@@ -40,7 +46,7 @@ def follow_ends(turn: Turn, run: Run) -> None:
     if not turn.state.services:
         return
     for name in run.services:
-        known = turn.state.services.get(name)
+        known = turn.state.services.get(key_of(run, name))
         if known is None or not run.jobs[name].state.is_over:
             continue
         if known.candidate == run.id:
@@ -49,7 +55,7 @@ def follow_ends(turn: Turn, run: Run) -> None:
         if known.current == run.id:
             known.current = RunId("")
         if not known.current and not known.candidate:
-            del turn.state.services[name]
+            del turn.state.services[key_of(run, name)]
 
 
 def held_until_ms(known: Deployment) -> int:

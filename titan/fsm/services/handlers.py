@@ -22,11 +22,13 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import submit as runs
 from titan.fsm.services import deployments, ports
+from titan.fsm.services.deployments import key_of
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
+from titan.spec.namespaces import qualified
 from titan.spec.service import DEFAULT_HEALTH
 
 _TRIED_SINCE = 3  # the version of the cluster from which one healthy answer is not enough
@@ -76,7 +78,7 @@ def _why_not_replaced(state: State, run: Run, job: Job, cmd: SetServiceHealth) -
     """Why the version that this one would replace cannot end just now: its run must be settled first."""
     if cmd.health != HEALTHY or not deployments.is_candidate(state, run, job):
         return None
-    before = state.runs.get(state.services[job.id].current)
+    before = state.runs.get(state.services[key_of(run, job.id)].current)
     return None if before is None else settling.why_not_now(state, before)
 
 
@@ -144,7 +146,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
     if cmd.run in state.runs:
         return Applied(cmd.run)
     names = [spec.id for spec in cmd.jobs if spec.type == "service"]
-    refusal = _why_not(state, cmd, names)
+    refusal = _why_not(state, cmd, names, namespace=at.namespace)
     if refusal is not None:
         return refusal
     submit = SubmitRun(
@@ -166,7 +168,9 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
     return turn.done(cmd.run)
 
 
-def _why_not(state: State, cmd: DeployServices, names: list[JobId]) -> Rejected | None:
+def _why_not(
+    state: State, cmd: DeployServices, names: list[JobId], *, namespace: str
+) -> Rejected | None:
     if not names:
         return Rejected("invalid", "there is no service in it: a job of type 'service'")
     if not 1 <= cmd.wait_ms <= ROLLOUT_MS_MAX:
@@ -174,21 +178,21 @@ def _why_not(state: State, cmd: DeployServices, names: list[JobId]) -> Rejected 
     if len(state.services) + len(names) > SERVICES_DEPLOYED_MAX:
         return Rejected("too_large", f"at most {SERVICES_DEPLOYED_MAX} services are deployed")
     for name in names:
-        refusal = _why_not_name(state, name)
+        refusal = _why_not_name(state, name, namespace=namespace)
         if refusal is not None:
             return refusal
     return None
 
 
-def _why_not_name(state: State, name: JobId) -> Rejected | None:
+def _why_not_name(state: State, name: JobId, *, namespace: str) -> Rejected | None:
     """Why no new version of this service may begin. Runs that it is about must be settled: one that is
     being cancelled may look alive."""
-    known = state.services.get(name)
+    known = state.services.get(qualified(namespace, name))
     if known is None:
         for run in [state.runs[each] for each in state.unsettled]:
             if name in run.services and settling.operation_at(state, run) is not None:
                 return settling.why_not_now(state, run)  # it may be about to be reopened
-        about = live_runs(state, name)
+        about = live_runs(state, name, namespace=namespace)
     else:
         about = [state.runs[each] for each in (known.candidate, known.current) if each]
     for run in about:
@@ -205,24 +209,28 @@ def _why_not_name(state: State, name: JobId) -> Rejected | None:
     return None
 
 
-def live_runs(state: State, name: JobId) -> list[Run]:
+def live_runs(state: State, name: JobId, *, namespace: str) -> list[Run]:
     """The runs with a service of this name that has not ended, newest first."""
     return [
         state.runs[run.id]
         for run in reversed(list(read_only(state.runs).values()))
-        if name in run.services and not run.jobs[name].state.is_over
+        if name in run.services and run.namespace == namespace and not run.jobs[name].state.is_over
     ]
 
 
 def _begin(turn: Turn, name: JobId, cmd: DeployServices) -> None:
-    state = turn.state
-    known = state.services.get(name)
+    state, namespace = turn.state, turn.at.namespace
+    key = qualified(namespace, name)
+    known = state.services.get(key)
     if known is None:
-        before = next((run.id for run in live_runs(state, name) if run.id != cmd.run), RunId(""))
-        known = state.services[name] = Deployment(name=name, current=before)
+        before = next(
+            (run.id for run in live_runs(state, name, namespace=namespace) if run.id != cmd.run),
+            RunId(""),
+        )
+        known = state.services[key] = Deployment(name=name, current=before)
     known.candidate = cmd.run
     known.deadline_ms = turn.at.now_ms + cmd.wait_ms
-    timers.set_timer(state, timers.ROLLOUT, name, due_ms=known.deadline_ms)
+    timers.set_timer(state, timers.ROLLOUT, key, due_ms=known.deadline_ms)
     if known.current:
         _make_room(turn, known, for_name=name)
 
@@ -232,7 +240,7 @@ def _exchange_ports(turn: Turn, run: Run, names: list[JobId]) -> None:
     state = turn.state
     holders: dict[int, list[JobId]] = {}
     for name in names:
-        if current := state.services[name].current:
+        if current := state.services[key_of(run, name)].current:
             old = state.runs[current].services[name]
             for port in dict.fromkeys((old.port, old.bound)):
                 holders.setdefault(port, []).append(name)
@@ -240,7 +248,7 @@ def _exchange_ports(turn: Turn, run: Run, names: list[JobId]) -> None:
         port = run.services[name].port
         for other in holders.get(port, ()) if port else ():
             if other != name:
-                _make_room(turn, state.services[other], for_name=name)
+                _make_room(turn, state.services[key_of(run, other)], for_name=name)
 
 
 def _make_room(turn: Turn, known: Deployment, *, for_name: JobId) -> None:
@@ -269,7 +277,7 @@ def _try_out(turn: Turn, run: Run, job: Job) -> None:
     """The health of a candidate has changed. It takes over once it has been healthy for long enough, or at
     once when there is nobody to replace."""
     state = turn.state
-    known = state.services[job.id]
+    known = state.services[key_of(run, job.id)]
     if run.services[job.id].health != HEALTHY:
         deployments.not_proven(turn, run, job)
         return
@@ -279,7 +287,7 @@ def _try_out(turn: Turn, run: Run, job: Job) -> None:
         _promote(turn, known)
     elif not known.proven_ms:
         known.proven_ms = turn.at.now_ms + min_ms
-        timers.set_timer(state, timers.ROLLOUT, known.name, due_ms=known.proven_ms)
+        timers.set_timer(state, timers.ROLLOUT, key_of(run, job.id), due_ms=known.proven_ms)
 
 
 def _promote(turn: Turn, known: Deployment) -> None:
@@ -292,11 +300,11 @@ def _promote(turn: Turn, known: Deployment) -> None:
         _end(turn, run, run.jobs[known.name], to=JobState.COMPLETED, reason=reason)
 
 
-def rollout_due(turn: Turn, name: JobId) -> None:
+def rollout_due(turn: Turn, key: str) -> None:
     """The candidate has proved itself and takes over. Or its time is up: then it ends, and the version
     before stays or comes back."""
-    known = turn.state.services[name]
-    run = turn.state.runs[known.candidate]
+    known = turn.state.services[key]
+    run, name = turn.state.runs[known.candidate], known.name
     if known.proven_ms:
         turn.events.append(JobChanged(run.id, name, run.jobs[name].state))  # it is the current one
         _promote(turn, known)

@@ -6,9 +6,11 @@ from titan.api.states import JobState
 from titan.fsm.jobs.retry_policy import service_policy_of
 from titan.fsm.kernel import timers
 from titan.fsm.services import deployments
+from titan.fsm.services.deployments import key_of
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.ids import AttemptId, RunId
+from titan.spec.namespaces import plain
 
 Counted = dict[tuple[str, tuple[str, ...]], int]
 
@@ -19,7 +21,7 @@ def validate_services(state: State, counted: Counted) -> None:
         _validate_records(run)
     _validate_ports(state)
     for name, known in state.services.items():
-        assert name == known.name, f"the service {name} is filed wrongly"
+        assert plain(name) == known.name, f"the service {name} is filed wrongly"
         _validate_deployment(state, known, counted)
 
 
@@ -61,7 +63,7 @@ def _validate_deployment(state: State, known: Deployment, counted: Counted) -> N
         service = state.runs[known.candidate].services[known.name]
         is_tried = state.version >= 3 and known.proven_ms == 0
         assert is_tried or service.released == bool(known.proven_ms), f"{known} should be promoted"
-        due_ms = counted.get((timers.ROLLOUT, (known.name,)))
+        due_ms = counted.get((timers.ROLLOUT, (key_of(state.runs[known.candidate], known.name),)))
         assert due_ms == (known.proven_ms or known.deadline_ms), f"{known} is never decided"
     if known.current:
         job = state.runs[known.current].jobs[known.name]

@@ -9,6 +9,7 @@ from typing import Any
 from titan.api.services import GetService, ListServices, ServiceView
 from titan.errors import NotFound
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.services.deployments import key_of
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId, strip_v1_prefix
@@ -27,7 +28,7 @@ def service_words(run: Run, job: Job) -> dict[str, Any]:
 def service_view(state: State, run: Run, job: Job) -> ServiceView:
     """A service as people see it."""
     service = run.services[job.id]
-    known = state.services.get(job.id)
+    known = state.services.get(key_of(run, job.id))
     version = ""
     if known is not None and run.id in (known.current, known.candidate):
         version = "candidate" if run.id == known.candidate else "current"
@@ -67,7 +68,7 @@ def address_for(state: State, run: Run, name: JobId) -> str:
     own = run.services[name]
     if not run.jobs[name].state.is_over:
         return own.address
-    known = state.services.get(name)
+    known = state.services.get(key_of(run, name))
     if known is None or not known.current:
         return own.address
     return state.runs[known.current].services[name].address

@@ -140,6 +140,7 @@ _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
         ("troubles", dict[str, Trouble]),
         ("notices", dict[int, Notice]),
         ("backups", dict[str, BackupPlan]),
+        ("namespaces", dict[str, int]),
         ("pauses", dict[str, Pause]),
         ("results", dict[str, KnownResult]),
         ("timers", list[Timer]),

@@ -142,6 +142,7 @@ def _tables(state: State) -> tuple[tuple[str, dict[Any, Any]], ...]:
         ("backups", state.backups),  # from version 5 on only
         ("pauses", state.pauses),  # from version 5 on only
         ("results", state.results),
+        ("namespaces", state.namespaces),  # from version 6 on only
     )
 
 

@@ -27,6 +27,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers import outbox
 from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId
+from titan.spec.namespaces import qualified
 
 
 class Shared:
@@ -119,7 +120,7 @@ def _rebuild_budgets(state: State) -> None:
     for run in state.runs.values():
         run.unbilled = len(run.budget_gates) + sum(job.unpaid for job in run.jobs.values())
         if run.agent_run_id:
-            state.agents.setdefault(run.agent_run_id, {})[run.id] = None
+            state.agents.setdefault(qualified(run.namespace, run.agent_run_id), {})[run.id] = None
         for budget in debits.covering(state, run):
             budget.runs[run.id] = None
 

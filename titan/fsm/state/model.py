@@ -331,7 +331,7 @@ class State(msgspec.Struct, kw_only=True):
     launches: dict[str, Launch] = msgspec.field(default_factory=dict)  # oldest first
     retention: Retention = Retention()
     forget_due_ms: int = 0  # when `retention.py` looks at them again; 0: never
-    services: dict[JobId, Deployment] = msgspec.field(default_factory=dict)  # by name
+    services: dict[str, Deployment] = msgspec.field(default_factory=dict)  # by name
     timers: list[Timer] = msgspec.field(default_factory=list)  # a heap; stale ones are skipped
     timers_sweep_at: int = 1024  # stale timers are swept out when the heap is this long
     artifact_keys: dict[str, ArtifactKey] = msgspec.field(default_factory=dict)
@@ -358,6 +358,8 @@ class State(msgspec.Struct, kw_only=True):
     results: dict[str, KnownResult] = msgspec.field(
         default_factory=dict
     )  # by what went into them, oldest first
+    namespaces: dict[str, int] = {}  # all but the default one → when it began
+    namespace: str = DEFAULT_NAMESPACE  # whose view this is: see `namespaces/reading.py`
     # index
     listening: dict[str, dict[str, None]] = msgspec.field(
         default_factory=dict

@@ -12,6 +12,7 @@ from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import Manifest
 from titan.spec.model import GitSource, Input, Scalar, ScheduleSpec
+from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
 from titan.spec.versions import Since3, Since4, Since5
 
@@ -50,6 +51,11 @@ class RunBudget(msgspec.Struct, kw_only=True):
     gate_job: JobId = JobId("")
     # index
     runs: dict[RunId, None] = msgspec.field(default_factory=dict)  # under it, oldest first
+
+    @property
+    def name(self) -> str:
+        """Its id as people know it: not qualified."""
+        return plain(self.id)
 
     @property
     def mode(self) -> str:

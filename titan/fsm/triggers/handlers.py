@@ -13,6 +13,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers import outbox
 from titan.limits import NAME_CHARS_MAX, TRIGGERS_MAX
+from titan.spec.namespaces import namespace_of, plain
 from titan.spec.triggers import PIPELINE, why_not, why_not_filled
 
 
@@ -66,17 +67,16 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
     version = pipelines.find_version(state, cmd.pipeline, 0)
     if isinstance(version, Rejected):
         return version
+    namespace, pipeline = namespace_of(cmd.pipeline), plain(cmd.pipeline)
     for name, spec in cmd.triggers.items():
-        if (spec.on, spec.what) == (PIPELINE, cmd.pipeline):
+        if (spec.on, spec.what) == (PIPELINE, pipeline):
             return Rejected(
                 "invalid", f"triggers: {name}: a pipeline that starts itself never ends"
             )
         if problem := why_not_filled(spec, version.inputs):
             return Rejected("invalid", f"triggers: {name}: {problem}")
         if spec.secret and (
-            problem := uses.why_not(
-                state.secrets, spec.secret, run=cmd.pipeline, pipeline=cmd.pipeline
-            )
+            problem := uses.why_not(state.secrets, spec.secret, run=pipeline, namespace=namespace)
         ):
             return Rejected("secret_unavailable", f"trigger '{name}': {problem}")
     return None

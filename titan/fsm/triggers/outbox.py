@@ -15,6 +15,7 @@ from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.triggers import Trigger, Waiting
 from titan.limits import TRIGGER_WAITING_MAX
+from titan.spec.namespaces import namespace_of, plain
 from titan.spec.triggers import KEY, PIPELINE
 
 INSIDE = (PIPELINE, KEY)
@@ -23,16 +24,16 @@ INSIDE = (PIPELINE, KEY)
 def run_ended(turn: Turn, run: Run) -> None:
     """A run has come to its end: that of a saved pipeline may start others, but not its own again."""
     if run.pipeline and not run.parent_run:
-        for trigger in _for(turn.state, PIPELINE, run.pipeline):
-            if trigger.pipeline != run.pipeline:
+        for trigger in _for(turn.state, PIPELINE, run.pipeline, namespace=run.namespace):
+            if plain(trigger.pipeline) != run.pipeline:
                 _keep(turn, trigger, run.id, hops=run.hops)
 
 
 def key_changed(turn: Turn, key: str) -> None:
     """A key was written, deleted, or has expired."""
     if turn.state.listening.get(KEY):
-        for trigger in _for(turn.state, KEY, key):
-            _keep(turn, trigger, key, hops=_hops_of_writer(turn))
+        for trigger in _for(turn.state, KEY, plain(key), namespace=namespace_of(key)):
+            _keep(turn, trigger, plain(key), hops=_hops_of_writer(turn))
 
 
 def _hops_of_writer(turn: Turn) -> int:
@@ -41,10 +42,11 @@ def _hops_of_writer(turn: Turn) -> int:
     return 0 if run is None else turn.state.runs.get(run.root, run).hops
 
 
-def _for(state: State, kind: str, name: str) -> Iterator[Trigger]:
+def _for(state: State, kind: str, name: str, *, namespace: str) -> Iterator[Trigger]:
     for each in state.listening.get(kind, ()):
         trigger = state.triggers[each]
-        if not trigger.is_paused and fnmatchcase(name, trigger.spec.what):
+        is_listening = not trigger.is_paused and namespace_of(each) == namespace
+        if is_listening and fnmatchcase(name, trigger.spec.what):
             yield trigger
 
 

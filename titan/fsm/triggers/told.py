@@ -9,6 +9,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.triggers import Trigger, Waiting
 from titan.ids import RunId
 from titan.limits import EXPRESSION_DATA_BYTES_MAX
+from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.triggers import PIPELINE, Event
 from titan.spec.typed_values import typed, typed_output
 
@@ -16,7 +17,7 @@ from titan.spec.typed_values import typed, typed_output
 def event_of(state: State, trigger: Trigger, subject: str) -> Event | None:
     """The event about a run that has ended or a key that has changed; None when the run is forgotten."""
     if trigger.spec.on != PIPELINE:
-        return Event(_key(state, subject))
+        return Event(_key(state, qualified(namespace_of(trigger.name), subject)))
     run = state.runs.get(RunId(subject))
     return None if run is None else Event(_run(state, run), run.state.value)
 
@@ -54,4 +55,4 @@ def _key(state: State, key: str) -> dict[str, Any]:
         value = list(item.members)
     elif item is not None and not item.binary:
         value = typed_output(item.value)
-    return {"key": key, "value": value, "deleted": item is None}
+    return {"key": plain(key), "value": value, "deleted": item is None}

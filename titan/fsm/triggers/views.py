@@ -20,19 +20,22 @@ from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Happened, Trigger
 from titan.limits import LIST_PAGE_MAX
+from titan.spec.namespaces import in_address
 from titan.spec.triggers import FAILED, STARTED, WEBHOOK, Event, judge
 from titan.spec.typed_values import typed_json
 
 HOOKS = "/api/v1/hooks/"
 
 
-def trigger_view(trigger: Trigger, *, with_events: bool) -> TriggerView:
+def trigger_view(trigger: Trigger, *, namespace: str, with_events: bool) -> TriggerView:
     """A trigger as people see it."""
     return TriggerView(
         name=trigger.name,
         pipeline=trigger.pipeline,
         spec=trigger.spec,
-        path=HOOKS + quote(trigger.name, safe="") if trigger.spec.on == WEBHOOK else "",
+        path=in_address(HOOKS + quote(trigger.name, safe=""), namespace)
+        if trigger.spec.on == WEBHOOK
+        else "",
         owner=trigger.owner,
         is_paused=trigger.is_paused,
         set_ms=trigger.set_ms,
@@ -56,12 +59,15 @@ def list_triggers(state: State, query: ListTriggers) -> list[TriggerView]:
         if name > query.after and query.pipeline in ("", one.pipeline)
     )
     page = names[: max(1, min(query.limit, LIST_PAGE_MAX))]
-    return [trigger_view(state.triggers[name], with_events=False) for name in page]
+    return [
+        trigger_view(state.triggers[name], namespace=state.namespace, with_events=False)
+        for name in page
+    ]
 
 
 def get_trigger(state: State, query: GetTrigger) -> TriggerView:
     """Answers `GetTrigger`."""
-    return trigger_view(_known(state, query.name), with_events=True)
+    return trigger_view(_known(state, query.name), namespace=state.namespace, with_events=True)
 
 
 def try_trigger(state: State, query: TryTrigger) -> TrialView:

@@ -21,6 +21,7 @@ from titan.fsm.waits.awaited import has_happened, suspension_of
 from titan.fsm.waits.loans import why_not_back
 from titan.fsm.workers.resources import occupy, vacate
 from titan.limits import SUSPENDED_MS_MAX, WAITS_CHARS_MAX, WAITS_MAX
+from titan.spec.namespaces import plain
 
 
 @handles(LendSlot)
@@ -122,7 +123,9 @@ def _waiter(state: State, waits: tuple[Wait, ...], at: Stamp) -> Attempt | Rejec
         return attempt
     if attempt.job in state.runs[attempt.run].services:
         return Rejected("invalid", "a service keeps its place while it waits")
-    names = (name for one in waits for name in (one.run, one.signal, one.key, one.lock, *one.jobs))
+    names = (
+        plain(name) for one in waits for name in (one.run, one.signal, one.key, one.lock, *one.jobs)
+    )
     if not 0 < len(waits) <= WAITS_MAX or sum(len(name) + 1 for name in names) > WAITS_CHARS_MAX:
         why = f"a task names 1 to {WAITS_MAX} waits in at most {WAITS_CHARS_MAX} characters"
         return Rejected("too_large", why)

@@ -17,7 +17,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.secrets.uses import why_not
 from titan.fsm.state.model import State, Worker
 from titan.fsm.state.records import ASKED, AWAITED, ENDING, JOINED, STARTED, Launch, Pool
-from titan.ids import is_job_id
+from titan.ids import DEFAULT_NAMESPACE, is_job_id
 from titan.limits import (
     DURATION_MS_MAX,
     ERROR_TEXT_BYTES_MAX,
@@ -103,7 +103,9 @@ def _wrong_webhook(cmd: SetPool, known: Pool | None) -> str:
 
 
 def _wrong_secret(state: State, cmd: SetPool) -> str:
-    return why_not(state.secrets, cmd.secret_name, run=cmd.name) if cmd.secret_name else ""
+    if not cmd.secret_name:
+        return ""
+    return why_not(state.secrets, cmd.secret_name, namespace=DEFAULT_NAMESPACE, run=cmd.name)
 
 
 @handles(RemovePool)

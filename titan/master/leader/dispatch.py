@@ -18,8 +18,9 @@ from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.services.views import address_for
 from titan.fsm.state.model import Attempt, Job, Run, State
-from titan.ids import JobId
+from titan.ids import DEFAULT_NAMESPACE, JobId
 from titan.limits import ARTIFACTS_TOLD_BYTES_MAX, CALL_INPUTS_BYTES_MAX
+from titan.spec import namespaces
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
 from titan.spec.globs import first_match, needs_of, read_input
 from titan.spec.manifest import Manifest, listed_bytes
@@ -50,6 +51,8 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
             "worker %s is older and runs '%s' without %s", attempt.worker, job.id, part, extra=about
         )
     env = variables({name: _text(value) for name, value in run.parameters.items()})
+    if run.namespace != DEFAULT_NAMESPACE:
+        env[namespaces.VARIABLE] = run.namespace
     if spec.instance_of and ITEM in spec.env:
         env[ITEM_TEXT] = item_text(spec.env[ITEM])
     checkpoint = state.checkpoints.get(run.id, {}).get(attempt.job)

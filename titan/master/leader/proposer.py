@@ -128,9 +128,12 @@ class Proposer:
         who: str = "",
         token: str = "",
         trace: str = "",
+        namespace: str = "",
     ) -> Answer:
         """Propose a client's command, which has been checked to decode, without encoding it again."""
         fields = (msgspec.Raw(command), client, request, floor, attempt)
+        if namespace:
+            return self._enqueue(_encode((*fields, who, token, trace, namespace)))
         if trace:
             return self._enqueue(_encode((*fields, who, token, trace)))
         if token:

@@ -17,6 +17,7 @@ from titan.consensus.api import Raft
 from titan.errors import TitanError
 from titan.fsm.channels.telling import wanted
 from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NOTICE_CHARS_MAX
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.leadership import Leadership
@@ -82,7 +83,7 @@ class Lookout:
     def _is_asked(self, kind: str) -> bool:
         """Whether a channel wants to hear of such trouble, or has heard of some that may be over."""
         state = self._replica.state
-        return bool(wanted(state, kind)) or bool(self._known(kind))
+        return bool(wanted(state, kind, namespace=DEFAULT_NAMESPACE)) or bool(self._known(kind))
 
     def _known(self, kind: str) -> list[str]:
         """What such troubles are about."""
@@ -130,7 +131,7 @@ class Lookout:
         for about in known if may_end else ():
             if about not in found:
                 await led.propose(NoteTrouble(kind=kind, about=about, is_over=True))
-        if wanted(self._replica.state, kind):
+        if wanted(self._replica.state, kind, namespace=DEFAULT_NAMESPACE):
             for about, command in found.items():
                 if about not in known:
                     await led.propose(command)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from titan.config import DEFAULT_LISTEN, split_address, split_addresses
 from titan.errors import UserError
+from titan.spec.namespaces import VARIABLE, checked_namespace
 
 
 def first_masters(
@@ -31,3 +32,9 @@ def first_masters(
     port = environment.get("TITAN_PORT") or str(default_port)
     bracketed = f"[{host}]" if ":" in host and not host.startswith("[") else host
     return split_addresses(f"{bracketed}:{port}")
+
+
+def namespace_of_process() -> str:
+    """What `TITAN_NAMESPACE` says; "" when nothing. Raises `UserError`."""
+    name = os.environ.get(VARIABLE)
+    return checked_namespace(name) if name else ""

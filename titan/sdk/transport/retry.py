@@ -19,8 +19,11 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
+import msgspec
+
 from titan.errors import (
     AccessDenied,
+    Conflict,
     ConnectionLost,
     DiskFull,
     NotLeader,
@@ -30,6 +33,7 @@ from titan.errors import (
     Unavailable,
     UnknownOutcome,
 )
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import (
     CLIENT_ATTEMPT_TIMEOUT_S,
     CLIENT_BACKOFF_CAP_MS,
@@ -37,10 +41,13 @@ from titan.limits import (
     CLIENT_DEADLINE_S,
     CLIENT_DISK_FULL_PATIENCE_S,
 )
+from titan.sdk.transport.discovery import namespace_of_process
+from titan.spec.namespaces import checked_namespace
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import ROLE_CLIENT, ClusterInfo, Hello, Message, Welcome
+from titan.wire.messages.base import Scoped
 
 if TYPE_CHECKING:
     from titan.security.credentials import Credentials
@@ -111,10 +118,20 @@ class Transport:
     """A client's way to the cluster. Belongs to one event loop."""
 
     def __init__(
-        self, masters: Sequence[str], *, client_id: str, deadline_s: float = CLIENT_DEADLINE_S
+        self,
+        masters: Sequence[str],
+        *,
+        client_id: str,
+        deadline_s: float = CLIENT_DEADLINE_S,
+        namespace: str | None = None,
     ) -> None:
         self.deadline_s = deadline_s
         self._client_id = client_id
+        self._namespace = checked_namespace(namespace) if namespace else ""
+        # A function's process is one job after the other: only there the environment is read each time.
+        self._follows_job = not namespace and "TITAN_ATTEMPT" in os.environ
+        if not namespace:
+            self._namespace = namespace_of_process()
         self._masters = list(masters)  # in the order in which they are tried
         self._leader = ""
         self._cluster_id = ""
@@ -127,13 +144,33 @@ class Transport:
         self._strikes = 0
         self._is_closed = False
 
+    @property
+    def namespace(self) -> str:
+        """Where requests are served; "" when nobody has said it."""
+        return namespace_of_process() if self._follows_job else self._namespace
+
+    def scoped(self, message: Message, connection: Connection) -> Message:
+        """The request in the client's namespace. Raises `Conflict` for a master that would ignore that."""
+        namespace = self.namespace
+        if not namespace or not isinstance(message, Scoped):
+            return message
+        if namespace != DEFAULT_NAMESPACE and not connection.welcome.has_namespaces:
+            raise Conflict(
+                f"the master at {self._address} is too old for namespaces",
+                hint="upgrade the masters, or work in the default namespace",
+                reason="not_yet",
+            )
+        return msgspec.structs.replace(message, namespace=namespace)
+
     # --- exchanges ------------------------------------------------------------------------------
 
     async def call(self, message: Message, *, timeout_s: float | None = None) -> Message:
         """One question and its reply, through failovers; see `retry`."""
 
         async def ask(connection: Connection, left_s: float) -> Message:
-            return await connection.call(message, timeout_s=self.try_s(left_s))
+            return await connection.call(
+                self.scoped(message, connection), timeout_s=self.try_s(left_s)
+            )
 
         return await self.retry(ask, timeout_s=timeout_s)
 
@@ -192,7 +229,7 @@ class Transport:
             try:
                 connection = await self._connected(patience.left_s)
                 opened_s = time.monotonic()
-                channel = connection.open(request())
+                channel = connection.open(self.scoped(request(), connection))
                 async for piece in channel:
                     patience.renew()
                     yield piece

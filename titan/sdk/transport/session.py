@@ -14,7 +14,7 @@ import msgspec
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
 from titan.errors import NotLeader, ProtocolError
-from titan.ids import AttemptId, Digest
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
 from titan.sdk.task.context import attempt_id
@@ -55,11 +55,15 @@ class ClientCore:
         *,
         deadline_s: float = CLIENT_DEADLINE_S,
         who: str | None = None,
+        namespace: str | None = None,
     ) -> None:
         self._who = caller.who("sdk") if who is None else who
         self._session = ClientSession()
         self._transport = Transport(
-            first_masters(masters), client_id=self._session.client, deadline_s=deadline_s
+            first_masters(masters),
+            client_id=self._session.client,
+            deadline_s=deadline_s,
+            namespace=namespace,
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
         self._travelled: dict[tuple[Path, int, int], Digest] = {}  # by folder, process, edition
@@ -70,6 +74,11 @@ class ClientCore:
     def _attempt(self) -> AttemptId:
         """The attempt that this process is: a function's process is one after the other."""
         return AttemptId(attempt_id(os.environ))
+
+    @property
+    def namespace(self) -> str:
+        """Where this client works."""
+        return self._transport.namespace or DEFAULT_NAMESPACE
 
     @property
     def is_safe(self) -> bool:
@@ -117,7 +126,10 @@ class ClientCore:
                     who="" if fenced_by else self._who,
                     trace=trace,
                 )
-                reply = await connection.call(write, timeout_s=self._transport.try_s(left_s))
+                reply = await connection.call(
+                    self._transport.scoped(write, connection),
+                    timeout_s=self._transport.try_s(left_s),
+                )
                 done = _expect(reply, WriteDone)
                 if done.rejected == "stale_epoch":  # that leader's term is over
                     raise NotLeader("the leader has changed")

@@ -19,6 +19,12 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag
     """Base of everything that travels."""
 
 
+class Scoped(Message, frozen=True, kw_only=True, omit_defaults=True):
+    """Base of the requests that are served inside a namespace."""
+
+    namespace: str = ""  # "": that of the job that asks, else the default one
+
+
 class Hello(Message, frozen=True, kw_only=True, tag="hello"):
     """The first frame, from the side that dialled: who it is. Answered by `Welcome` or an error."""
 
@@ -73,6 +79,7 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     masters: tuple[MasterInfo, ...] = ()
     address: str = ""  # of the master that answers, as it calls itself; older ones do not say
     authorities: tuple[str, ...] = ()  # to people in a safe cluster: digests; the first one signs
+    has_namespaces: bool = False  # an older master would serve everything in the default one
 
 
 class Ok(Message, frozen=True, kw_only=True, tag="ok"):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, Scoped
 
 
-class Write(Message, frozen=True, kw_only=True, tag="write"):
+class Write(Scoped, frozen=True, kw_only=True, tag="write"):
     """Call → `WriteDone`. One client command; a follower forwards it to the leader.
 
     `request` numbers the client's writes from 1; a repeat with the same (client, request) has no
@@ -35,7 +35,7 @@ class WriteDone(Message, frozen=True, kw_only=True, tag="write.done"):
     why: str = ""
 
 
-class Read(Message, frozen=True, kw_only=True, tag="read"):
+class Read(Scoped, frozen=True, kw_only=True, tag="read"):
     """Call → `ReadDone`. Linearizable unless `stale`; then this master answers from what it has."""
 
     query: bytes  # titan.api.queries, msgpack
@@ -51,7 +51,7 @@ class ReadDone(Message, frozen=True, kw_only=True, tag="read.done"):
     age_ms: int = 0
 
 
-class ExplainJob(Message, frozen=True, kw_only=True, tag="job.explain"):
+class ExplainJob(Scoped, frozen=True, kw_only=True, tag="job.explain"):
     """Call → `JobExplained`, by the leader, whose planner it asks. Without a run: of the newest one."""
 
     job: str
@@ -65,7 +65,7 @@ class JobExplained(Message, frozen=True, kw_only=True, tag="job.explained"):
     why: bytes
 
 
-class AskFleet(Message, frozen=True, kw_only=True, tag="fleet.ask"):
+class AskFleet(Scoped, frozen=True, kw_only=True, tag="fleet.ask"):
     """Call → `FleetSeen`, by the leader: only it hears the workers and plans.
 
     Not for clusters of version 1: an older master does not know the question.
@@ -81,7 +81,7 @@ class FleetSeen(Message, frozen=True, kw_only=True, tag="fleet.seen"):
     fleet: bytes
 
 
-class WatchRun(Message, frozen=True, kw_only=True, tag="watch.run"):
+class WatchRun(Scoped, frozen=True, kw_only=True, tag="watch.run"):
     """Channel → `RunUpdate` pieces, the first at once with everything; ends with `Ok` when it is over."""
 
     run: RunId
@@ -102,7 +102,7 @@ class RunUpdate(Message, frozen=True, kw_only=True, tag="run.update"):
     )
 
 
-class WatchKeys(Message, frozen=True, kw_only=True, tag="watch.kv"):
+class WatchKeys(Scoped, frozen=True, kw_only=True, tag="watch.kv"):
     """Channel → `KeyUpdate` pieces for keys with `prefix`: what is there first, then each change.
 
     With `after` the master also sends `KeysMark` pieces; if it is more than 0 and the master remembers
@@ -129,7 +129,7 @@ class KeysMark(Message, frozen=True, kw_only=True, tag="kv.mark"):
     index: int
 
 
-class Follow(Message, frozen=True, kw_only=True, tag="follow"):
+class Follow(Scoped, frozen=True, kw_only=True, tag="follow"):
     """Channel → `FollowUpdate` pieces: the answer to a question now, and whenever it is another."""
 
     query: bytes  # KvGet, GetClaim, CountReturns or PeekSignal of titan.api.queries, msgpack

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, Scoped
 
 
-class ReadLog(Message, frozen=True, kw_only=True, tag="log.read"):
+class ReadLog(Scoped, frozen=True, kw_only=True, tag="log.read"):
     """Channel → bytes of a job's output from `offset`; ends with `LogEnd`.
 
     Client → master, and master → the worker that has the file. `attempt` 0 means the newest.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, Scoped
 
 
-class PutSecret(Message, frozen=True, kw_only=True, tag="secret.put"):
+class PutSecret(Scoped, frozen=True, kw_only=True, tag="secret.put"):
     """Call → `WriteDone`, whose value is "made" or "changed". `allowed`: see `KeepSecret`."""
 
     name: str

@@ -1,0 +1,82 @@
+"""Namespaces themselves: what each holds, removing an empty one, and what is true of all."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from titan.api.namespaces import ListNamespaces, NamespaceView, RemoveNamespace
+from titan.fsm.kernel.handlers import Stamp, handles
+from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.namespaces.reading import BY_NAME
+from titan.fsm.pauses.standing import namespace_of_pause
+from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import NAMESPACES_MAX
+from titan.spec.namespaces import namespace_of
+
+_NOUNS: Final = {"kv": "keys", "artifact_keys": "artifacts"}  # where people use another word
+_RECORDS: Final = ("agents", "orders")  # they tell of other things
+
+
+def holdings(state: State) -> dict[str, dict[str, int]]:
+    """Namespace → noun → how many, no zeroes."""
+    runs = (*state.runs.values(), *(stage.run for stage in state.stages.values()))
+    counts = {"runs": Counter(run.namespace for run in runs)}
+    for table in BY_NAME:
+        if table not in _RECORDS:
+            counts[_NOUNS.get(table, table)] = Counter(map(namespace_of, getattr(state, table)))
+    counts["pauses"] = Counter(namespace_of_pause(state, key) for key in state.pauses)
+    found: dict[str, dict[str, int]] = {}
+    for noun, of_noun in counts.items():
+        for namespace, count in of_noun.items():
+            found.setdefault(namespace, {})[noun] = count
+    return found
+
+
+def list_namespaces(state: State, _: ListNamespaces) -> list[NamespaceView]:
+    """All that the state has."""
+    held = holdings(state)
+    live = Counter(run.namespace for run in state.runs.values() if not run.ended_ms)
+    return [
+        NamespaceView(name=name, live_runs=live[name], holds=held.get(name, {}))
+        for name in (DEFAULT_NAMESPACE, *sorted(state.namespaces))
+    ]
+
+
+@handles(RemoveNamespace)
+def remove_namespace(state: State, cmd: RemoveNamespace, _at: Stamp) -> Outcome:
+    """Refused while it holds anything."""
+    if cmd.name == DEFAULT_NAMESPACE:
+        return Rejected("invalid", "the default namespace cannot be removed")
+    if cmd.name not in state.namespaces:
+        return Rejected("unknown_namespace", f"there is no namespace {cmd.name[:100]}")
+    if held := holdings(state).get(cmd.name):
+        what = ", ".join(f"{noun}: {count}" for noun, count in held.items())
+        return Rejected("namespace_in_use", f"the namespace {cmd.name} is not empty; {what}")
+    del state.namespaces[cmd.name]
+    for kind in [kind for kind in state.orders if namespace_of(kind) == cmd.name]:
+        del state.orders[kind]
+    for notice in list(state.notices.values()):
+        if namespace_of(notice.channel) == cmd.name:
+            del state.notices[notice.number]
+    # Both counters are derived: they must be what a master finds that restores a snapshot.
+    state.next_order = max((ring[-1].number for ring in state.orders.values()), default=0) + 1
+    state.next_notice = max(state.notices, default=0) + 1
+    return Applied()
+
+
+def validate_namespaces(state: State) -> None:
+    """Everything is in a namespace that is known, and refers to nothing of another."""
+    assert len(state.namespaces) <= NAMESPACES_MAX, "too many namespaces"
+    for name in (*holdings(state), *map(namespace_of, state.orders)):
+        assert name == DEFAULT_NAMESPACE or name in state.namespaces, f"{name} is no namespace"
+    for run in state.runs.values():
+        above = state.runs.get(run.parent_run)
+        assert above is None or above.namespace == run.namespace, f"{run.id} has left its parent"
+        for budget in run.budgets:
+            assert namespace_of(budget) == run.namespace, f"{run.id} is under {budget}"
+    for table, fields in BY_NAME.items():
+        for key, row in getattr(state, table).items() if fields else ():
+            for name in (getattr(row, field) for field in fields):
+                assert namespace_of(name) == namespace_of(key), f"{key} refers to {name}"

@@ -1,0 +1,147 @@
+"""The state as one namespace sees it: as if it had the cluster to itself.
+
+`seen_from` answers a `State` whose tables show the rows of one namespace by their plain names. Nothing is
+copied. Queries, routes and checks of rights read that, and need to know nothing of namespaces. Every table
+of the state stands in one of the lists here; one that does not looks empty, and a test goes red.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator, Mapping, ValuesView
+from typing import Any, Final
+
+import msgspec
+
+from titan.fsm.pauses.standing import holds_in
+from titan.fsm.state.model import State
+from titan.spec.namespaces import MARK, namespace_of, plain, qualified
+
+# Tables whose keys are qualified names, with the fields of their rows that are qualified as well.
+BY_NAME: Final[dict[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("kv", "artifact_keys", "secrets", "services", "channels"), ()),
+    **dict.fromkeys(("agents", "orders"), ()),
+    **dict.fromkeys(("locks", "pipelines"), ("name",)),
+    **dict.fromkeys(("schedules", "triggers"), ("name", "pipeline")),
+    "budgets": ("id",),
+}
+# Tables whose keys are runs.
+BY_RUN: Final = (
+    *("mail", "unsettled", "histories", "over", "under", "kin", "families"),
+    *("artifacts", "checkpoints", "steps", "packs_of"),
+)
+# Tables whose rows tell in another way whether they are of a namespace.
+BY_ROW: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
+    "runs": lambda _state, namespace, _key, run: run.namespace == namespace,
+    "attempts": lambda state, namespace, _key, row: has_run(state, namespace, row.run),
+    "dead": lambda state, namespace, key, _row: has_run(state, namespace, key[0]),
+    "notices": lambda _state, namespace, _key, row: namespace_of(row.channel) == namespace,
+    "pauses": lambda state, namespace, key, _row: holds_in(state, key, namespace),
+}
+# Tables of the cluster, which all namespaces see alike.
+SHARED: Final = (
+    *("workers", "pools", "launches", "ports", "blobs", "certificates", "backups", "sessions"),
+)
+# Tables that only the masters themselves read.
+HIDDEN: Final = (
+    *("stages", "timers", "log_tail", "log_packs", "troubles", "results", "listening"),
+    *("blob_refs", "namespaces"),
+)
+
+
+def seen_from(state: State, namespace: str) -> State:
+    """What the namespace sees of the whole state. Read it, never keep it."""
+    if namespace == state.namespace and not state.namespaces:
+        return state
+    tables: dict[str, Any] = {name: kind() for name, kind in _unshared()}
+    for name, fields in BY_NAME.items():
+        if rows := getattr(state, name):
+            tables[name] = _Named(rows, namespace, fields)
+    for name in BY_RUN:
+        if rows := getattr(state, name):
+            tables[name] = _Filtered(rows, lambda run, _: has_run(state, namespace, run))
+    for name, is_inside in BY_ROW.items():
+        if rows := getattr(state, name):
+            tables[name] = _Filtered(rows, functools.partial(is_inside, state, namespace))
+    return msgspec.structs.replace(state, namespace=namespace, **tables)
+
+
+def has_run(state: State, namespace: str, name: Any) -> bool:
+    """Whether there is such a run in the namespace."""
+    run = state.runs.get(name)
+    return run is not None and run.namespace == namespace
+
+
+@functools.cache
+def _unshared() -> tuple[tuple[str, type], ...]:
+    fields = msgspec.structs.asdict(State()).items()
+    return tuple(
+        (name, type(empty))
+        for name, empty in fields
+        if isinstance(empty, dict | list) and name not in SHARED
+    )
+
+
+class _Table(Mapping[Any, Any]):
+    """Some rows of a table, in its order, which can be reversed as that of a dict."""
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return any(True for _ in self)
+
+    def values(self) -> ValuesView[Any]:
+        return _Values(self)
+
+
+class _Values(ValuesView[Any]):
+    _mapping: _Table
+
+    def __reversed__(self) -> Iterator[Any]:
+        return map(self._mapping.__getitem__, reversed(self._mapping))
+
+
+class _Filtered(_Table):
+    def __init__(self, rows: dict[Any, Any], is_inside: Callable[[Any, Any], bool]) -> None:
+        self._rows = rows
+        self._is_inside = is_inside
+
+    def __getitem__(self, key: Any) -> Any:
+        row = self._rows[key]
+        if not self._is_inside(key, row):
+            raise KeyError(key)
+        return row
+
+    def __iter__(self) -> Iterator[Any]:
+        return (key for key, row in self._rows.items() if self._is_inside(key, row))
+
+    def __reversed__(self) -> Iterator[Any]:
+        return (key for key, row in reversed(self._rows.items()) if self._is_inside(key, row))
+
+
+class _Named(_Table):
+    """Finds a row by its qualified name too: readers share code with handlers."""
+
+    def __init__(self, rows: dict[str, Any], namespace: str, fields: tuple[str, ...]) -> None:
+        self._rows = rows
+        self._namespace = namespace
+        self._fields = fields
+        self._prefix = qualified(namespace, "-")[:-1]  # "" in the default namespace
+
+    def __getitem__(self, name: str) -> Any:
+        key = name if name[:1] == MARK else self._prefix + name
+        if namespace_of(key) != self._namespace:
+            raise KeyError(name)
+        row = self._rows[key]
+        if not self._prefix or not self._fields:
+            return row
+        names = {field: plain(getattr(row, field)) for field in self._fields}
+        return msgspec.structs.replace(row, **names)
+
+    def __iter__(self) -> Iterator[str]:
+        prefix = self._prefix
+        if not prefix:
+            return (key for key in self._rows if key[:1] != MARK)
+        names = (key[len(prefix) :] for key in self._rows if key.startswith(prefix))
+        return (name for name in names if name[:1] != MARK)

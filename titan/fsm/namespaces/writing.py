@@ -1,0 +1,115 @@
+"""The one place where a client's command is confined to its namespace, before any handler sees it.
+
+A run of another namespace does not exist for the command; its names are qualified on the way in and plain
+again in the answer. A namespace begins with the first command that takes effect in it.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from titan.api.commands import Proposal
+from titan.api.namespaces import NAMES, OF_ATTEMPTS, OF_CLUSTER, PARTS
+from titan.fsm.kernel.handlers import HANDLERS, Stamp
+from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId
+from titan.limits import NAMESPACES_MAX
+from titan.spec.namespaces import MARK, SINCE, plain_text, qualified, why_not_namespace
+
+
+def namespace_for(state: State, proposal: Proposal) -> str:
+    """Where a proposal takes effect: where it says, else where the task that proposes runs."""
+    if proposal.command.__struct_config__.tag in OF_CLUSTER:
+        return DEFAULT_NAMESPACE
+    return proposal.namespace or _of_attempt(state, proposal.attempt) or DEFAULT_NAMESPACE
+
+
+def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Outcome:
+    """Hand the command to its handler, confined to its namespace."""
+    handler = HANDLERS[type(proposal.command)]
+    if proposal.command.__struct_config__.tag in OF_CLUSTER:
+        return handler(state, proposal.command, at)
+    namespace = namespace_for(state, proposal)
+    command = _why_not(state, namespace, at) or _confined(state, proposal.command, namespace)
+    if isinstance(command, Rejected):
+        return command
+    if namespace == DEFAULT_NAMESPACE:
+        return handler(state, command, at)
+    outcome = handler(state, command, msgspec.structs.replace(at, namespace=namespace))
+    if isinstance(outcome, Rejected):
+        return msgspec.structs.replace(outcome, why=plain_text(outcome.why, namespace))
+    if outcome.value is not False:  # else there was nothing to delete
+        state.namespaces.setdefault(namespace, at.now_ms)
+    return Applied(_plain_value(outcome.value, namespace), outcome.events)
+
+
+def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
+    if at.attempt and (own := _of_attempt(state, at.attempt)) != namespace:
+        why = f"a job acts in the namespace of its run, {own}, and not in {namespace[:100]}"
+        return Rejected("other_namespace", why)
+    if namespace == DEFAULT_NAMESPACE or namespace in state.namespaces:
+        return None
+    if state.version < SINCE:
+        return Rejected("not_yet", f"namespaces need version {SINCE} on every master")
+    if problem := why_not_namespace(namespace):
+        return Rejected("invalid", problem)
+    if len(state.namespaces) >= NAMESPACES_MAX:
+        why = f"there are {NAMESPACES_MAX} namespaces; make room by `titan namespaces remove`"
+        return Rejected("too_large", why)
+    return None
+
+
+def _confined(state: State, command: msgspec.Struct, namespace: str) -> msgspec.Struct:
+    """The command with qualified names, or why it cannot be given in the namespace."""
+    tag = str(command.__struct_config__.tag or type(command).__name__)
+    if refusal := _why_not_about(state, command, namespace, tag=tag):
+        return refusal
+    changes: dict[str, Any] = {}
+    for field in NAMES.get(tag, ()):
+        name = getattr(command, field)
+        if name[:1] == MARK:
+            return Rejected("invalid", f"{field}: no name begins with the character U+FDD0")
+        if namespace != DEFAULT_NAMESPACE:
+            changes[field] = qualified(namespace, name)
+    if field := PARTS.get(tag, ""):
+        changes[field] = tuple(
+            [_confined(state, one, namespace) for one in getattr(command, field)]
+        )
+        for part in changes[field]:
+            if isinstance(part, Rejected):
+                return part
+    return msgspec.structs.replace(command, **changes) if changes else command
+
+
+def _why_not_about(state: State, command: Any, namespace: str, *, tag: str) -> Rejected | None:
+    """Why the run or attempt that it names is out of reach, or that nobody has said what it is about."""
+    fields = command.__struct_fields__
+    if "attempt" in fields and _of_attempt(state, command.attempt) not in ("", namespace):
+        return Rejected("attempt_not_live")
+    if "run" in fields:
+        if _of_run(state, command.run) not in ("", namespace):
+            return Rejected("unknown_run", f"there is no run {command.run}")
+    elif namespace != DEFAULT_NAMESPACE and tag not in NAMES and tag not in OF_ATTEMPTS:
+        return Rejected("invalid", f"{tag} can be given in the default namespace only")
+    return None
+
+
+def _of_run(state: State, name: RunId) -> str:
+    """The namespace of a run, also of one under construction; "" when there is none."""
+    stage = state.stages.get(name)
+    run = state.runs.get(name) if stage is None else stage.run
+    return "" if run is None else run.namespace
+
+
+def _of_attempt(state: State, number: AttemptId) -> str:
+    attempt = state.attempts.get(number)
+    return "" if attempt is None else state.runs[attempt.run].namespace
+
+
+def _plain_value(value: Any, namespace: str) -> Any:
+    if isinstance(value, list):
+        return [_plain_value(one, namespace) for one in value]
+    return plain_text(value, namespace) if isinstance(value, str) else value
