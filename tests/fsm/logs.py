@@ -51,6 +51,7 @@ from titan.api.files import (
 from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
+from titan.api.notes import AddNote, RemoveNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
@@ -349,6 +350,13 @@ def _backup(state: State, dice: Dice) -> Command:
         files=dice.randrange(9),
         problem=dice.choice(["", "", "no such bucket"]),
     )
+
+
+def _note(state: State, dice: Dice) -> Command:
+    run, _ = _some_job(state, dice, over=dice.random() < 0.5)
+    if dice.random() < 0.3:
+        return RemoveNote(run=run, number=dice.randrange(3))
+    return AddNote(run=run, text=dice.choice(["seen", "known\nfault", " "]), by="ann")
 
 
 def _pause(state: State, dice: Dice) -> Command:
@@ -1033,6 +1041,7 @@ _MOVES: tuple[tuple[int, Callable[[State, Dice], Command]], ...] = (
     (2, _channel),
     (1, _backup),
     (1, _pause),
+    (1, _note),
 )
 _WEIGHTED = [move for weight, move in _MOVES for _ in range(weight)]
 CLIENTS = ("c1", "c2")

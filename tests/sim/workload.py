@@ -17,6 +17,7 @@ from tests.sim.happenings import Happenings
 from tests.sim.locking import Locking
 from tests.sim.messages import Messages
 from tests.sim.secrecy import Secrecy
+from titan.api.notes import AddNote
 from titan.api.runs import AddJobs, CancelJob, CancelRun, GetRun, RetryJob, RunView, SubmitRun
 from titan.errors import Conflict, NotFound, TitanError
 from titan.ids import Digest, JobId, RunId, new_run_id
@@ -44,6 +45,7 @@ class Submission:
     jobs: dict[str, JobSpec]
     is_acked: bool = False
     added: dict[str, JobSpec] = field(default_factory=dict)
+    notes: int = 0  # that somebody tried to write
     is_disturbed: bool = False  # a job was retried by hand: parents may succeed twice
 
 
@@ -271,6 +273,7 @@ class Workload:
             match what:
                 case "look":
                     await client._read(GetRun(run=run), RunView)
+                    await self._note(submission, client)
                 case "wait":
                     await AsyncRunHandle(client, run).wait(rng.choice((0.5, 3.0)))
                 case "cancel":
@@ -293,6 +296,15 @@ class Workload:
             self._ended(f"{name} {run} unknown: {error}", ok=False)
         else:
             self._ended(f"{name} {run} ok", ok=True)
+
+    async def _note(self, submission: Submission, client: AsyncClient) -> None:
+        """A note that was acknowledged is there once, however often it had to be sent."""
+        submission.notes += 1
+        text = f"look {submission.notes}"
+        number = await client._write(AddNote(run=submission.run, text=text))
+        found = [one.number for one in await client.list_notes(submission.run) if one.text == text]
+        if found != [number]:
+            self.world.violate(f"I2 note {number} on {submission.run} is there as {found}")
 
     def _some_job(self, submission: Submission) -> JobId:
         return JobId(self.rng.choice(list(submission.jobs)))

@@ -10,7 +10,7 @@ from titan.api.states import AttemptRecord
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
-from titan.spec.versions import Since2, Since5
+from titan.spec.versions import Since2, Since5, Since6
 
 
 class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
@@ -38,6 +38,7 @@ class FinishAttempt(Command, frozen=True, kw_only=True, tag="attempt.finish"):
     cpu_us: Since2[int] = 0  # of all its processes; 0 when the worker cannot tell
     # The most that it had; 0 when the worker cannot tell. The name is short, for every job pays for it.
     memory_mb: Since5[int] = msgspec.field(default=0, name="mb")
+    log_times: Since6[bytes] = msgspec.field(default=b"", name="lt")  # the time index of `log`
 
 
 class ReleaseAttempt(Command, frozen=True, kw_only=True, tag="attempt.release"):

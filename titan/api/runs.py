@@ -107,5 +107,7 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     caller_job: JobId = JobId("")
     budgets: tuple[str, ...] = ()  # that it is under, its own first
     labels: dict[str, str] = {}
+    notes: int = 0  # how many it has
+    idle_ms: int = 0  # between its ends and the replays after them: no part of what it took
     pause: PauseView | None = None  # that keeps it from starting anything
     namespace: str = DEFAULT_NAMESPACE

@@ -77,7 +77,7 @@ async def tell_end(client: AsyncClient, view: RunView, jobs: list[JobView]) -> N
         output.styled(view.state),
         ": ",
         output.count_words(view.jobs),
-        f", {output.took(view.created_ms, view.ended_ms)}",
+        f", {output.took(view.created_ms + view.idle_ms, view.ended_ms)}",
     )
 
 

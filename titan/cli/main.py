@@ -54,6 +54,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("cancel", "jobs", "Cancel a run, or a job and its descendants."),
         Entry("pause", "pauses", "Let nothing new start in a run, of a pipeline, or at all."),
         Entry("resume", "pauses", "Let it go on."),
+        Entry("note", "notes", "Write a note on a run, or list its notes."),
         Entry("signal", "signal", "Tell a run or a job something."),
         Entry("retry", "jobs", "Run a job that ended again, and what failed because of it."),
         Entry("approve", "gates", "Approve at a gate that waits for people."),

@@ -203,7 +203,7 @@ async def _tell_failed(
     client: AsyncClient, view: RunView, failed: list[JobView], items: Mapping[JobId, bytes]
 ) -> None:
     """Which lines, why, and how to run only those again."""
-    took = output.took(view.created_ms, view.ended_ms)
+    took = output.took(view.created_ms + view.idle_ms, view.ended_ms)
     output.say(
         Styled(f"{len(failed):,} of {len(items):,} failed", "bold red"), f" in {took}:", err=True
     )

@@ -170,7 +170,7 @@ class LiveProgress:
             _rich(Styled(self._run.name, "bold")),
             ProgressBar(total=max(1, total), completed=over, width=self._bar_columns()),
             f"{over} of {total}",
-            output.took(self._run.created_ms, self._run.ended_ms),
+            output.took(self._run.created_ms + self._run.idle_ms, self._run.ended_ms),
         )
         rows = Table.grid(padding=(0, 2))
         for job in list(self._running.values())[:SHOWN_JOBS_MAX]:

@@ -54,7 +54,7 @@ def runs(
                 run.name,
                 output.styled(run.state),
                 output.ago(run.created_ms),
-                output.took(run.created_ms, run.ended_ms),
+                output.took(run.created_ms + run.idle_ms, run.ended_ms),
                 output.count_words(run.jobs),
             )
             for run in found

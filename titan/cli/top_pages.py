@@ -195,7 +195,7 @@ def _run_row(run: RunView, *, is_chosen: bool) -> Sequence[Text]:
         (Styled("█" * filled, "cyan"), Styled("░" * (_BAR_COLUMNS - filled), "dim")),
         str(run.jobs.get("RUNNING", 0)),
         Styled(str(failed), "bold red" if failed else "dim"),
-        output.took(run.created_ms, run.ended_ms),
+        output.took(run.created_ms + run.idle_ms, run.ended_ms),
     )
 
 
@@ -229,7 +229,7 @@ def _one_run(
         return [_line(Styled(f"{choice.run} …", "dim"))]
     lines = [
         _line(Styled(run.name, "bold"), f"  {run.id}  ", output.styled(run.state),
-              f"  {output.took(run.created_ms, run.ended_ms)}"),
+              f"  {output.took(run.created_ms + run.idle_ms, run.ended_ms)}"),
         _line(*output.count_words(run.jobs)),
         [],
     ]  # fmt: skip

@@ -354,6 +354,7 @@ class WorkerCore:
             log_bytes=event.log_bytes,
             output=event.output,
             log=event.log,
+            log_times=event.log_times,
             artifacts=event.artifacts if not cause else None,
         )
         self._finish(attempt, result)

@@ -68,6 +68,7 @@ class ProcessEnded:
         ""  # why it counts as failed whatever its exit code is: out_of_memory, not_prepared, …
     )
     log: bytes = b""  # all that it has written, when that is little
+    log_times: bytes = b""  # the time index of `log`
     artifacts: Manifest | None = None
 
 

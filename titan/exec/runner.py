@@ -493,12 +493,15 @@ class Runner:
         cpu_us, memory_mb = self._isolation.used(attempt, cpu_us=cpu_us, memory_mb=in_mb(memory_kb))
         is_in_background = attempt in self._in_background
         self._in_background.discard(attempt)
+        text = self._logs.read_small(attempt) if log_bytes else b""
+        now_ms = self._around.wall_clock_ns() // 1_000_000
         ended = ProcessEnded(
             attempt=attempt,
             exit_code=exit_code,
             duration_us=duration_us,
             log_bytes=log_bytes,
-            log=self._logs.read_small(attempt) if log_bytes else b"",
+            log=text,
+            log_times=text and self._logs.small_times(attempt, text, now_ms=now_ms),
             cpu_us=cpu_us,
             memory_mb=memory_mb,
             detail=_IN_BACKGROUND if is_in_background and not exit_code else "",

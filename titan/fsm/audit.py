@@ -29,6 +29,7 @@ from titan.api.files import DeleteArtifact, PublishArtifact
 from titan.api.gates import DecideGate
 from titan.api.mutations import MutateRun
 from titan.api.namespaces import RemoveNamespace
+from titan.api.notes import AddNote, RemoveNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
@@ -253,6 +254,8 @@ _TELLERS: Final[dict[type[Command], _Teller]] = {
     AdmitPerson: lambda cmd, name: ("user", name, f"let in as {cmd.role or 'before'}"),
     AddJobs: lambda cmd, _: ("run", cmd.run, f"add {_many(len(cmd.jobs), 'job')}"),
     CancelRun: lambda cmd, _: ("run", cmd.run, ""),
+    AddNote: lambda cmd, number: ("run", cmd.run, f"note {number}"),
+    RemoveNote: lambda cmd, _: ("run", cmd.run, f"note {cmd.number}"),
     PauseRun: lambda cmd, _: ("run", cmd.run, cmd.reason),
     PauseStarts: lambda cmd, _: (
         ("pipeline", cmd.pipeline, cmd.reason) if cmd.pipeline else ("cluster", "runs", cmd.reason)

@@ -27,6 +27,7 @@ from titan.fsm.mutations.invariants import validate_dead, validate_histories
 from titan.fsm.namespaces.handlers import validate_namespaces
 from titan.fsm.pauses.invariants import validate_pauses
 from titan.fsm.propagation import pending as settling
+from titan.fsm.runs.notes import validate_notes
 from titan.fsm.runs.run_state import is_over, run_state
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.invariants import validate_services
@@ -89,6 +90,7 @@ def validate(state: State) -> None:
     validate_channels(state, counted)
     validate_pauses(state)
     validate_namespaces(state)
+    validate_notes(state)
     assert len(state.results) <= RESULTS_KNOWN_MAX, "too many results are known"
     validate_triggers(state)
     _validate_pools(state, counted)

@@ -37,7 +37,7 @@ from titan.fsm.namespaces.writing import apply_inside
 from titan.fsm.pauses import handlers as pauses
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.propagation import pending
-from titan.fsm.runs import cancel, staging
+from titan.fsm.runs import cancel, notes, staging
 from titan.fsm.runs import retry as reruns
 from titan.fsm.runs import submit as runs
 from titan.fsm.schedules import firing
@@ -76,6 +76,7 @@ HANDLER_FILES: Final = (
     namespaces,
     outputs,
     pauses,
+    notes,
     pipelines,
     pools,
     reruns,

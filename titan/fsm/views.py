@@ -23,6 +23,7 @@ from titan.api.gates import GetGate, ListGates
 from titan.api.jobs import GetJob, GetJobSpec, GetOutput, GetResults, JobView, ListJobs, ResultView
 from titan.api.mutations import CountDead, GetGraph, ListDead, ListRevisions
 from titan.api.namespaces import ListNamespaces
+from titan.api.notes import ListNotes
 from titan.api.pauses import ListPauses
 from titan.api.pipelines import GetPipeline, ListPipelines
 from titan.api.runs import GetRun, ListRuns, RunView
@@ -55,6 +56,7 @@ from titan.fsm.namespaces.handlers import list_namespaces
 from titan.fsm.pauses.handlers import list_pauses
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.pipelines.views import get_pipeline, list_pipelines
+from titan.fsm.runs.notes import note_views
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.schedules.views import get_schedule, list_schedules
 from titan.fsm.secrets.views import list_secrets
@@ -109,6 +111,8 @@ def run_view(state: State, run: Run) -> RunView:
         budgets=tuple(map(plain, run.budgets)),
         namespace=run.namespace,
         labels=run.labels,
+        notes=len(run.notes),
+        idle_ms=run.idle_ms,
         pause=view_of(state, pause) if pause else None,
     )
 
@@ -387,6 +391,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     ListNotices: list_notices,
     ListBackupPlans: list_backup_plans,
     ListNamespaces: list_namespaces,
+    ListNotes: lambda state, query: note_views(_run(state, query.run)),
     ListPauses: list_pauses,
     ListAuthorities: list_authorities,
     GetSignIn: get_sign_in,

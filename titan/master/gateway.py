@@ -22,6 +22,7 @@ from titan.api.fleet import FleetStatus
 from titan.api.gates import DecideGate
 from titan.api.jobs import GetJob
 from titan.api.mutations import MutateRun
+from titan.api.notes import AddNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.queries import decode_query
@@ -118,7 +119,7 @@ UPLOADS_SINCE: Final = 2  # the version of the cluster from which on every maste
 
 _encode = msgspec.msgpack.Encoder().encode
 _CLAIMS: Final[dict[type[ClientCommand], str]] = {  # where commands say for people who asked
-    **dict.fromkeys((MutateRun, AddJobs, PauseRun, PauseStarts), "by"),
+    **dict.fromkeys((MutateRun, AddJobs, AddNote, PauseRun, PauseStarts), "by"),
     **dict.fromkeys((SubmitRun, SubmitSaved, SavePipeline, DeployServices), "owner"),
     **dict.fromkeys((SetSchedule, TriggerSchedule, SetTriggers), "owner"),
 }

@@ -12,6 +12,7 @@ from titan.sdk.calls import CallsApi
 from titan.sdk.channels import ChannelsApi
 from titan.sdk.locks import LocksApi
 from titan.sdk.mutations import MutationsApi
+from titan.sdk.notes import NotesApi
 from titan.sdk.pauses import PausesApi
 from titan.sdk.reading import ReadingClient
 from titan.sdk.secrets import SecretsApi
@@ -37,6 +38,7 @@ class AsyncClient(
     ChannelsApi,
     BackupsApi,
     PausesApi,
+    NotesApi,
 ):
     """A client of a Titan cluster, for one event loop.
 

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from titan.api.gates import GateView
     from titan.api.jobs import JobView
     from titan.api.mutations import AnyEdit, DeadView, RevisionView
+    from titan.api.notes import NoteView
     from titan.api.pauses import PauseView
     from titan.api.pipelines import PipelineView
     from titan.api.runs import RunView
@@ -1612,6 +1613,21 @@ class TitanClient(ClientBase):
     def list_pauses(self) -> list[PauseView]:
         """What is paused, longest first."""
         return self._call(self._there().list_pauses())
+
+    # --- notes.py ---------------------------------------------------------------------------------
+
+    def add_note(self, run: object, text: str) -> int:
+        """Write a note on a run, live or ended. Answers its number. Raises `NotFound`; an empty text, a
+        text of more than 2,000 characters and a 51st note are refused."""
+        return self._call(self._there().add_note(run, text))
+
+    def list_notes(self, run: object) -> list[NoteView]:
+        """The notes on a run, oldest first. Raises `NotFound`."""
+        return self._call(self._there().list_notes(run))
+
+    def remove_note(self, run: object, number: int) -> bool:
+        """Remove a note. Answers whether it was there. Raises `NotFound` for the run."""
+        return self._call(self._there().remove_note(run, number))
 
     # --- transport/session.py ---------------------------------------------------------------------
 

@@ -66,7 +66,7 @@ TABLE: Final = (
             ),
             *("pipeline", "pipelines", "schedule", "schedules", "service", "services"),
             *("artifact", "artifacts", "blob", "signal.peek", "attempt.returns"),
-            *("trigger", "triggers", "trigger.try", "pauses", "namespaces"),
+            *("trigger", "triggers", "trigger.try", "pauses", "namespaces", "notes"),
         ),
         messages=("ExplainJob", "ReadLog", "GetBlob", "WatchRun", "Follow"),
         routes=(
@@ -76,6 +76,8 @@ TABLE: Final = (
             *("GET /runs/{run}/source", "GET /runs/{run}/jobs", "GET /runs/{run}/jobs/{job}"),
             *("GET /runs/{run}/jobs/{job}/log", "GET /runs/{run}/jobs/{job}/why"),
             *("GET /runs/{run}/jobs/{job}/output", "GET /runs/{run}/jobs/{job}/output/raw"),
+            *("GET /runs/{run}/jobs/{job}/log/times", "GET /runs/{run}/log/search"),
+            *("GET /runs/{run}/comparison", "GET /runs/{run}/notes"),
             "GET /runs/{run}/jobs/{job}/artifacts",
             "GET /runs/{run}/jobs/{job}/artifacts/file",
             *(
@@ -136,11 +138,12 @@ TABLE: Final = (
         job_about="its own run, and those that its jobs have submitted",
         commands=(
             *("run.add_jobs", "run.mutate", "run.cancel", "job.cancel", "job.retry"),
-            *("signal.send", "service.stop", "run.pause"),
+            *("signal.send", "service.stop", "run.pause", "note.add", "note.remove"),
         ),
         routes=(
             *("POST /runs/{run}/jobs", "POST /runs/{run}/changes", "POST /runs/{run}/cancel"),
             *("POST /runs/{run}/pause", "POST /runs/{run}/resume"),
+            *("POST /runs/{run}/notes", "DELETE /runs/{run}/notes/{number}"),
             *("POST /runs/{run}/jobs/{job}/cancel", "POST /runs/{run}/jobs/{job}/retry"),
             *("POST /runs/{run}/services/{name}/stop", "POST /dead/replay"),
         ),

@@ -241,7 +241,9 @@ class FunctionPool:
         process.cpu_us += end.cpu_us
         value, detail = self._value_of(process) if end.is_large else (None, end.detail)
         process.attempt = AttemptId(0)
-        text = self._end_log(attempt, log_bytes=end.log_bytes, is_wanted=not process.is_doomed)
+        text, times = self._end_log(
+            attempt, log_bytes=end.log_bytes, is_wanted=not process.is_doomed
+        )
         if end.log_bytes:
             process.next_output()
         if end.is_last or process.is_doomed:
@@ -261,6 +263,7 @@ class FunctionPool:
             memory_mb=in_mb(end.memory_kb),
             log_bytes=end.log_bytes,
             log=text,
+            log_times=times,
             output=end.output,
             detail=detail,
             cause=NOT_STORED if end.is_large and value is None else end.cause,
@@ -300,15 +303,18 @@ class FunctionPool:
             replace(end, cause=ending.cause, detail=ending.detail, artifacts=ending.artifacts)
         )
 
-    def _end_log(self, attempt: AttemptId, *, log_bytes: int, is_wanted: bool) -> bytes:
-        """What the call has printed, if that is little; else it is stored."""
+    def _end_log(
+        self, attempt: AttemptId, *, log_bytes: int, is_wanted: bool
+    ) -> tuple[bytes, bytes]:
+        """What the call has printed and when, if that is little; else it is stored."""
         text = self._logs.read_small(attempt) if log_bytes and is_wanted else b""
         now_ms = self._wall_clock_ns() // 1_000_000
+        times = text and self._logs.small_times(attempt, text, now_ms=now_ms)
         path = self._logs.end(attempt, now_ms=now_ms, size_bytes=log_bytes)
         order = self._orders[attempt]
         if path is not None and log_bytes and not text:
             self._ship(Finished(order.run, order.spec.id, attempt, path, log_bytes))
-        return text
+        return text, times
 
     def _forget(self, attempt: AttemptId) -> None:
         del self._orders[attempt]
@@ -345,7 +351,9 @@ class FunctionPool:
         attempt, output = process.attempt, process.output
         if attempt:
             log_bytes = output.stat().st_size if output.exists() else 0
-            text = self._end_log(attempt, log_bytes=log_bytes, is_wanted=not process.is_doomed)
+            text, times = self._end_log(
+                attempt, log_bytes=log_bytes, is_wanted=not process.is_doomed
+            )
             self._forget(attempt)
         self._gone(process)
         if attempt:
@@ -358,6 +366,7 @@ class FunctionPool:
                     memory_mb=in_mb(memory_kb),
                     log_bytes=log_bytes,
                     log=text,
+                    log_times=times,
                     detail="the process ended in the middle of the call",
                 )
             )

@@ -36,6 +36,9 @@ async def serve_log(request: ReadLog, sink: Sink, *, logs: LogStore) -> LogEnd:
     Raises `NotFound` when this worker has no such log.
     """
     attempt, path = logs.find(request.run, request.job, request.attempt)
+    if request.times_from is not None:
+        times = logs.times(request.run, request.job, attempt, offset=request.times_from)
+        return LogEnd(attempt=attempt, size=0, times=times)
     if logs.is_silent(request.run, request.job, attempt):
         return LogEnd(attempt=attempt, size=0)
     while not path.exists() and logs.is_running(attempt):  # its process is about to open it

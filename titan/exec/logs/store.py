@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import mmap
 import os
 from collections import OrderedDict
 from collections.abc import Iterator
@@ -26,7 +27,8 @@ from titan.limits import (
     LOG_SILENT_KNOWN_MAX,
     LOGS_KEPT,
 )
-from titan.wire.log_text import SAMPLE, Sample, read_samples
+from titan.wire.log_text import Sample, read_samples
+from titan.wire.log_times import inline_index, packed, times_from
 
 log = logging.getLogger(__name__)
 
@@ -139,6 +141,34 @@ class LogStore:
             os.close(fd)
         return data if len(data) <= LOG_INLINE_BYTES_MAX else b""
 
+    def small_times(self, attempt: AttemptId, text: bytes, *, now_ms: int) -> bytes:
+        """The time index that travels with `text`, the answer of `read_small`. Short jobs need no disk."""
+        running = self._running[attempt]
+        written: list[Sample] = []
+        if running.has_index:
+            with contextlib.suppress(OSError):
+                written = self.samples(self._path(running.run, running.job, attempt))
+        return inline_index(text, [*written, *running.unwritten, (now_ms, len(text))])
+
+    def times(self, run: RunId, job: JobId, attempt: AttemptId, *, offset: int) -> bytes:
+        """A page of the time index of a log, running or ended, from byte `offset` of the log on."""
+        path = self._path(run, job, attempt)
+        newer: list[tuple[int, int]] = []
+        if (running := self._running.get(attempt)) is not None:
+            newer = running.unwritten
+        else:
+            with contextlib.suppress(FileNotFoundError):
+                seen = path.stat()
+                newer = [(seen.st_ctime_ns // 1_000_000, seen.st_size)]
+        try:  # mapped, since the index of a service grows for months
+            with (
+                _index(path).open("rb") as file,
+                mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as index,
+            ):
+                return times_from(index, offset, newer=newer)
+        except (FileNotFoundError, ValueError):  # none, or an empty one
+            return times_from(b"", offset, newer=newer)
+
     def is_silent(self, run: RunId, job: JobId, attempt: AttemptId) -> bool:
         """Whether the attempt is known to have ended without having printed anything."""
         return self._silent.get((run, job)) == attempt
@@ -246,7 +276,7 @@ class LogStore:
         try:
             self._make_folder(running.run)
             with _index(path).open("ab", buffering=0) as file:
-                file.write(b"".join(SAMPLE.pack(*sample) for sample in running.unwritten))
+                file.write(packed(running.unwritten))
         except OSError as error:  # a full disk costs the times of some lines, never a result
             log.warning(
                 "no index of the log of attempt %d: %s", attempt, error, extra=about(attempt)

@@ -28,13 +28,13 @@ from titan.limits import (
 )
 
 
-def note(turn: Turn, attempt: Attempt, *, text: bytes) -> None:
+def note(turn: Turn, attempt: Attempt, *, text: bytes, samples: bytes) -> None:
     """Keep the small log of an attempt that ends now. When packing is far behind, the oldest go."""
     state = turn.state
     if not text or len(text) > LOG_INLINE_BYTES_MAX:
         return
     state.log_tail[attempt.id] = TailLog(
-        attempt.run, attempt.job, text, attempt.assigned_ms, turn.at.now_ms
+        attempt.run, attempt.job, text, attempt.assigned_ms, turn.at.now_ms, samples
     )
     state.log_tail_bytes += size_of(state.log_tail[attempt.id])
     while state.log_tail_bytes > LOG_TAIL_BYTES_MAX:
@@ -45,7 +45,7 @@ def note(turn: Turn, attempt: Attempt, *, text: bytes) -> None:
 
 def size_of(log: TailLog) -> int:
     """What a log counts for in the tail."""
-    return LOG_TAIL_ENTRY_BYTES + len(log.text)
+    return LOG_TAIL_ENTRY_BYTES + len(log.text) + len(log.samples)
 
 
 def _drop(state: State, attempt: AttemptId) -> RunId | None:

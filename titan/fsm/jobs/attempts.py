@@ -187,7 +187,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     output = attempt.output  # what the task set goes before what it wrote into a file
     if cmd.log and state.version >= _MEASURED_SINCE:
-        logs.note(turn, attempt, text=cmd.log)
+        logs.note(turn, attempt, text=cmd.log, samples=cmd.log_times)
     _close(
         turn,
         attempt,

@@ -8,6 +8,7 @@ recursion, and no further in one entry than its budget allows (`pending.py`). No
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
@@ -41,6 +42,7 @@ from titan.fsm.triggers import outbox
 from titan.ids import JobId
 
 # --- the transitions ------------------------------------------------------------------------------
+_IDLE_SINCE: Final = 6  # the version of the cluster from which runs count the time before a replay
 
 
 def _move(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
@@ -375,6 +377,8 @@ def refresh_run(turn: Turn, run: Run) -> None:
         retention.run_is_over(turn, run)
         subrun_links.has_ended(turn, run)
     else:
+        if run.ended_ms and turn.state.version >= _IDLE_SINCE:
+            run.idle_ms += turn.at.now_ms - run.ended_ms
         run.ended_ms = 0
         is_news = retention.run_is_live(turn.state, run)
         if is_news and turn.state.version >= REOPENED_SINCE:

@@ -73,6 +73,12 @@ class RunSettled(Event, frozen=True, tag="run.settled"):
     run: RunId
 
 
+class NotesChanged(Event, frozen=True, tag="notes.changed"):
+    """A note on a run was written or removed."""
+
+    run: RunId
+
+
 class RunForgotten(Event, frozen=True, tag="run.forgotten"):
     """A run that ended long ago is no longer in the state."""
 
@@ -250,6 +256,7 @@ AnyEvent = (
     | JobsChanged
     | JobsReady
     | RunSettled
+    | NotesChanged
     | RunForgotten
     | AttemptAssigned
     | AttemptFinished

@@ -35,6 +35,7 @@ from titan.fsm.state.records import (
     Pool,
     RevisionHistory,
     RunBudget,
+    RunNote,
     SavedPipeline,
     Schedule,
     Service,
@@ -165,6 +166,9 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     orphans_due_ms: Since5[int] = 0
     namespace: Since6[str] = DEFAULT_NAMESPACE
     suspended: Since6[dict[JobId, Suspension]] = {}  # until their next attempts
+    notes: Since6[tuple[RunNote, ...]] = ()
+    last_note: Since6[int] = 0  # the number of the newest, also when that is removed
+    idle_ms: Since6[int] = 0  # how long it had ended before jobs of it were reopened
 
 
 class Attempt(msgspec.Struct, kw_only=True):

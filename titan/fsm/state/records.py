@@ -14,7 +14,7 @@ from titan.spec.manifest import Manifest
 from titan.spec.model import GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
-from titan.spec.versions import Since3, Since4, Since5
+from titan.spec.versions import Since3, Since4, Since5, Since6
 
 
 class AuditEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -93,6 +93,7 @@ class TailLog(msgspec.Struct, frozen=True, array_like=True, gc=False):
     text: bytes
     started_ms: int
     ended_ms: int
+    samples: Since6[bytes] = b""  # its time index
 
 
 class LogPack(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -416,6 +417,16 @@ class Pause(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     by: str
     since_ms: int
+
+
+class RunNote(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What somebody has written on a run."""
+
+    since: ClassVar[int] = 6
+    number: int
+    text: str
+    by: str
+    at_ms: int
 
 
 class Step(msgspec.Struct, array_like=True):

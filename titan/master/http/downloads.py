@@ -17,7 +17,21 @@ class HeadersSent(Exception):
         self.response = response
 
 
-class Sending(Stream):
+class Sink(Stream):
+    """The reader's end of a channel that says nothing itself. This one drops what it is sent."""
+
+    async def send(self, piece: bytes) -> None:
+        """Take a piece."""
+
+    async def finish(self) -> None:
+        """Nothing to say."""
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        return
+        yield b""  # makes this a generator
+
+
+class Sending(Sink):
     """The reader's end of a channel: what is read goes into the response as it comes.
 
     Prepared with the first byte, so that an error before it still has a status of its own. The headers
@@ -36,13 +50,6 @@ class Sending(Stream):
             raise ConnectionResetError("the reader was shut out")
         await self._prepare()
         await self._response.write(piece)
-
-    async def finish(self) -> None:
-        """Nothing to say."""
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        return
-        yield b""  # makes this a generator
 
     async def close(self) -> web.StreamResponse:
         """All is sent."""

@@ -10,20 +10,23 @@ from aiohttp import web
 from titan.errors import TitanError
 from titan.ids import AttemptId
 from titan.master.http.api import Api
-from titan.master.http.downloads import Sending
+from titan.master.http.downloads import Sending, Sink
 from titan.master.http.endpoint import Call, Endpoint
+from titan.wire.log_text import read_samples
 from titan.wire.messages import LogEnd, ReadLog
 
 HEADERS: Final = {
     "Content-Type": "text/plain; charset=utf-8",
     "X-Accel-Buffering": "no",  # a proxy that gathers would keep what a job says now
 }
+_BEYOND: Final = 1 << 50  # the end of every log
 
 
 class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
     """`attempt` 0 is the newest; `offset` in bytes; with `follow` it goes on until the job has ended. With
     `tail_bytes` at most so much of the end of what an ended attempt has written. `grep`: lines with this
-    text; `since_ms` and `until_ms`: what was written in between."""
+    text; `since_ms` and `until_ms`: what was written in between. `marks`: with the escape sequences around
+    stderr that the logs of some jobs have."""
 
     attempt: int = 0
     offset: int = 0
@@ -32,6 +35,22 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
     since_ms: int = 0
     until_ms: int = 0
     tail_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
+    marks: bool = False
+
+
+class TimesQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """`attempt` 0 is the newest; `offset`: from which byte of the log on."""
+
+    attempt: int = 0
+    offset: Annotated[int, msgspec.Meta(ge=0, le=_BEYOND)] = 0
+
+
+class LogTimes(msgspec.Struct, frozen=True):
+    """By the worker's clock the log had `sizes[i]` bytes, marks included, at `at_ms[i]`. A page: ask again
+    from the last size on until an answer is empty."""
+
+    at_ms: list[int]
+    sizes: list[int]
 
 
 async def read_log(api: Api, call: Call) -> web.StreamResponse:
@@ -48,12 +67,29 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
         grep=query.grep,
         since_ms=query.since_ms,
         until_ms=query.until_ms,
+        marks=query.marks,
     )
     response = Sending(api, call.request, HEADERS)
     end = await api.gateway.channel(message, response, forwarded=False)
     if not isinstance(end, LogEnd):
         raise TitanError("the log did not end as it should")
     return await response.close()
+
+
+async def read_times(api: Api, call: Call) -> LogTimes:
+    """Empty when the log is that of a worker too old to tell."""
+    query: TimesQuery = call.query
+    run, job = api.job_named(call.path)
+    message = ReadLog(
+        run=run,
+        job=job,
+        attempt=AttemptId(query.attempt),
+        offset=_BEYOND,  # so that such a worker does not send the log instead
+        times_from=query.offset,
+    )
+    end = await api.gateway.channel(message, Sink(), forwarded=False)
+    samples = read_samples(end.times) if isinstance(end, LogEnd) else []
+    return LogTimes([one.at_ms for one in samples], [one.size for one in samples])
 
 
 def _tail(api: Api, call: Call) -> int:
@@ -77,5 +113,13 @@ ENDPOINTS: Final = (
         "What a job has written",
         query=LogQuery,
         content="text/plain",
+    ),
+    Endpoint(
+        "GET",
+        "/api/v1/runs/{run}/jobs/{job}/log/times",
+        read_times,
+        "When a job has written what",
+        LogTimes,
+        TimesQuery,
     ),
 )

@@ -55,7 +55,7 @@ class _Unpacked(NamedTuple):
 async def redeploy(api: Api, call: Call) -> Submitted:
     """The same jobs as a new run. With an `Idempotency-Key` a repeat answers the same run."""
     await api.catch_up()  # the run may be a moment old, and known at another master only
-    run = _run(api, call)
+    run = run_named(api, call.path["run"])
     spec = PipelineSpec(
         name=run.name,
         jobs=_specs(run),
@@ -77,7 +77,7 @@ async def redeploy(api: Api, call: Call) -> Submitted:
 
 async def get_source(api: Api, call: Call) -> Source:
     """The pipeline that the run is of now, jobs that were added to it included."""
-    run = _run(api, call)
+    run = run_named(api, call.path["run"])
     jobs = _specs(run)
     form = pipeline_form(
         run.name,
@@ -115,10 +115,11 @@ async def _source(
     return Source(pipeline=form, **unpacked._asdict())
 
 
-def _run(api: Api, call: Call) -> Run:
-    run = api.state.runs.get(RunId(call.path["run"]))
+def run_named(api: Api, run_id: str) -> Run:
+    """The run itself, to be read at once. Raises `NotFound`."""
+    run = api.state.runs.get(RunId(run_id))
     if run is None:
-        raise NotFound(f"there is no run {call.path['run']}")
+        raise NotFound(f"there is no run {run_id}")
     return run
 
 

@@ -368,6 +368,7 @@ class WorkerSessions:
             log_bytes=message.log_bytes,
             output=message.output,
             log=message.log,
+            log_times=message.log_times,
             artifacts=message.artifacts,
         )
         if self._state.version < VERSION:  # the result itself must not wait for an upgrade

@@ -22,13 +22,20 @@ from titan.fsm.kernel.events import AnyEvent, LogTailGrew
 from titan.fsm.state.model import State
 from titan.fsm.state.records import TailLog
 from titan.ids import AttemptId, Digest, RunId
-from titan.limits import CHUNK_BYTES, LOG_INDICES_KEPT, LOG_PACK_ATTEMPTS_MAX, LOG_TAIL_PACK_BYTES
+from titan.limits import (
+    CHUNK_BYTES,
+    LOG_INDICES_KEPT,
+    LOG_INLINE_BYTES_MAX,
+    LOG_PACK_ATTEMPTS_MAX,
+    LOG_TAIL_PACK_BYTES,
+)
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.state.replica import Replica
 from titan.wire.channel import Stream
 from titan.wire.log_pack import FOOTER, PackedLog, PackWriter, Unpacker, index_size, read_index
 from titan.wire.log_text import Excerpt, Sample, chunks, read_samples, span_of
+from titan.wire.log_times import times_from
 from titan.wire.messages import LogEnd, ReadLog
 
 log = logging.getLogger(__name__)
@@ -48,6 +55,8 @@ class KeptLogs:
         self, message: ReadLog, attempt: AttemptId, channel: Stream, *, offset: int
     ) -> LogEnd | None:
         """Send what is asked for of an attempt's log; None when no master has it."""
+        if message.times_from is not None:
+            return await self._times(message.run, attempt, offset=message.times_from)
         excerpt = Excerpt(text=message.grep, skip=offset, marks=message.marks)
         small = self._replica.state.log_tail.get(attempt)
         if small is not None:
@@ -62,6 +71,19 @@ class KeptLogs:
                     await _send(channel, excerpt.feed(piece))
         await _send(channel, excerpt.close())
         return LogEnd(attempt=attempt, size=excerpt.size)
+
+    async def _times(self, run: RunId, attempt: AttemptId, *, offset: int) -> LogEnd | None:
+        if (small := self._replica.state.log_tail.get(attempt)) is not None:
+            times = times_from(small.samples, offset, newer=())
+        elif (found := await self._find(run, attempt)) is not None:
+            _, entry = found
+            # A large log without an index was written within a second; a small one by an older worker.
+            is_known = entry.size > LOG_INLINE_BYTES_MAX
+            newer = [(entry.ended_ms, entry.size)] if is_known else []
+            times = times_from(entry.samples, offset, newer=newer)
+        else:
+            return None
+        return LogEnd(attempt=attempt, size=0, times=times)
 
     async def _find(self, run: RunId, attempt: AttemptId) -> tuple[Digest, PackedLog] | None:
         for pack in packs_with(self._replica.state, run, attempt):
@@ -189,6 +211,7 @@ def _packed(logs: Sequence[tuple[AttemptId, TailLog]]) -> bytes:
             run=small.run,
             job=small.job,
             ended_ms=small.ended_ms,
+            samples=small.samples,
         )
     writer.close()
     return out.getvalue()

@@ -124,6 +124,7 @@ class LogReader:
             until_ms=message.until_ms,
             marks=message.marks,
             may_have_marks=decode_spec(job).tells_stderr,
+            times_from=message.times_from,
         )
         source = session.connection.open(asked)
         try:

@@ -22,6 +22,7 @@ from titan.fsm.kernel.events import (
     JobsChanged,
     KeyChanged,
     LoanChanged,
+    NotesChanged,
     NoticeChanged,
     PausesChanged,
     ProgressReported,
@@ -199,6 +200,7 @@ def changes_of(events: Iterable[AnyEvent]) -> Iterator[Id]:
 _NAMERS: Final[dict[type, Callable[..., tuple[Id, ...] | list[Id]]]] = {
     RunSubmitted: lambda event: (("run", event.run),),
     RunChanged: lambda event: (("run", event.run),),
+    NotesChanged: lambda event: (("run", event.run),),
     RunSettled: lambda event: (("run", event.run),),
     RunForgotten: lambda event: (("run", event.run),),
     JobChanged: lambda event: (("run", event.run), ("job", event.run, event.job)),

@@ -13,7 +13,8 @@ class ReadLog(Scoped, frozen=True, kw_only=True, tag="log.read"):
     With `follow` it goes on until the attempt has ended. `grep` chooses the lines that hold a text;
     `since_ms` and `until_ms` (wall clock, 0: no bound) what was written in between, as far as is known.
     `offset` counts bytes of the answer: what the reader has already. `marks`: with those of
-    `log_streams.py`. `may_have_marks`: of the log, as the master knows.
+    `log_streams.py`. `may_have_marks`: of the log, as the master knows. With `times_from` no bytes are
+    sent, and the end has the time index from that byte of the log on.
     """
 
     run: RunId
@@ -26,6 +27,7 @@ class ReadLog(Scoped, frozen=True, kw_only=True, tag="log.read"):
     until_ms: int = 0
     marks: bool = False
     may_have_marks: bool = False
+    times_from: int | None = None
 
 
 class LogEnd(Message, frozen=True, kw_only=True, tag="log.end"):
@@ -33,3 +35,4 @@ class LogEnd(Message, frozen=True, kw_only=True, tag="log.end"):
 
     attempt: AttemptId
     size: int
+    times: bytes = b""  # a page of samples, when they were asked for

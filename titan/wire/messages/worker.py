@@ -79,6 +79,7 @@ class AttemptEnded(Message, frozen=True, kw_only=True, tag="attempt.ended"):
     log_bytes: int = 0
     output: bytes = b""
     log: bytes = b""  # all that it has written, when that is little
+    log_times: bytes = b""  # the time index of `log`
     artifacts: Manifest | None = None  # what it leaves for others; its blobs are published
     cpu_us: int = 0  # of all its processes; 0 when nobody can tell
     memory_mb: int = msgspec.field(default=0, name="mb")  # the most that it had; 0: nobody can tell

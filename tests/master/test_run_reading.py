@@ -1,0 +1,59 @@
+"""Comparing two runs, and finding a text in logs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fsm.driver import MachineDriver, job
+from titan.api.jobs import FinishAttempt
+from titan.api.runs import SubmitRun
+from titan.errors import NotFound
+from titan.ids import RunId
+from titan.limits import COMPARED_JOBS_MAX, LOG_HITS_MAX
+from titan.master.http.comparison import Difference, compare, last_good
+from titan.master.http.log_search import Finder, LogHit
+from titan.wire.log_text import chunks
+
+
+def test_the_last_good_run_is_an_earlier_completed_one_of_the_same_name() -> None:
+    machine = MachineDriver()
+    runs = [RunId(f"r-{at}") for at in range(6)]
+    for run, name in zip(runs, "xxyxxx", strict=True):
+        machine.do(SubmitRun(run=run, name=name, jobs=(job("a"),)))
+    for at in (0, 1, 2, 5):
+        machine.run_job(runs[at], "a")
+    state = machine.state
+    assert last_good(state, state.runs[runs[4]]).id == runs[1]
+    with pytest.raises(NotFound, match="no earlier run of x"):
+        last_good(state, state.runs[runs[0]])
+
+
+def test_a_comparison_of_large_runs_begins_with_what_differs() -> None:
+    machine = MachineDriver()
+    same = [job(f"j{n}") for n in range(COMPARED_JOBS_MAX)]
+    old = machine.submit([*same, job("count"), job("load", priority=2), job("gone")])
+    new = machine.submit([*same, job("count"), job("load", priority=7)])
+    for run, output in ((old, b"12"), (new, b"0")):
+        machine.do(FinishAttempt(attempt=machine.assign(run, "count"), exit_code=0, output=output))
+    found = compare(machine.state, machine.state.runs[new], base=machine.state.runs[old])
+    load, gone, count = found.jobs[:3]
+    assert load.declaration == [Difference("priority", 2, 7)]
+    assert (gone.id, gone.after, found.more_jobs) == ("gone", None, 3)
+    assert (count.before.output.text, count.after.output.text) == ("12", "0")
+
+
+@pytest.mark.parametrize("size", [1, 5, 10_000])
+async def test_lines_are_found_as_a_terminal_shows_them_however_they_are_cut(size: int) -> None:
+    log = (
+        "\n\x1b[31mÄr\x1b[0mger\r\närger\rfine\n"
+        + "x" * 900
+        + "ärger\n"
+        + "ärger\n" * 200
+        + "ÄRGER"
+    )
+    finder = Finder("äRger")
+    for piece in chunks(log.encode(), size):
+        await finder.send(piece)
+    finder.close()
+    assert finder.hits[:2] == [LogHit(2, "Ärger"), LogHit(4, "x" * 235 + "ärger")]
+    assert (finder.count, len(finder.hits)) == (203, LOG_HITS_MAX)

@@ -1,0 +1,50 @@
+"""`titan note`: what people write on a run for one another."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from titan.cli import ask, output
+from titan.cli.options import json_option, masters_option
+from titan.cli.targets import Target, about, complete_run
+from titan.cli.text import Styled
+from titan.errors import NotFound, UserError
+
+if TYPE_CHECKING:
+    from titan.api.notes import NoteView
+    from titan.sdk import AsyncClient
+
+
+@click.command()
+@click.argument("run", shell_complete=complete_run)
+@click.argument("text", nargs=-1)
+@click.option("--remove", type=click.IntRange(1, 10**9), metavar="N", help="Remove note N.")
+@masters_option()
+@json_option()
+def note(
+    *, run: str, text: tuple[str, ...], remove: int | None, masters: ask.Masters, as_json: bool
+) -> None:
+    """Write TEXT as a note on RUN, and list its notes."""
+    if text and remove:
+        raise UserError("either write a note or --remove one")
+
+    async def work(client: AsyncClient) -> list[NoteView]:
+        if text:
+            await client.add_note(run, " ".join(text))
+        if remove and not await client.remove_note(run, remove):
+            raise NotFound(f"run {run} has no note {remove}")
+        return await client.list_notes(run)
+
+    notes = ask.run(masters, about(Target(run, ""), work))
+    if as_json:
+        output.print_json(msgspec.to_builtins(notes))
+        return
+    if not notes:
+        output.say(f"run {run} has no notes")
+    for one in notes:
+        output.say(Styled(f"{one.number}. {one.by or 'somebody'}, {output.ago(one.at_ms)}", "dim"))
+        for line in one.text.splitlines():
+            output.say(f"   {line}")

@@ -1,0 +1,150 @@
+"""What differs between a run and another one, by default the last good run of the same name."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Mapping
+from itertools import dropwhile
+from typing import Any, Final
+
+import msgspec
+
+from titan.api.runs import RunView
+from titan.api.states import JobState, RunState
+from titan.errors import NotFound
+from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.views import run_view
+from titan.ids import JobId
+from titan.limits import COMPARED_JOBS_MAX, COMPARED_OUTPUT_BYTES_MAX
+from titan.master.http.api import Api
+from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.outputs import OutputView, shown
+from titan.master.http.redeploy import run_named
+from titan.spec.yaml_form import job_form
+
+
+class ComparisonQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """`base`: the run to compare with; without one, the last COMPLETED run of that name before this one."""
+
+    base: str = ""
+    consistent: bool = False
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """A value in the base and in the run; null where there is none."""
+
+    name: str
+    before: Any
+    after: Any
+
+
+class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
+    """A job in one of the two runs. `output` is there only when the two differ."""
+
+    state: str
+    took_ms: int | None
+    output: OutputView | None
+
+
+class ComparedJob(msgspec.Struct, frozen=True, kw_only=True):
+    """A job of either run, with the fields of its declaration that differ."""
+
+    id: JobId
+    before: JobOutcome | None
+    after: JobOutcome | None
+    declaration: list[Difference]
+
+
+class Comparison(msgspec.Struct, frozen=True, kw_only=True):
+    """`jobs`: failures first, then what differs otherwise; `more_jobs` counts those that are left out."""
+
+    base: RunView
+    parameters: list[Difference]
+    labels: list[Difference]
+    files_differ: bool
+    jobs: list[ComparedJob]
+    more_jobs: int
+
+
+async def get_comparison(api: Api, call: Call) -> Comparison:
+    """404 when there is no good run to compare with."""
+    query: ComparisonQuery = call.query
+    run = run_named(api, call.path["run"])
+    base = run_named(api, query.base) if query.base else last_good(api.state, run)
+    return compare(api.state, run, base=base)
+
+
+def last_good(state: State, run: Run) -> Run:
+    """The newest COMPLETED run of the same name that was submitted before. Raises `NotFound`."""
+    for other in dropwhile(lambda other: other.id != run.id, reversed(state.runs.values())):
+        if other.id != run.id and other.name == run.name and other.state is RunState.COMPLETED:
+            return other
+    raise NotFound(f"no earlier run of {run.name} has completed")
+
+
+def compare(state: State, run: Run, *, base: Run) -> Comparison:
+    """Only the jobs that are shown are decoded: a run may have 100,000."""
+    names = run.jobs | base.jobs
+    first = heapq.nsmallest(
+        COMPARED_JOBS_MAX, names, key=lambda name: _rank(base.jobs.get(name), run.jobs.get(name))
+    )
+    pairs = [
+        (base.jobs[name], run.jobs[name])
+        for name in first
+        if name in base.jobs and name in run.jobs
+    ]
+    return Comparison(
+        base=run_view(state, base),
+        parameters=_differences(base.parameters, run.parameters),
+        labels=_differences(base.labels, run.labels),
+        files_differ=base.bundle != run.bundle
+        or any(decode_spec(old).bundle != decode_spec(new).bundle for old, new in pairs),
+        jobs=[_compared(name, base.jobs.get(name), run.jobs.get(name)) for name in first],
+        more_jobs=len(names) - len(first),
+    )
+
+
+def _rank(old: Job | None, new: Job | None) -> int:
+    """Failures, changed declarations, other results, the rest."""
+    if new is not None and new.state in (JobState.FAILED, JobState.DEAD):
+        return 0
+    if old is None or new is None or old.spec != new.spec or old.parents != new.parents:
+        return 1
+    return 2 if old.state is not new.state or old.output != new.output else 3
+
+
+def _compared(name: JobId, old: Job | None, new: Job | None) -> ComparedJob:
+    declaration: list[Difference] = []
+    with_output = False
+    if old is not None and new is not None:
+        declaration = _differences(job_form(decode_spec(old)), job_form(decode_spec(new)))
+        with_output = old.output != new.output and old.state is new.state is JobState.COMPLETED
+    before, after = (_outcome(job, with_output=with_output) if job else None for job in (old, new))
+    return ComparedJob(id=name, before=before, after=after, declaration=declaration)
+
+
+def _outcome(job: Job, *, with_output: bool) -> JobOutcome:
+    head = job.output[:COMPARED_OUTPUT_BYTES_MAX]
+    return JobOutcome(
+        state=job.state.value,
+        took_ms=job.ended_ms - job.started_ms if job.started_ms and job.ended_ms else None,
+        output=shown(head, size=len(job.output)) if with_output else None,
+    )
+
+
+def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
+    both = (Difference(name, before.get(name), after.get(name)) for name in {**after, **before})
+    return [one for one in both if one.before != one.after]
+
+
+ENDPOINTS: Final = (
+    Endpoint(
+        "GET",
+        "/api/v1/runs/{run}/comparison",
+        get_comparison,
+        "What differs from the last good run",
+        Comparison,
+        ComparisonQuery,
+    ),
+)
