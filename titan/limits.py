@@ -457,6 +457,30 @@ NAMESPACES_MAX: Final = 256  # besides the default one; each keeps an audit of i
 PAUSES_MAX: Final = 1000  # of runs and pipelines at once
 RUN_NOTES_MAX: Final = 50  # on one run; they are in the state as long as it is
 RUN_NOTE_CHARS_MAX: Final = 2000
+
+# Sharing a cluster
+TEAMS_MAX: Final = 1000  # with a share or quotas; each turn compares those that wait
+SHARE_MAX: Final = 10_000
+QUOTAS_PER_TEAM_MAX: Final = 32
+LIMITS_EACH_MAX: Final = 8  # concurrency keys, and rates, of one run or job
+LIMIT_KEY_CHARS_MAX: Final = 512  # a path or an address fits
+LIMIT_MAX: Final = 10**12  # of a key or a rate: bytes in a day
+KEY_CLAIMS_MAX: Final = 500_000  # runs and jobs that hold keys or wait for them; more fail
+ANCESTORS_SEARCHED_MAX: Final = 64  # for the one that holds the key which a job waits for
+WAITERS_SEARCHED_MAX: Final = 1000  # and the other way round
+RATES_MAX: Final = 100_000  # spent from during their last period; jobs of further ones wait
+RATES_FULL_WAIT_MS: Final = 1000  # and look again so often
+RATE_ROWS_MAX: Final = 64  # steps of a window: a unit comes back at most a step late
+RATE_PERIOD_MS_MIN: Final = 100  # each period may cost an entry
+RATE_PERIOD_MS_MAX: Final = 31 * DAY_MS
+TURNS_INSIDE_MAX: Final = 128  # people of a team, pipelines of a person; further ones share a turn
+TURNS_TICK_MS: Final = 100  # how often slot time is booked for attempts that go on
+TURNS_KEPT_MS: Final = 10_000  # slot time is counted at least so long once several have waited
+TURNS_HORIZON_MS_MIN: Final = 100  # how far ahead a held slot counts: as long as jobs take
+TURNS_HORIZON_MS_MAX: Final = 600_000
+TURNS_RERANKED_MAX: Final = 8  # lanes compared anew for one job; later turns make up for an error
+LIMITS_TOLD_MAX: Final = 100  # keys, and rates, in a list: those that most wait for
+
 CHANNELS_MAX: Final = 100  # of a cluster; each may have a message on its way at any time
 NOTICES_MAX: Final = 1000  # messages, also those that have arrived: the oldest of these go first
 TROUBLES_MAX: Final = 10_000  # that go on; nobody hears how the oldest beyond it end

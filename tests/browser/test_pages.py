@@ -256,6 +256,26 @@ async def test_a_secret_is_set_replaced_and_removed_and_never_shown(
     assert not any("hunter" in text for text in heard)
 
 
+async def test_a_team_is_set_and_whoever_waits_for_a_key_is_shown(
+    cluster: Cluster, page: Page
+) -> None:
+    jobs = [TitanJob("a", command="true", requirement="MOON")]
+    runs = [await cluster.client.submit_dag("sync", jobs, concurrency="<b>acme") for _ in "12"]
+    await page.goto(f"{base(cluster)}/teams")
+    await shown(page, "#main", "<b>acme")
+    await shown(page, "[data-label=waiting] a", runs[1].id)
+    await page.get_by_role("textbox", name="Team").fill("research")
+    for quota, words in (("8", "is not NAME=N"), ("gpus=8", "0 of 8 gpus")):
+        await page.get_by_role("textbox", name="Quota").fill(quota)
+        await page.get_by_role("button", name="Set", exact=True).click()
+        await shown(page, "#main", words)
+    await page.get_by_role("button", name="Reset research").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Reset").click()
+    await page.get_by_text("0 of 8 gpus").wait_for(state="detached")
+    for run in runs:
+        await run.cancel()
+
+
 async def test_a_run_is_paused_with_a_reason_and_resumed(cluster: Cluster, page: Page) -> None:
     run = await cluster.client.submit_dag(
         "held", [TitanJob("a", command="true", requirement="MOON")]

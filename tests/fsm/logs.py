@@ -81,6 +81,7 @@ from titan.api.services import DeployServices, SetServiceHealth, StopService
 from titan.api.sign_in import AdmitPerson, Provider, RemoveSignIn, SetSignIn
 from titan.api.states import JobState
 from titan.api.steps import RecordStep
+from titan.api.teams import RemoveTeam, SetTeam
 from titan.api.triggers import DeleteTrigger, NoteTrigger, PauseTrigger, SetTriggers, TakeEvent
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import (
@@ -104,14 +105,17 @@ from titan.spec.budgets import NO_LIMIT, BudgetSpec
 from titan.spec.manifest import FileEntry, Manifest, manifest_of
 from titan.spec.model import (
     CATCHUPS,
+    ON_LIMIT,
     OVERLAPS,
     TRIGGERS,
     Approvers,
     BlobRef,
     Call,
+    Concurrency,
     GitSource,
     Input,
     JobSpec,
+    Rate,
     ScheduleSpec,
     TriggerSpec,
 )
@@ -158,7 +162,27 @@ def _spec(dice: Dice, job_id: str, parents: Sequence[str]) -> JobSpec:
         secrets={"V": f"${{{{ secrets.{dice.choice('AAB')} }}}}"} if dice.random() < 0.03 else {},
         cache_ms=60_000 if dice.random() < 0.03 else 0,
         preemptible=dice.random() < 0.03,
+        concurrency=_concurrency(dice),
+        rates=(Rate(name="u", limit=4, period_ms=3000, units="2"),) if dice.random() < 0.1 else (),
     )
+
+
+def _concurrency(dice: Dice) -> tuple[Concurrency, ...]:
+    return tuple(
+        Concurrency(
+            key=dice.choice(["", "k", "l"]),
+            limit=dice.choice([1, 1, 2]),
+            on_limit=dice.choice([*ON_LIMIT, "queue", "queue"]),
+        )
+        for _ in range(dice.choice([0] * 12 + [1, 2]))
+    )
+
+
+def _team(_state: State, dice: Dice) -> Command:
+    if dice.random() < 0.2:
+        return RemoveTeam(name="default")
+    quota = dice.choice([None, {}, {"slots": 2}, {"slots": 9, "gpu_milli": 1000}])
+    return SetTeam(name="default", share=dice.choice([None, 0, 2, 3]), quota=quota)
 
 
 def _gate(dice: Dice, job_id: str, parents: Sequence[str]) -> JobSpec:
@@ -182,6 +206,7 @@ def _subrun(dice: Dice, job_id: str, parents: Sequence[str]) -> JobSpec:
         trigger=dice.choice(TRIGGERS),
         delay_ms=dice.choice([0, 0, 700]),
         pipeline_version=dice.choice([0] * 8 + [1, 7]),
+        concurrency=_concurrency(dice),
         parameters=dice.choice([{}, {}, {}, {}, {"p": 1}, {"q": 1}]),
     )
 
@@ -449,6 +474,7 @@ def _submit(state: State, dice: Dice) -> Command:
     bundle = dice.choice([Digest(""), DIGESTS[0]])
     return SubmitRun(
         run=run,
+        concurrency=_concurrency(dice),
         name="n",
         jobs=_graph(dice, known, names),
         parts=parts,
@@ -791,6 +817,7 @@ def _save(state: State, dice: Dice) -> Command:
     jobs = _graph(dice, [], names)
     return SavePipeline(
         name=dice.choice(PIPELINES),
+        concurrency=_concurrency(dice),
         jobs=jobs,
         inputs=inputs,
         budget=budget,
@@ -1042,6 +1069,7 @@ _MOVES: tuple[tuple[int, Callable[[State, Dice], Command]], ...] = (
     (1, _backup),
     (1, _pause),
     (1, _note),
+    (1, _team),
 )
 _WEIGHTED = [move for weight, move in _MOVES for _ in range(weight)]
 CLIENTS = ("c1", "c2")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from titan.api.base import Command
 from titan.api.cluster import AdvanceTime, RaiseVersion
@@ -44,10 +45,10 @@ class World:
         return self.machine.state
 
     def apply_entry(
-        self, *commands: Command, observed: bool = True, by: int = 0
+        self, *commands: Command, observed: bool = True, by: int = 0, **proposal: Any
     ) -> Sequence[Outcome]:
         """One entry of the log; the planner hears of it when all of it is applied."""
-        proposals = tuple(Proposal(command, attempt=by) for command in commands)  # type: ignore[arg-type]
+        proposals = tuple(Proposal(command, attempt=by, **proposal) for command in commands)  # type: ignore[arg-type]
         entry = Entry(ENTRY_FORMAT, 1, self.now_ms, proposals)
         result = self.machine.apply(self.state.index + 1, encode_entry(entry))
         if observed:
@@ -98,10 +99,12 @@ class World:
 
     # --- runs ---------------------------------------------------------------------------------
 
-    def submit(self, *jobs: JobSpec, name: str = "pipe") -> RunId:
+    def submit(self, *jobs: JobSpec, name: str = "pipe", team: str = "", **fields: Any) -> RunId:
         self._runs += 1
         run = RunId(f"r-{self._runs:020d}")
-        self.must(SubmitRun(run=run, name=name, jobs=jobs))
+        command = SubmitRun(run=run, name=name, jobs=jobs, **fields)
+        (outcome,) = self.apply_entry(command, **({"namespace": team} if team else {}))
+        assert isinstance(outcome, Applied), outcome
         return run
 
     def add(self, run: RunId, *jobs: JobSpec) -> Outcome:

@@ -49,7 +49,8 @@ JOB_NEW = (
     "timeout=86400, queue_timeout=None, stop_timeout=0, health=None, restart=None, secrets=(), "
     "artifacts=None, foreach=None, isolation='process', image=None, bundle=None, network=None, "
     "limits=None, python=None, requirements=None, approvers=None, form=None, "
-    "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0"
+    "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0, "
+    "concurrency=None, rate=None"
 )
 CLIENT = {
     "wait_job": "job_id, run=None, timeout=None",
@@ -81,6 +82,10 @@ CLIENT = {
     "drop_backups": "to",
     "pause": "run=None, *, pipeline='', everything=False, reason=''",
     "resume": "run=None, *, pipeline='', everything=False",
+    "set_team": "name, *, share=None, quota=None",
+    "remove_team": "name",
+    "list_teams": "",
+    "list_limits": "",
     "list_pauses": "",
     "add_note": "run, text",
     "list_notes": "run",
@@ -96,7 +101,8 @@ CLIENT = {
     "remove_user": "name",
     "bar": "holder, *, lift=False",
     "submit_dag": "name, jobs, agent_run_id=None, *, parameters=None, budget=None, labels=None, "
-    "notify=None, project=None",
+    "notify=None, project=None, "
+    "concurrency=None",
     "submit": "task, /, *args, **kwargs",
     "map": "task, *iterables, timeout=None, return_exceptions=False",
     "submit_pipeline": "graph, *, labels=None",
@@ -125,7 +131,8 @@ CLIENT = {
     "reject": "gate, run=None, *, comment='', by=None, role=''",
     "pending_gates": "run=None",
     "get_gate": "gate, run=None",
-    "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, source=None",
+    "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, source=None, "
+    "concurrency=None",
     "submit_saved_dag": "name, version=None, parameters=None, wait=False, timeout=300, *, "
     "agent_run_id=None, budget=None, labels=None",
     "list_saved_dags": "",

@@ -18,6 +18,7 @@ import titan.fsm.coordination.kv
 import titan.fsm.coordination.locks
 import titan.fsm.effects
 import titan.fsm.propagation.pending
+import titan.fsm.sharing.claims
 import titan.master.leader.elections
 from tests.sim.disk import HostDisk
 from titan.api.commands import decode_client_command
@@ -211,6 +212,11 @@ def crowded_locks() -> None:
     titan.fsm.coordination.locks._grant = grant
 
 
+def crowded_keys() -> None:
+    """Runs that start while they wait for their concurrency keys."""
+    titan.fsm.sharing.claims.is_queued = lambda _state, _run: False
+
+
 def repeated_tokens() -> None:
     """Locks whose tokens do not grow."""
     honest = titan.fsm.coordination.locks._grant
@@ -262,6 +268,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         files_once,
         unfenced_writes,
         crowded_locks,
+        crowded_keys,
         repeated_tokens,
         partial_commits,
         unfenced_commits,

@@ -28,6 +28,7 @@ HAPPENED: Final = (
     "leader estranged",
     "segments of a connection given up", "submission repeated", "key borrowed",
     "lock granted", "lock contended", "lock expired", "stale token refused", "write under a lock",
+    "key customer reached", "key printer reached", "key db reached", "rate reached", "quota reached",
     "commit applied", "commit refused", "late commit refused",
     "secret set", "secrets rotated", "job with a secret", "message told", "message told again",
     "event told", "event told again", "key heard",

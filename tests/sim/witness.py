@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from tests.sim.commit_model import CommitModel
 from tests.sim.lock_model import LockModel
+from tests.sim.sharing import LimitModel
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import Entry, Proposal, decode_entry
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -19,6 +20,7 @@ class Witness:
     def __init__(self, *, violate: Callable[[str], None], happened: Callable[[str], None]) -> None:
         self.locks = LockModel(violate=violate, happened=happened)
         self.commits = CommitModel(violate=violate, happened=happened)
+        self.limits = LimitModel(violate=violate, happened=happened)
         self._leaders: dict[int, str] = {}  # who opened each epoch
         self._answered: dict[tuple[str, int], None] = {}  # a repeat has no second effect
         self._violate = violate
@@ -42,6 +44,7 @@ class Witness:
         elif isinstance(outcome, Applied):
             if isinstance(command, OpenEpoch):
                 self._leaders[command.epoch] = command.leader.partition(":")[0]
+            self.limits.applied(command, outcome, state=state)
             self.locks.applied(command, outcome.value, now_ms=state.now_ms, index=index)
             self.commits.applied(command, outcome.value, attempt=attempt, index=index, state=state)
         if proposal.client:

@@ -17,6 +17,7 @@ from tests.sim.happenings import Happenings
 from tests.sim.locking import Locking
 from tests.sim.messages import Messages
 from tests.sim.secrecy import Secrecy
+from tests.sim.sharing import Sharing
 from titan.api.notes import AddNote
 from titan.api.runs import AddJobs, CancelJob, CancelRun, GetRun, RetryJob, RunView, SubmitRun
 from titan.errors import Conflict, NotFound, TitanError
@@ -63,6 +64,7 @@ class Workload:
         self._seen: dict[str, str | None] = {}
         self.locking = Locking(self, rng)
         self.secrecy = Secrecy(world)
+        self.sharing = Sharing(world)
         self.messages = Messages(world)
         self.happenings = Happenings(world)
 
@@ -95,6 +97,7 @@ class Workload:
             await self.record(name, "smembers", key, (), lambda key=key: client.store_smembers(key))
 
     async def _do_something(self, name: str, client: AsyncClient) -> None:
+        await self.sharing.tend(client)
         if self.messages.is_next():
             await self.messages.tend(name, client)
         if self.happenings.is_next():
@@ -214,7 +217,7 @@ class Workload:
         run = new_run_id()
         jobs = self._draw_jobs("j", count=self.rng.choice((1, 1, 2, 3, 5, 8)))
         submission = self.submissions[run] = Submission(run, {job.id: job for job in jobs})
-        command = SubmitRun(run=run, name="sim", jobs=jobs)
+        command = SubmitRun(run=run, name="sim", jobs=jobs, **self.sharing.for_run())
         self.world.note(f"{name} submits {run} of {len(jobs)} jobs")
         for again in range(2 if self.rng.random() < 0.2 else 1):
             try:
@@ -254,6 +257,7 @@ class Workload:
                 if self.bundles and rng.random() < 0.2
                 else Digest(""),
                 secrets=self.secrecy.for_job(),
+                **self.sharing.for_job(),
             )
             jobs.append(job)
             known.append(job.id)

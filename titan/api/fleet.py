@@ -6,6 +6,7 @@ import msgspec
 
 from titan.api.jobs import JobView
 from titan.api.runs import RunView
+from titan.api.teams import TeamView
 from titan.api.workers import WorkerView
 from titan.ids import WorkerId
 from titan.wire.messages import OwnTrouble
@@ -106,3 +107,4 @@ class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     workers: tuple[WorkerHealth, ...]
     queues: Queues
     overview: Overview | None = None
+    teams: tuple[TeamView, ...] = ()

@@ -42,7 +42,16 @@ OF_ATTEMPTS: Final = (
 )
 # About what all namespaces share. They take rights in the default namespace, wherever they are given.
 OF_CLUSTER: Final = (
-    *("worker.mode", "pool.set", "pool.remove", "launch.record", "logs.keep", "retention.set"),
+    *(
+        "worker.mode",
+        "pool.set",
+        "pool.remove",
+        "launch.record",
+        "logs.keep",
+        "retention.set",
+        "team.set",
+        "team.remove",
+    ),
     *("authority.hurry", "authority.record", "backup.plan", "backup.drop"),
     *("security.token", "security.revoke_token", "security.bar", "security.user"),
     *("security.remove_user", "security.access", "security.revoke_access", "security.end_sessions"),

@@ -20,7 +20,7 @@ from titan.limits import PIPELINE_JOBS_MAX
 from titan.spec import labels as run_labels
 from titan.spec.budgets import BudgetSpec
 from titan.spec.inputs import fill_typed
-from titan.spec.model import GitSource, Input, PipelineSpec, Scalar
+from titan.spec.model import Concurrency, GitSource, Input, PipelineSpec, Scalar
 from titan.spec.notify import Rules
 
 
@@ -50,6 +50,7 @@ def run_command(
         budget=budget or spec.budget,
         labels=_labels(spec, labels),
         notify=spec.notify,
+        concurrency=spec.concurrency,
     )
 
 
@@ -62,11 +63,12 @@ def save_command(
     budget: BudgetSpec | None = None,
     labels: Mapping[str, str] | None = None,
     notify: Rules | None = None,
+    concurrency: tuple[Concurrency, ...] = (),
     owner: str = "",
     source: GitSource | None = None,
 ) -> SavePipeline:
-    """The command that keeps it under a name; `inputs` and `labels` go over the declared ones, `notify` is
-    instead of them.
+    """The command that keeps it under a name; `inputs` and `labels` go over the declared ones, `notify` and
+    `concurrency` are instead of them.
 
     Raises `InvalidSpec` for wrong labels, `LimitExceeded` for what cannot be saved as a whole.
     """
@@ -80,6 +82,7 @@ def save_command(
         budget=budget or spec.budget,
         labels=_labels(spec, labels),
         notify=notify or spec.notify,
+        concurrency=concurrency or spec.concurrency,
         undeclared=tuple(one for one in spec.undeclared if one not in (inputs or {})),
         source=source,
     )
@@ -115,8 +118,8 @@ def deploy_command(
     Services are given parameters that the pipeline does not declare, too: programs count on it.
     Raises `InvalidSpec` for wrong parameters and for what only a run can have, `LimitExceeded`.
     """
-    for field, value in (("budget", spec.budget), ("labels", spec.labels), ("notify", spec.notify)):
-        if value:
+    for field in ("budget", "labels", "notify", "concurrency"):
+        if getattr(spec, field):
             why = f"{field}: services that are deployed have none; submit them as a run"
             raise InvalidSpec(problems=(f"{spec.name}: {why}",))
     given = parameters or {}

@@ -9,9 +9,9 @@ import msgspec
 from titan.api.base import ClientCommand, Query
 from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
-from titan.spec.model import GitSource, Input, JobSpec, Scalar
+from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
 from titan.spec.notify import Rules
-from titan.spec.versions import Since3, Since4, Since5
+from titan.spec.versions import Since3, Since4, Since5, Since6
 
 
 class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"):
@@ -29,6 +29,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     undeclared: Since3[tuple[str, ...]] = ()  # inputs whose numbers stay as they are typed
     notify: Since4[Rules] = {}  # who is told what of each of its runs
     source: Since5[GitSource | None] = None  # where it comes from
+    concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
 
 
 class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.delete"):

@@ -8,9 +8,9 @@ from titan.api.base import ClientCommand, Query
 from titan.api.pauses import PauseView
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
-from titan.spec.model import JobSpec
+from titan.spec.model import Concurrency, JobSpec
 from titan.spec.notify import Rules
-from titan.spec.versions import Since2, Since4, Since5
+from titan.spec.versions import Since2, Since4, Since5, Since6
 
 
 class StageJobs(ClientCommand, frozen=True, kw_only=True, tag="run.stage"):
@@ -35,6 +35,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     budget: Since2[BudgetSpec | None] = None  # of the run and all below it
     labels: Since2[dict[str, str]] = {}
     notify: Since4[Rules] = {}  # who is told what of it
+    concurrency: Since6[tuple[Concurrency, ...]] = ()
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):

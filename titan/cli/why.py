@@ -46,7 +46,7 @@ def _print(answer: Why, command: str, names: dict[str, str]) -> None:
     if command:
         say(f"  runs: {command}")
     say(f"  {answer.text}")
-    if answer.ahead:
+    if answer.ahead and "your turn" not in answer.text:
         say(f"  more urgent: {output.counted(answer.ahead, 'ready job')}")
     if answer.change.text:
         say(Styled("would start it: ", "bold"), answer.change.text)

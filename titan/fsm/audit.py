@@ -45,6 +45,7 @@ from titan.api.security import (
 )
 from titan.api.services import DeployServices, StopService
 from titan.api.sign_in import AdmitPerson, RemoveSignIn, SetSignIn
+from titan.api.teams import RemoveTeam, SetTeam
 from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers, TakeEvent
 from titan.api.workers import RecordLaunch, RemovePool, SetPool, SetWorkerMode
 from titan.fsm.kernel.outcomes import Applied
@@ -53,6 +54,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.records import AuditEntry
 from titan.limits import AUDIT_CHARS_MAX, AUDIT_KEPT_PER_KIND, LIST_PAGE_MAX
 from titan.spec.namespaces import plain, qualified
+from titan.spec.sharing import written_amounts
 
 SINCE: Final = 2  # the version of the cluster from which on every master notes alike
 DRAFTS: Final = "titan/drafts/"  # what the dashboard saves by itself while somebody draws
@@ -210,6 +212,14 @@ def _pool(cmd: SetPool, value: Any) -> About:
     return "pool", cmd.name, f"{value}: {cmd.workers_min} to {cmd.workers_max} workers"
 
 
+def _team(cmd: SetTeam, _: Any) -> About:
+    parts = [] if cmd.share is None else [f"share {cmd.share}"]
+    if cmd.quota is not None:
+        amounts = ",".join(f"{name}={most}" for name, most in written_amounts(cmd.quota).items())
+        parts.append(f"quota {amounts or 'none'}")
+    return "team", cmd.name, ", ".join(parts)
+
+
 def _pause(cmd: schedules.PauseSchedule, _: Any) -> About:
     return "schedule", cmd.name, ""
 
@@ -265,6 +275,8 @@ _TELLERS: Final[dict[type[Command], _Teller]] = {
     MutateRun: _mutated,
     SendSignal: lambda cmd, _: ("signal", f"{cmd.run}/{cmd.job}".rstrip("/"), cmd.name),
     DecideGate: _gate,
+    SetTeam: _team,
+    RemoveTeam: lambda cmd, _: ("team", cmd.name, "removed"),
     SetWorkerMode: _mode,
     SetPool: _pool,
     RemovePool: lambda cmd, _: ("pool", cmd.name, ""),

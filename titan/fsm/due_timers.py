@@ -26,7 +26,9 @@ from titan.fsm.pauses.standing import pause_over
 from titan.fsm.propagation import resume
 from titan.fsm.runs import retention, staging, subrun_links, subruns
 from titan.fsm.services import handlers as services
+from titan.fsm.sharing import claims, eviction, rates
 from titan.fsm.state.model import State, Timer
+from titan.fsm.state.sharing import WHOLE_RUN
 from titan.fsm.triggers import outbox
 from titan.fsm.workers import handlers as workers
 from titan.fsm.workers import pools
@@ -66,7 +68,11 @@ def advance_time(state: State, cmd: AdvanceTime, at: Stamp) -> Outcome:  # noqa:
         if not state.timers or state.timers[0].due_ms > at.now_ms:
             break
         timer = heapq.heappop(state.timers)
-        if timers.counts(state, timer) and not _is_parked(state, timer):
+        if (
+            timers.counts(state, timer)
+            and not _is_parked(state, timer)
+            and not _is_early(state, timer)
+        ):
             at.budget.left -= _TIMER_STEPS
             _FIRE[timer.kind](turn, timer.key)
             fired += 1
@@ -84,7 +90,7 @@ def _is_parked(state: State, timer: Timer) -> bool:
         unsettled = subrun_links.keeper(state, RunId(timer.key[0]))
         if unsettled is None:
             return False
-    elif timer.kind in (timers.ASK, timers.PAY, timers.ORPHANS):
+    elif timer.kind in (timers.ASK, timers.PAY, timers.EVICT, timers.ORPHANS):
         unsettled = state.unsettled.get(RunId(timer.key[0]))
         if unsettled is None:
             return False
@@ -109,6 +115,16 @@ def _is_parked(state: State, timer: Timer) -> bool:
     return True
 
 
+def _is_early(state: State, timer: Timer) -> bool:
+    """Whether the timer would start something in a run that lacks its keys: then it waits with it."""
+    if timer.kind not in (timers.JOB, timers.ASK) or not claims.is_queued(
+        state, RunId(timer.key[0])
+    ):
+        return False
+    state.claimants[RunId(timer.key[0]), WHOLE_RUN].parked.append(timer)
+    return True
+
+
 def _hold_ends(turn: Turn, key: Key) -> None:
     run = turn.state.runs[RunId(key[0])]
     job = run.jobs[JobId(key[1])]
@@ -117,6 +133,8 @@ def _hold_ends(turn: Turn, key: Key) -> None:
         lifecycle.make_ready(turn, run, job, policy=policy)
     elif policy.type == "gate":
         gates.open_gate(turn, run, job)
+    elif claims.lacks_keys(turn.state, run, job):
+        lifecycle.ask_soon(turn, run, job)
     else:
         subruns.start(turn, run, job)
 
@@ -124,7 +142,9 @@ def _hold_ends(turn: Turn, key: Key) -> None:
 def _queue_timeout(turn: Turn, key: Key) -> None:
     run = turn.state.runs[RunId(key[0])]
     job = run.jobs[JobId(key[1])]
-    if turn.state.pauses and pause_over(turn.state, run):  # it waits for people, not for workers
+    if pause_over(turn.state, run) or claims.is_queued(
+        turn.state, run.id
+    ):  # it wants no worker yet
         job.queue_due_ms = turn.at.now_ms + policy_of(job).queue_timeout_ms
         timers.set_timer(turn.state, timers.QUEUE, run.id, job.id, due_ms=job.queue_due_ms)
         return
@@ -206,6 +226,8 @@ _FIRE: Final[dict[str, Callable[[Turn, Key], None]]] = {
     timers.CHECKPOINT: _checkpoint_expires,
     timers.ASK: conditions.ask,
     timers.FORGET: _runs_forgotten,
+    timers.EVICT: eviction.evict,
+    timers.RATE: rates.expire,
     timers.GATE: gates.time_out,
     timers.JOB: _hold_ends,
     timers.SUBRUN_LINK: subruns.follow_subrun_link,

@@ -31,12 +31,14 @@ from titan.fsm.runs.notes import validate_notes
 from titan.fsm.runs.run_state import is_over, run_state
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.invariants import validate_services
+from titan.fsm.sharing.invariants import validate_sharing
 from titan.fsm.snapshot.codec import decode_rows
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import Job, Run, State, Timer, Worker, is_ready
 from titan.fsm.state.propagation import CancellingJob
 from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
+from titan.fsm.state.sharing import UNTIL_GRANTED_MS
 from titan.fsm.triggers.invariants import validate_triggers
 from titan.fsm.workers.handlers import MODES
 from titan.fsm.workers.resources import count_anew
@@ -52,8 +54,9 @@ def validate(state: State) -> None:
         for timer in state.timers
         if timers.counts(state, timer)
     }
-    for unsettled in state.unsettled.values():
-        for row in unsettled.parked:
+    parked = [one.parked for one in state.unsettled.values()]
+    for rows in parked + [one.parked for one in state.key_claims.values()]:
+        for row in rows:
             if timers.counts(state, Timer(*row)):
                 counted[row[2], row[3]] = row[0]
     _validate_timers(state)
@@ -91,6 +94,7 @@ def validate(state: State) -> None:
     validate_pauses(state)
     validate_namespaces(state)
     validate_notes(state)
+    validate_sharing(state, counted)
     assert len(state.results) <= RESULTS_KNOWN_MAX, "too many results are known"
     validate_triggers(state)
     _validate_pools(state, counted)
@@ -250,7 +254,14 @@ def _validate_unsettled(state: State) -> None:
         operation, notices = unsettled.operation, unsettled.notices
         assert (operation is None) == bool(notices), f"{name}: with {len(notices)} tellings"
         others = (
-            (timers.SUBRUN_LINK, timers.ASK, timers.PAY, timers.ORPHANS, timers.ROLLOUT)
+            (
+                timers.SUBRUN_LINK,
+                timers.ASK,
+                timers.PAY,
+                timers.EVICT,
+                timers.ORPHANS,
+                timers.ROLLOUT,
+            )
             if unsettled.is_wanted
             else (timers.SUBRUN_LINK,)
         )
@@ -268,7 +279,7 @@ def _validate_job_timers(
     counted: dict[tuple[str, tuple[str, ...]], int], run: Run, job: Job
 ) -> None:
     key = (run.id, job.id)
-    if job.not_before_ms:
+    if 0 < job.not_before_ms < UNTIL_GRANTED_MS:
         due_ms = counted.get((timers.JOB, key))
         if asks_first(job) and due_ms != job.not_before_ms:
             due_ms = counted.get((timers.ASK, key))

@@ -46,6 +46,7 @@ from titan.fsm.secrets import handlers as secrets
 from titan.fsm.security import authorities, sign_in
 from titan.fsm.security import handlers as security
 from titan.fsm.services import handlers as services
+from titan.fsm.sharing import teams
 from titan.fsm.snapshot import codec as snapshot
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import State
@@ -89,6 +90,7 @@ HANDLER_FILES: Final = (
     signals,
     spending,
     staging,
+    teams,
     triggers,
     trigger_events,
     waits,

@@ -34,6 +34,7 @@ from titan.api.services import GetService, ListServices
 from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
 from titan.api.steps import GetStepValues, ListSteps
+from titan.api.teams import ListLimits
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
 from titan.api.waits import CountReturns
 from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
@@ -64,6 +65,7 @@ from titan.fsm.security.authorities import list_authorities
 from titan.fsm.security.sign_in import get_sign_in
 from titan.fsm.security.views import get_trust
 from titan.fsm.services.views import get_service, list_services, service_words
+from titan.fsm.sharing.views import list_limits
 from titan.fsm.state.model import Job, KvItem, Run, State, Worker
 from titan.fsm.state.records import AWAITED, JOINED, Pool
 from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
@@ -392,6 +394,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     ListBackupPlans: list_backup_plans,
     ListNamespaces: list_namespaces,
     ListNotes: lambda state, query: note_views(_run(state, query.run)),
+    ListLimits: list_limits,
     ListPauses: list_pauses,
     ListAuthorities: list_authorities,
     GetSignIn: get_sign_in,

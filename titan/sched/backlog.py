@@ -28,16 +28,16 @@ class Backlog(msgspec.Struct, frozen=True):
 def backlogs(planner: Planner) -> list[Backlog]:
     """The queue by demand, most urgent first. What a plan under way would place may be among them."""
     found: dict[object, Backlog] = {}
-    for lane in planner.queue.lanes.values():
+    for lane, count in planner.wanting_workers():
         if pinned_load(planner.fleet, lane) is not None:
             continue
         urgency = planner.queue.head(lane).urgency
         known = found.get(lane.need.demand)
         if known is None:
-            found[lane.need.demand] = Backlog(lane.need, lane.size, urgency)
+            found[lane.need.demand] = Backlog(lane.need, count, urgency)
         else:
             urgency = min(urgency, known.urgency)
-            found[lane.need.demand] = Backlog(lane.need, known.count + lane.size, urgency)
+            found[lane.need.demand] = Backlog(lane.need, known.count + count, urgency)
     return sorted(found.values(), key=lambda one: (one.urgency, one.need.demand))
 
 

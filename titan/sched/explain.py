@@ -19,8 +19,9 @@ from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.propagation import pending
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.lifecycle import shown_health
+from titan.fsm.sharing.waiting import blocks_below
 from titan.fsm.state.model import Job, Run, State, is_ready
-from titan.fsm.waits.loans import why_not_back
+from titan.fsm.waits.loans import QUOTA, why_not_back
 from titan.ids import JobId
 from titan.limits import WHY_WORKERS_MAX
 from titan.sched import filters
@@ -28,6 +29,7 @@ from titan.sched.autoscale import Standing, offered
 from titan.sched.backlog import lacks
 from titan.sched.circles import circle_from
 from titan.sched.demand import Need
+from titan.sched.explain_sharing import Sharing
 from titan.sched.explain_types import PoolVerdict, Remedy, Verdict, Why
 from titan.sched.lineage import tasks_above
 from titan.sched.placement import pinned_load
@@ -62,6 +64,11 @@ def why(
 ) -> Why:
     """Why the job is not running now. `standings`: what the autoscaler says of each pool."""
     found = _without_workers(state, planner, run, job, now_ms=now_ms)
+    sharing = Sharing(state, planner, run, job, now_ms=now_ms)
+    if (found is None or found.code in ("delay", "retry")) and (limited := sharing.limited()):
+        return limited
+    if found is not None and (below := blocks_below(state, run, job)):
+        found = msgspec.structs.replace(found, text=f"{found.text}; {below}")
     if found is not None:
         return _answer(run, job, found)
     queued = planner.queue.find(job.seq)
@@ -93,7 +100,7 @@ def why(
         binding = msgspec.structs.replace(
             binding, text=binding.text + _possible_circle(state, run, job, binding), change=change
         )
-    return _answer(
+    answer = _answer(
         run,
         job,
         binding,
@@ -101,6 +108,8 @@ def why(
         workers=_verdicts(planner, need),
         pools=_pools(state, need, standings or {}),
     )
+    takes_turns = planner.queue.turns is not None and answer.code in ("slots", "resources")
+    return sharing.with_turn(answer, entry, lane) if takes_turns else answer
 
 
 def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, str]:
@@ -200,6 +209,8 @@ def _waiting(state: State, run: Run, job: Job) -> _Binding | None:
     if not attempt.lent.recalled:
         return _Binding("lent", f"it {words}")
     lacking = why_not_back(state, attempt) or "slots"
+    if lacking == QUOTA:
+        return _Binding("returning", f"it {words}: others use the quota of {run.namespace}")
     return _Binding("returning", f"it {words}: others use the {lacking} on worker {attempt.worker}")
 
 

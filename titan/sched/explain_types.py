@@ -31,7 +31,7 @@ class Remedy(msgspec.Struct, frozen=True, kw_only=True):
     `kind`: nothing; time (`after_ms`); parents (`jobs` must end); approve (`jobs`); retry (`jobs`);
     open, connect or rest (`worker`); free (`attempts` must end on `worker`, and the job needs at least
     `priority` when that is not 0); worker (one more with `capabilities`, `slots`, `resources`);
-    raise_max (`pool`); port; priority (at least `priority`); resume; cancel (one of `jobs`).
+    raise_max (`pool`); port; priority (at least `priority`); quota; key; resume; cancel (one of `jobs`).
     `proven`: the planner, rehearsed with this change, assigned the job in its next plan.
     """
 
@@ -55,7 +55,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
     no_workers, capability, size, port, no_services, offline, no_session, cordoned, draining, resting,
     affinity, lent, returning, suspended, lenders, circle,
-    attempts, resources, slots, behind, unread.
+    attempts, resources, slots, behind, unread, concurrency, quota, rate.
     """
 
     run: RunId
@@ -64,6 +64,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     code: str
     text: str
     change: Remedy
-    ahead: int = 0  # ready jobs that go first, whatever they need
+    ahead: int = 0  # ready jobs that go first; with a turn in `text`, those that it names
     workers: tuple[Verdict, ...] = ()
     pools: tuple[PoolVerdict, ...] = ()
+    starts_in_ms: int = 0  # an estimate, while it waits for its turn; 0: none

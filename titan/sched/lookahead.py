@@ -18,6 +18,8 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, may_be_timed
 from titan.fsm.jobs.triggers import TriggerVerdict, verdict_at_end
 from titan.fsm.runs.admission import demand_of
+from titan.fsm.sharing.quotas import has_quota
+from titan.fsm.sharing.rates import RATED
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId
 from titan.limits import FORESEEN_AMONG_MAX, FORESEEN_MAX
@@ -43,7 +45,7 @@ def foresee(state: State, planner: Planner, command: Command) -> list[AssignAtte
 
 def _is_busy(planner: Planner) -> bool:
     """Whether others wait to be looked at, and have been waiting for longer."""
-    return planner.is_behind or planner.queue.best() is not None
+    return planner.is_behind or planner.queue.best() is not None or bool(planner.queue.eased)
 
 
 # --- a job will have ended ----------------------------------------------------------------------
@@ -58,6 +60,8 @@ def _after_finish(state: State, planner: Planner, command: FinishAttempt) -> lis
     job = run.jobs[attempt.job]
     if not job.children or len(job.children) > FORESEEN_AMONG_MAX or _is_busy(planner):
         return []
+    if state.teams and has_quota(state, run.namespace):
+        return []  # others of the team may wait for what comes free
     load = planner.fleet.loads.get(attempt.worker)
     hold = None if load is None else load.held.get(attempt.id)
     if load is None or hold is None:
@@ -90,7 +94,7 @@ def _will_be_ready(run: Run, child: Job) -> bool:
         return False
     if child.live or child.unpaid or child.id in run.services or not asks_for_worker(child):
         return False
-    if asks_first(child) or may_be_timed(child):
+    if asks_first(child) or may_be_timed(child) or RATED in child.spec:
         return False
     verdict = verdict_at_end(child.trigger, JobState.COMPLETED, still_waiting=False)
     return verdict is TriggerVerdict.HOLDS
@@ -115,6 +119,8 @@ def _after_submit(state: State, planner: Planner, command: SubmitRun) -> list[As
     """The first jobs of a small run."""
     if command.parts or command.run in state.runs or command.budget is not None:
         return []
+    if command.concurrency or any(team.quota for team in state.teams.values()):
+        return []
     roots = [spec for spec in command.jobs if not spec.depends_on]
     if len(roots) > FORESEEN_AMONG_MAX or _is_busy(planner):
         return []  # a wide run gains nothing by an earlier start of a few
@@ -137,7 +143,7 @@ def _starts_at_once(spec: JobSpec) -> bool:
     if spec.type in UNATTENDED or spec.type == "service" or spec.delay_ms or spec.queue_timeout_ms:
         return False
     asks = spec.when or spec.expressions or spec.cache_ms or conditions.is_foreach(spec)
-    return not asks
+    return not asks and not spec.concurrency and not spec.rates
 
 
 # --- room -------------------------------------------------------------------------------------------

@@ -159,7 +159,7 @@ class Placement:
             rooms.append(load.waiting)
         for room in rooms:
             for other in room.values():
-                if self._queue.head(other) < head and not filters.too_small(load, other.need):
+                if self._queue.goes_before(other, head) and not filters.too_small(load, other.need):
                     self.gave_way[other.number] = other
                     return True
         return False

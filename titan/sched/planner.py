@@ -24,8 +24,11 @@ from titan.fsm.kernel.events import (
     JobWithdrawn,
     LoanChanged,
     PausesChanged,
+    RateRefunded,
+    RunAdmitted,
     RunForgotten,
     RunSettled,
+    TeamChanged,
     WorkerChanged,
     WorkerExpired,
     WorkerJoined,
@@ -33,9 +36,11 @@ from titan.fsm.kernel.events import (
 from titan.fsm.pauses.standing import pause_over
 from titan.fsm.propagation import pending
 from titan.fsm.services.lifecycle import gives_up_on_port
+from titan.fsm.sharing import claims, rates
+from titan.fsm.sharing.quotas import has_quota
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.limits import INTAKE_PER_PLAN_MAX, PREFILL_COVER_US, REFUSED_REST_MS
+from titan.limits import INTAKE_PER_PLAN_MAX, PREFILL_COVER_US, REFUSED_REST_MS, TURNS_KEPT_MS
 from titan.sched.demand import Need, need_of
 from titan.sched.durations import Durations, is_short, prefill_depth
 from titan.sched.fleet import Fleet
@@ -47,6 +52,8 @@ from titan.sched.preemption import Preemptions
 from titan.sched.priority_line import ReadyJob
 from titan.sched.queue import Lane, ReadyQueue
 from titan.sched.retraction import Retraction, Retractions
+from titan.sched.throttle import Throttle
+from titan.sched.turns import Turns, flow_of
 from titan.sched.waiters import Resumptions, Returns
 from titan.sched.worker_load import JobKey, Reservation, WorkerLoad
 
@@ -69,6 +76,8 @@ class Planner:
         self._resumptions = Resumptions(state)
         self._in_flight: dict[JobKey, WorkerId] = {}
         self._intake = Intake()
+        self._throttle = Throttle(state, self.queue)
+        self._last_run = RunId("")  # whose flow was looked at
         self._set_aside: dict[RunId, list[JobId]] = {}  # jobs of runs that have to be settled first
         self._has_more = False
         self._now_ms = 0
@@ -80,6 +89,9 @@ class Planner:
             RunSettled: self._on_settled,
             RunForgotten: self._on_settled,
             PausesChanged: self._on_pauses,
+            RunAdmitted: self._on_admitted,
+            TeamChanged: self._on_team,
+            RateRefunded: self._on_refund,
             AttemptAssigned: self._on_assigned,
             AttemptFinished: self._on_finished,
             AttemptRevoked: self._on_revoked,
@@ -153,12 +165,15 @@ class Planner:
         run = self._state.runs.get(command.run)
         job = None if run is None else run.jobs.get(command.job)
         live = None if job is None else self._state.attempts.get(job.live)
+        self._throttle.unreserve(key)
         if accepted and live is not None:
             self._hold(live)
+        elif live is None and self.queue.turns is not None:
+            self.queue.turns.discharge(key)
         self.fleet.unreserve(command.worker, key)
         if run is not None and job is not None and is_ready(job):
             self._enqueue(run, job)
-            if not accepted and not self._is_paused(run.id):
+            if not accepted and not self._is_limited(run, job):
                 self.fleet.rest(command.worker, until_ms=self._now_ms + REFUSED_REST_MS)
 
     # --- what the leader asks ------------------------------------------------------------------
@@ -170,6 +185,8 @@ class Planner:
         """
         self._now_ms = now_ms
         self._deep.advance(now_ms=now_ms, version=self._state.version)
+        if self.queue.turns is not None:
+            self._advance_turns(self.queue.turns)
         self._take_in()
         self.fleet.end_rests(now_ms)
         self._wake_lanes()
@@ -177,6 +194,8 @@ class Planner:
         self._has_more = False
         stale = 0
         while len(proposals) < limit:
+            if self.queue.eased:
+                self._throttle.let_return(now_ms=now_ms)
             lane = self.queue.best()
             if lane is None:
                 break
@@ -185,7 +204,7 @@ class Planner:
                 break
             job = self._ready_head(lane)
             if job is None:
-                stale += 1  # one of many that were withdrawn at once
+                stale += 1  # one of many that were withdrawn or throttled at once
                 continue
             proposal = self._place_head(lane, *job)
             if proposal is not None:
@@ -247,16 +266,25 @@ class Planner:
     @property
     def may_wait(self) -> bool:
         """Whether planning would only make queues on workers longer that are long enough for a moment."""
-        if self.is_behind or self.queue.best() is not None:
+        if self.is_behind or self.queue.best() is not None or self.queue.eased:
             return False
         freed = [self.fleet.loads[worker] for worker in self.fleet.freed]
         return bool(freed) and all(load.has_plenty for load in freed)
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When to plan again although nothing happened: a resting worker is back then."""
+        """When to plan again although nothing happened: a resting worker is back, a rate has room."""
         rests = [self.fleet.loads[w].rests_until_ms for w in self.fleet.resting]
+        if self.queue.throttled and (eased_ms := self._throttle.wake_at_ms) is not None:
+            rests.append(eased_ms)
         return min(rests, default=None)
+
+    def wanting_workers(self) -> list[tuple[Lane, int]]:
+        """Lanes, each with the number of its jobs that lack nothing else."""
+        return [
+            *((lane, lane.size) for lane in self.queue.lanes.values()),
+            *self._throttle.fitting(),
+        ]
 
     def proposed_to(self, run: RunId, job: JobId) -> WorkerId | None:
         """The worker that the job has been proposed for, while that is unsettled."""
@@ -272,19 +300,24 @@ class Planner:
         if run is None or job is None or not is_ready(job):
             self.queue.discard(head.seq)
             return None
-        if self._state.pauses and pause_over(self._state, run):
-            self.queue.discard(head.seq)  # the end of the pause brings it back
+        if (self._state.pauses or run.concurrency) and self._is_held(run):
+            self.queue.discard(head.seq)  # the end of the pause, or its keys, bring it back
             return None
         if pending.is_closed(self._state, head.run):
             self.queue.discard(head.seq)
             self._set_aside.setdefault(head.run, []).append(head.job)
+            return None
+        if (self._state.teams or rates.RATED in job.spec) and self._keeps_back(lane, run, job):
             return None
         return run, job
 
     def _place_head(self, lane: Lane, run: Run, job: Job) -> AssignAttempt | None:
         """Place the lane's most urgent job, or park the lane when there is no room for it."""
         head = self.queue.head(lane)
-        typical_us = None if lane.is_of_services else self.durations.typical_us(run.name)
+        is_rated = rates.RATED in job.spec  # it is to start when it has paid, not later with others
+        typical_us = (
+            None if lane.is_of_services or is_rated else self.durations.typical_us(run.name)
+        )
         near = nearest(self._state, run, job)
         load = self._placement.choose(lane, head, typical_us=typical_us, near=near)
         if load is None and lane.port > 0 and gives_up_on_port(self._state, run, job):
@@ -298,6 +331,13 @@ class Planner:
         hold = Reservation(
             (head.run, head.job), lane.need, is_short(typical_us), lane.prefers == load.id
         )
+        if is_rated or (self._state.teams and has_quota(self._state, run.namespace)):
+            self._throttle.reserve(run, job, rates.costs_of(self._state, run, job))
+        if self.queue.turns is not None:
+            is_queued = lane.need.slots and load.used >= load.slots
+            self.queue.turns.charge(
+                hold, load.id, queued_ms=(typical_us or 0) / 1000 if is_queued else 0
+            )
         return self._propose(load, hold)
 
     def propose(
@@ -338,6 +378,73 @@ class Planner:
         found = self._state.runs.get(run)
         return None if found is None else self.durations.typical_us(found.name)
 
+    # --- turns and limits ----------------------------------------------------------------------
+
+    def _note_flow(self, run: Run) -> None:
+        """A job of the run is about to be queued: turns begin when jobs of another flow wait."""
+        self._last_run = run.id
+        flow = flow_of(self._state, run)
+        if not self.queue:
+            self.queue.flow = flow
+        elif flow != self.queue.flow:
+            self._start_turns()
+
+    def _start_turns(self) -> None:
+        turns = Turns(self._state, now_ms=max(self._now_ms, self._state.now_ms))
+        for load in self.fleet.loads.values():
+            turns.charge_all(load)
+        self.queue.start_turns(turns)
+
+    def _advance_turns(self, turns: Turns) -> None:
+        if not self.queue and self._now_ms - turns.since_ms > TURNS_KEPT_MS:
+            self.queue.stop_turns()
+            self._last_run = RunId("")
+            return
+        turns.advance(self._now_ms)
+        self.queue.fair_race.restart()
+        self._throttle.let_return(now_ms=self._now_ms)
+
+    def _keeps_back(self, lane: Lane, run: Run, job: Job) -> bool:
+        """Take the job, the lane's head, out of the lane if a quota or a rate is in its way."""
+        costs = rates.costs_of(self._state, run, job)
+        limit = self._throttle.in_the_way(run, job, costs, now_ms=self._now_ms)
+        if limit is None and costs:
+            limit = self._throttle.awaited(lane, costs)
+        if limit is None:
+            return False
+        if self.queue.turns is None:
+            self._start_turns()
+        self.queue.throttle(self.queue.head(lane), limit)
+        return True
+
+    def _is_held(self, run: Run) -> bool:
+        return bool(pause_over(self._state, run)) or claims.is_queued(self._state, run.id)
+
+    def _is_limited(self, run: Run, job: Job) -> bool:
+        costs = rates.costs_of(self._state, run, job)
+        limit = self._throttle.in_the_way(run, job, costs, now_ms=self._now_ms)
+        return limit is not None or self._is_held(run)
+
+    def _on_admitted(self, event: RunAdmitted) -> None:
+        if (run := self._state.runs.get(event.run)) is not None:
+            self._intake.add(run.id, list(run.jobs))
+
+    def _on_team(self, event: TeamChanged) -> None:
+        if self.queue.turns is not None:
+            self.queue.turns.team_changed(event.namespace)
+            self.queue.ease(event.namespace)
+
+    def _on_refund(self, event: RateRefunded) -> None:
+        self.queue.ease((event.namespace, event.name, event.period_ms))
+
+    def _stop_counting(self, key: JobKey, *, took_us: int = 0) -> None:
+        """An attempt has ended or lends its slot: it takes nothing of its team's share and quota."""
+        self._throttle.unreserve(key)
+        if self.queue.turns is not None:
+            self.queue.turns.discharge(key, took_us=took_us)
+            if (run := self._state.runs.get(key[0])) is not None:
+                self.queue.ease(run.namespace)
+
     # --- keeping up ----------------------------------------------------------------------------
 
     def _on_job(self, event: JobReady | JobWithdrawn | AttemptAssigned) -> None:
@@ -371,7 +478,7 @@ class Planner:
 
     def _enqueue(self, run: Run, job: Job) -> None:
         """Queue the job if it is to be placed; make sure that it is not queued otherwise."""
-        is_held = self._state.pauses and pause_over(self._state, run)
+        is_held = (self._state.pauses or run.concurrency) and self._is_held(run)
         if not is_ready(job) or is_held or (run.id, job.id) in self._in_flight:
             self._withdraw(job)
             return
@@ -379,6 +486,8 @@ class Planner:
         depth = len(list(tasks_above(self._state, run, job))) if is_below else 0
         entry = ReadyJob(-job.priority, -depth, job.seq, run.id, job.id)
         self._deep.note(entry)
+        if run.id != self._last_run and self.queue.turns is None:
+            self._note_flow(run)
         service = run.services.get(job.id) if run.services else None
         if service is not None:
             self.queue.add(entry, demand=job.demand, prefers=job.worker, port=service.port)
@@ -410,6 +519,8 @@ class Planner:
         if self._in_flight.get(key) == event.worker:
             del self._in_flight[key]
             self.fleet.unreserve(event.worker, key)
+            if self._throttle.reserved:
+                self._throttle.unreserve(key)
         self._on_job(event)
 
     def _on_finished(self, event: AttemptFinished) -> None:
@@ -433,9 +544,18 @@ class Planner:
         self.fleet.release(live.worker, live.id)
         self.fleet.hold(live.worker, live.id, hold)
         self.started(live.id)
+        self._stop_counting(hold.job)
+        if hold.is_recalled:  # quota that comes free is kept for it
+            run = self._state.runs[live.run]
+            self._throttle.reserve(run, run.jobs[live.job], [])
+        if self.queue.turns is not None:
+            self.queue.turns.charge(hold, live.worker)
 
     def _on_ended(self, event: AttemptFinished | AttemptRevoked) -> None:
         self.fleet.release(event.worker, event.attempt)
+        if self.queue.turns is not None or self._throttle.reserved:
+            took_us = event.duration_us if isinstance(event, AttemptFinished) else 0
+            self._stop_counting((event.run, event.job), took_us=took_us)
         if self._returns.lines:
             self._returns.look_at(event.attempt, event.worker)
         if event.attempt in self._preemptions.running:
@@ -452,6 +572,9 @@ class Planner:
         if PREEMPTIBLE in job.spec:
             self._preemptions.began(attempt.id)
         key = (attempt.run, attempt.job)
+        turns = self.queue.turns
+        if turns is not None and key not in turns.charges and (foreseen := self._hold_of(attempt)):
+            turns.charge(foreseen, attempt.worker)
         if self.fleet.confirm(attempt.worker, attempt.id, key, demand=job.demand):
             return
         hold = self._hold_of(attempt)

@@ -2,21 +2,28 @@
 
 A lane whose head finds no worker is parked by the planner and costs nothing until room appears; lanes
 that are not parked compete by their heads. Removal is lazy: an entry left in a line is stale unless
-the queue still knows it. Order between runs is submission order within a priority, nothing else.
+the queue still knows it. Once jobs of several pipelines wait together these take turns (`turns.py`), and
+jobs that a quota or a rate keeps back stand apart, in throttled lanes (`throttle.py`).
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from titan.fsm.state.model import Demand
+from titan.fsm.state.sharing import WindowId
 from titan.ids import WorkerId
 from titan.sched.demand import Borrows, Need, Shape, need_of
+from titan.sched.fair_line import FairLine
+from titan.sched.fair_race import FairRace
 from titan.sched.priority_line import PriorityLine, ReadyJob
+from titan.sched.turns import Flow, Turns
 
 LaneKey = tuple[Demand, WorkerId, int, Borrows]
+Limit = str | WindowId  # the quota of a team, or a rate
+Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
 NO_SERVICE: Final = -1  # in place of a port
 
 
@@ -24,8 +31,20 @@ class Lane:
     """Ready jobs that ask for exactly the same thing, so what one cannot have none can."""
 
     __slots__ = (
-        "ahead", "behind", "entered", "key", "line", "need", "number", "parked_in", "parked_with",
-        "port", "prefers", "size",
+        "ahead",
+        "behind",
+        "entered",
+        "key",
+        "limit",
+        "line",
+        "need",
+        "number",
+        "parked_in",
+        "parked_with",
+        "port",
+        "prefers",
+        "returned",
+        "size",
     )  # fmt: skip
 
     def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
@@ -34,13 +53,25 @@ class Lane:
         self.number = number
         self.prefers: WorkerId = key[1]
         self.port = key[2]  # that services must have; 0 when any will do
-        self.line = PriorityLine()  # with stale entries
+        self.line: PriorityLine | FairLine = PriorityLine()  # with stale entries
         self.entered: ReadyJob | None = None  # the head it competes with
         self.size = 0  # live entries
         self.parked_in: dict[int, Lane] | None = None  # the waiting room, while parked
         self.parked_with: ReadyJob | None = None  # the head that found no room
         self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
         self.behind: dict[int, Lane] = {}  # those that did so for this one
+        self.limit: Limit | None = None  # of a throttled lane, which never competes
+        self.returned = 0  # the seq of its job that competes again; 0 when none does
+
+    @property
+    def is_awake(self) -> bool:
+        """Whether it has jobs and is not parked."""
+        return self.size > 0 and self.parked_in is None
+
+    def standing(self) -> Standing:
+        """While accounts take turns: how its head compares with those of other lanes."""
+        assert isinstance(self.line, FairLine)
+        return self.line.standing(), self.line.first()
 
     @property
     def is_of_services(self) -> bool:
@@ -72,7 +103,7 @@ class Lane:
 
 
 class ReadyQueue:
-    """All lanes. The lane that `best` answers has a live job as `entered`."""
+    """All lanes."""
 
     def __init__(self) -> None:
         self.lanes: dict[LaneKey, Lane] = {}
@@ -80,6 +111,12 @@ class ReadyQueue:
         self._race: list[tuple[ReadyJob, int, Lane]] = []  # heads of lanes that are not parked
         self._shapes: dict[Shape, int] = {}  # how many lanes have each
         self._lane_count = 0
+        self.flow: Flow = ("", "", "")  # of all jobs, while there are no `turns`
+        self.turns: Turns | None = None  # all below is empty without them
+        self.fair_race = FairRace()
+        self.throttled: dict[Limit, dict[LaneKey, Lane]] = {}
+        self.returned: dict[int, Lane] = {}  # seq → the throttled lane that it came from
+        self.eased: dict[Lane, None] = {}  # throttled lanes whose limit may have room
 
     def __len__(self) -> int:
         return len(self._where)
@@ -103,6 +140,8 @@ class ReadyQueue:
         is_first = lane.line.add(entry)
         lane.size += 1
         self._where[entry.seq] = (entry, lane)
+        if self.turns is not None:
+            self.turns.team_of(entry.run).ready += 1
         if lane.parked_in is None and is_first:
             self._enter(lane)
         return lane
@@ -112,7 +151,10 @@ class ReadyQueue:
         known = self._where.pop(seq, None)
         if known is None:
             return
-        lane = known[1]
+        entry, lane = known
+        if self.turns is not None:
+            self.turns.team_of(entry.run).ready -= 1
+            self._has_left(entry, lane)
         lane.size -= 1
         if lane.behind:
             self._let_go_on(lane)  # the job may have been the one to which they left a place
@@ -123,6 +165,8 @@ class ReadyQueue:
 
     def best(self) -> Lane | None:
         """The lane that is not parked with the most urgent head; None when all wait."""
+        if self.turns is not None:
+            return self.fair_race.best()
         race = self._race
         while race:
             head, _, lane = race[0]
@@ -143,13 +187,20 @@ class ReadyQueue:
         """The lane's most urgent job."""
         return self._first_live(lane)
 
-    def count_ahead_of(self, entry: ReadyJob) -> int:
-        """How many queued jobs are more urgent. Looks at the whole queue."""
-        return sum(other < entry for other, _ in self._where.values())
+    def goes_before(self, lane: Lane, head: ReadyJob) -> bool:
+        """Whether the lane's turn comes before that of the head of another."""
+        if self.turns is None:
+            return self._first_live(lane) < head
+        return lane.standing() < self._where[head.seq][1].standing()
 
-    def ahead_of(self, entry: ReadyJob) -> list[tuple[ReadyJob, LaneKey]]:
-        """Every queued job that is more urgent, in no order. Looks at the whole queue."""
-        return [(other, lane.key) for other, lane in self._where.values() if other < entry]
+    def jobs_in(self, lanes: Iterable[Lane]) -> Iterator[ReadyJob]:
+        """In no order. Looks at the whole queue."""
+        wanted = dict.fromkeys(lanes)
+        return (entry for entry, lane in self._where.values() if lane in wanted)
+
+    def lane_of(self, entry: ReadyJob) -> Lane:
+        """Where a queued job stands."""
+        return self._where[entry.seq][1]
 
     def wake(self, lane: Lane) -> None:
         """Let a parked lane compete again, and those that gave way to it: each in its turn."""
@@ -176,16 +227,92 @@ class ReadyQueue:
         """Whether every lane waits for room: planning on would change nothing."""
         return self.best() is None
 
+    # --- turns and limits ----------------------------------------------------------------------
+
+    def start_turns(self, turns: Turns) -> None:
+        """From now on accounts take turns; what waits so far is of `flow`."""
+        self.turns, self._race = turns, []
+        turns.open(self.flow).path[0].ready = len(self)
+        for lane in self.lanes.values():
+            assert isinstance(lane.line, PriorityLine)
+            line = self._fair_line(lane)
+            line.adopt(lane.line, turns.open(self.flow))
+            lane.line = line
+            self.fair_race.enter(lane)
+
+    def stop_turns(self) -> None:
+        """Nothing waits."""
+        assert not self._where
+        self.turns, self.fair_race = None, FairRace()
+
+    def throttle(self, entry: ReadyJob, limit: Limit) -> None:
+        """Let a queued job wait for the limit instead of a worker."""
+        lane = self.lane_of(entry)
+        lanes = self.throttled.setdefault(limit, {})
+        apart = lanes.get(lane.key)
+        if apart is None:
+            apart = lanes[lane.key] = Lane(lane.key, need=lane.need, number=0)
+            apart.limit, apart.line = limit, self._fair_line(apart)
+        self._move(entry, apart)
+        apart.returned = 0  # this one may go before the one that has returned
+        self.eased[apart] = None
+
+    def ease(self, limit: Limit) -> None:
+        """The limit may have more room than before."""
+        if limit in self.throttled:
+            self.eased.update(dict.fromkeys(self.throttled[limit].values()))
+
+    def let_return(self, apart: Lane) -> None:
+        """The head of a throttled lane competes again."""
+        head, lane = self.head(apart), self.lanes.get(apart.key) or self._open(apart.key)
+        self._move(head, lane)
+        apart.returned = head.seq
+        self.returned[head.seq] = apart
+        self._enter(lane)
+
+    def _move(self, entry: ReadyJob, lane: Lane) -> None:
+        """It joins before it leaves, so that its account never stops waiting."""
+        copy = ReadyJob(*entry)  # the line may still hold the entry itself, as a stale one
+        lane.line.add(copy)
+        lane.size += 1
+        assert self.turns is not None
+        self.turns.team_of(entry.run).ready += 1
+        self.discard(entry.seq)
+        self._where[entry.seq] = (copy, lane)
+
+    def _has_left(self, entry: ReadyJob, lane: Lane) -> None:
+        if lane.limit is not None:
+            self.eased[lane] = None  # the next may cost less
+        elif (apart := self.returned.pop(entry.seq, None)) and apart.returned == entry.seq:
+            apart.returned = 0
+            self.eased[apart] = None
+
+    def _fair_line(self, lane: Lane) -> FairLine:
+        assert self.turns is not None
+        return FairLine(self.turns, is_live=lambda entry: self._is_live(entry, lane))
+
+    # --- lanes ---------------------------------------------------------------------------------
+
     def _open(self, key: LaneKey) -> Lane:
         self._lane_count += 1
         lane = self.lanes[key] = Lane(
             key, need=need_of(key[0], borrows=key[3]), number=self._lane_count
         )
+        if self.turns is not None:
+            lane.line = self._fair_line(lane)
         shape = lane.need.shape
         self._shapes[shape] = self._shapes.get(shape, 0) + 1
         return lane
 
     def _close(self, lane: Lane) -> None:
+        if self.turns is not None:
+            lane.line.keep(lambda _: False)  # its accounts stop waiting
+            lane.line = PriorityLine()  # the other refers back to the lane
+        if lane.limit is not None:
+            del self.throttled[lane.limit][lane.key]
+            if not self.throttled[lane.limit]:
+                del self.throttled[lane.limit]
+            return
         lane.wake()
         del self.lanes[lane.key]
         shape = lane.need.shape
@@ -194,6 +321,9 @@ class ReadyQueue:
             del self._shapes[shape]
 
     def _enter(self, lane: Lane) -> None:
+        if self.turns is not None:
+            self.fair_race.enter(lane)
+            return
         head = self._first_live(lane)
         if head is not lane.entered:
             lane.entered = head
@@ -213,6 +343,7 @@ class ReadyQueue:
         line = lane.line
         first = line.first()
         while not self._is_live(first, lane):
+            assert isinstance(line, PriorityLine)
             line.drop(first)
             first = line.first()
         return first

@@ -26,7 +26,7 @@ def queues(state: State, planner: Planner) -> Queues:
         _depth(state, planner, tags, jobs, grouped[tags])
         for jobs, tags in counted[:QUEUES_TOLD_MAX]
     )
-    ready = len(planner.queue)
+    ready = sum(jobs for jobs, _ in counted)  # throttled ones want no worker yet
     pending, waiting, unpaid = _not_running(state)
     return Queues(
         ready=ready,

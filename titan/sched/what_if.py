@@ -13,6 +13,7 @@ from titan.fsm.state.model import State, Worker
 from titan.ids import WorkerId
 from titan.limits import REHEARSALS_MAX, REHEARSED_MAX, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
 from titan.sched.explain_types import Remedy
+from titan.sched.outlook import Outlook
 from titan.sched.planner import Planner
 from titan.sched.priority_line import ReadyJob
 from titan.sched.queue import LaneKey
@@ -30,14 +31,17 @@ class WhatIf:
         self._planner = planner
         self._entry, self._key = queued
         self._now_ms = now_ms
-        self.ahead_count = planner.queue.count_ahead_of(self._entry)
+        queue = planner.queue
+        rivals = queue.jobs_in(queue.lanes.values())
+        ahead = Outlook(state, planner, now_ms=now_ms).ahead_of(self._entry, rivals)
+        self.ahead_count = len(ahead)
         size = self.ahead_count + len(planner.fleet.loads) + 1
         self.tries_left = min(REHEARSALS_MAX, REHEARSED_MAX // size)
         self.ahead: list[
             tuple[ReadyJob, LaneKey]
         ] = []  # most urgent first, if anything can be tried
         if self.tries_left:
-            self.ahead = sorted(planner.queue.ahead_of(self._entry), key=lambda pair: pair[0])
+            self.ahead = [(entry, queue.lane_of(entry).key) for entry in sorted(ahead)]
 
     def assigns(self, change: Remedy) -> bool:
         """Whether the next plan assigns the job once the change has happened; False when there were
@@ -47,13 +51,15 @@ class WhatIf:
         self.tries_left -= 1
         twin = self._twin()
         _apply(twin, change, self._state)
+        wait_ms = change.after_ms if change.kind == "rest" else 0
+        now_ms = self._now_ms + wait_ms
         entry = self._entry
         if change.priority:
             entry = entry._replace(urgency=-change.priority)
+        elif self._planner.queue.turns is not None:  # later jobs may have their turn first
+            twin.plan(now_ms=now_ms, limit=len(self.ahead))
         demand, prefers, port, _ = self._key
         twin.queue.add(entry, demand=demand, prefers=prefers, port=port)
-        wait_ms = change.after_ms if change.kind == "rest" else 0
-        now_ms = self._now_ms + wait_ms
         found = twin.plan(now_ms=now_ms, limit=len(self.ahead) + 1)
         return any((one.run, one.job) == (entry.run, entry.job) for one in found)
 

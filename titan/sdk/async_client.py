@@ -19,6 +19,7 @@ from titan.sdk.secrets import SecretsApi
 from titan.sdk.services import ServicesApi
 from titan.sdk.sign_in import SignInApi
 from titan.sdk.store import StoreApi
+from titan.sdk.teams import TeamsApi
 from titan.sdk.triggers import TriggersApi
 
 
@@ -39,6 +40,7 @@ class AsyncClient(
     BackupsApi,
     PausesApi,
     NotesApi,
+    TeamsApi,
 ):
     """A client of a Titan cluster, for one event loop.
 

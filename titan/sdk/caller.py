@@ -14,8 +14,9 @@ from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
 from titan.spec import labels, traceparent
 from titan.spec.inputs import scalars
-from titan.spec.model import Scalar
+from titan.spec.model import Concurrency, Scalar
 from titan.spec.notify import Rules, read_notify
+from titan.spec.sharing import read_concurrency
 
 
 def owner() -> str:
@@ -64,6 +65,14 @@ def notify_of(given: Mapping[str, Any] | None) -> Rules:
         return read_notify(given)
     except ValueError as why:
         raise InvalidSpec(problems=(f"notify: {why}",)) from None
+
+
+def concurrency_of(given: object) -> tuple[Concurrency, ...]:
+    """The limits of a run as they travel. Raises `InvalidSpec`."""
+    try:
+        return () if given is None else read_concurrency(given)
+    except ValueError as why:
+        raise InvalidSpec(problems=(f"concurrency: {why}",)) from None
 
 
 def values(given: Mapping[str, Scalar] | None, *, what: str) -> dict[str, Scalar]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
@@ -20,7 +20,7 @@ from titan.errors import InvalidSpec
 from titan.ids import new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.budgets import Budget, budget_of
-from titan.sdk.caller import labels_of, notify_of, owner, values
+from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner, values
 from titan.sdk.graph import main_guard
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.jobs.job import TitanJob
@@ -43,12 +43,14 @@ class PipelinesApi(RunsApi):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         source: GitSource | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
     ) -> int:
         """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
 
         `parameters`: names with default values, or with `{type, default, required, choices, help}`; those
         of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
         its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
+        `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
         Answers the version: a new one, or the latest one's number when nothing has changed. Raises
         `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
         """
@@ -68,6 +70,7 @@ class PipelinesApi(RunsApi):
                     budget=limit,
                     labels=tags,
                     notify=rules,
+                    concurrency=concurrency_of(concurrency),
                     owner=owner(),
                     source=source,
                 )
@@ -84,6 +87,7 @@ class PipelinesApi(RunsApi):
                 budget=limit,
                 labels=tags,
                 notify=rules,
+                concurrency=concurrency_of(concurrency),
                 undeclared=undeclared_among(parameters or {}, wanted),
             )
             command = save_command(

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from types import MappingProxyType
@@ -23,7 +23,7 @@ from titan.ids import Digest, JobId, RunId, is_run_id, new_run_id
 from titan.limits import STAGES_IN_FLIGHT_MAX
 from titan.sdk.artifacts import UPLOADS, ArtifactsApi
 from titan.sdk.budgets import Budget, budget_of
-from titan.sdk.caller import labels_of, notify_of, owner
+from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner
 from titan.sdk.gates import GatesApi
 from titan.sdk.graph import main_guard
 from titan.sdk.handles import AsyncRunHandle
@@ -67,12 +67,14 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         project: str | os.PathLike[str] | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
     ) -> AsyncRunHandle:
         """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
 
         `budget`: what the run and all below it may use, `{jobs, depth, wall_s, cpu_s, units, on_limit}`,
         see `docs/agents.md`. `labels`: texts by key, which `list_runs` filters by. `notify`: which channels
-        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. Repeated inside through
+        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. `concurrency`:
+        `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
         failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
         `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
         """
@@ -93,6 +95,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 budget=limit,
                 labels=tags,
                 notify=rules,
+                concurrency=concurrency_of(concurrency),
             )
             command = run_command(
                 spec,

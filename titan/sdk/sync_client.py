@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from titan.api.services import ServiceView
     from titan.api.sign_in import Grant, Me, SignInView
     from titan.api.steps import StepView
+    from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
     from titan.api.workers import PoolView, WorkerView
     from titan.sched.explain_types import Why
@@ -464,12 +465,14 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         source: GitSource | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
     ) -> int:
         """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
 
         `parameters`: names with default values, or with `{type, default, required, choices, help}`; those
         of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
         its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
+        `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
         Answers the version: a new one, or the latest one's number when nothing has changed. Raises
         `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
         """
@@ -482,6 +485,7 @@ class TitanClient(ClientBase):
                 labels=labels,
                 notify=notify,
                 source=source,
+                concurrency=concurrency,
             )
         )
 
@@ -709,12 +713,14 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         project: str | os.PathLike[str] | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
     ) -> RunHandle:
         """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
 
         `budget`: what the run and all below it may use, `{jobs, depth, wall_s, cpu_s, units, on_limit}`,
         see `docs/agents.md`. `labels`: texts by key, which `list_runs` filters by. `notify`: which channels
-        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. Repeated inside through
+        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. `concurrency`:
+        `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
         failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
         `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
         """
@@ -728,6 +734,7 @@ class TitanClient(ClientBase):
                 labels=labels,
                 notify=notify,
                 project=project,
+                concurrency=concurrency,
             )
         )
         return RunHandle(self, made.id, made._nodes)
@@ -1628,6 +1635,27 @@ class TitanClient(ClientBase):
     def remove_note(self, run: object, number: int) -> bool:
         """Remove a note. Answers whether it was there. Raises `NotFound` for the run."""
         return self._call(self._there().remove_note(run, number))
+
+    # --- teams.py ---------------------------------------------------------------------------------
+
+    def set_team(
+        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+    ) -> None:
+        """Give the namespace `name` a share, and quotas such as `{"gpus": 8, "slots": 64}` in place of
+        those it has. What is None stays as it is. Raises `UserError`."""
+        self._call(self._there().set_team(name, share=share, quota=quota))
+
+    def remove_team(self, name: str) -> bool:
+        """Back to a share of 1 and no quota. Answers whether it had any of its own."""
+        return self._call(self._there().remove_team(name))
+
+    def list_teams(self) -> list[TeamView]:
+        """Every namespace with its share and quotas, what it uses and waits for; at most a second old."""
+        return self._call(self._there().list_teams())
+
+    def list_limits(self) -> LimitsView:
+        """The concurrency keys and rates in use in this namespace, with who holds and who waits."""
+        return self._call(self._there().list_limits())
 
     # --- transport/session.py ---------------------------------------------------------------------
 

@@ -99,11 +99,11 @@ TABLE: Final = (
         ),
     ),
     Row(
-        "look at keys and locks",
+        "look at keys, locks and concurrency limits",
         VIEW,
-        queries=("kv.get", "kv.list", "lock.claim", "locks"),
+        queries=("kv.get", "kv.list", "lock.claim", "locks", "limits"),
         messages=("WatchKeys",),
-        routes=("GET /store", "GET /store/{key}"),
+        routes=("GET /store", "GET /store/{key}", "GET /limits"),
         pages=("/keys",),
     ),
     Row(
@@ -120,8 +120,9 @@ TABLE: Final = (
             *("GET /stream", "GET /workers", "GET /session", "POST /session/pass"),
             *("GET /sign-in", "GET /secrets", "GET /channels", "GET /notices"),
             "GET /cluster/backups",
+            "GET /teams",
         ),
-        pages=("/", "/channels", "/events", "/secrets"),
+        pages=("/", "/channels", "/events", "/secrets", "/teams"),
     ),
     Row(
         "start runs and services",
@@ -215,6 +216,12 @@ TABLE: Final = (
             *("POST /pools/{pool}/launches", "POST /cluster/pause", "POST /cluster/resume"),
             *("POST /pipelines/{name}/pause", "POST /pipelines/{name}/resume"),
         ),
+    ),
+    Row(
+        "set shares and quotas of teams",
+        OPERATE,
+        commands=("team.set", "team.remove"),
+        routes=("PUT /teams/{team}", "DELETE /teams/{team}"),
     ),
     Row(
         "set and remove secrets",

@@ -6,14 +6,14 @@ Pure functions of plain values, used by the YAML loader, the SDK and the state m
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
 from titan.ids import is_job_id
 from titan.limits import FOREACH_INSTANCES_MAX, JOB_SPEC_BYTES_MAX
-from titan.spec import job_texts, templates
+from titan.spec import job_texts, sharing, templates
 from titan.spec.expressions import (
     JOB_KEYS,
     OF_FIRST,
@@ -25,7 +25,7 @@ from titan.spec.expressions import (
     parse,
 )
 from titan.spec.json_text import decode_json
-from titan.spec.model import JobSpec
+from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.problems import did_you_mean, nearest
 from titan.spec.values import kind_of
@@ -182,6 +182,8 @@ def why_not(spec: JobSpec) -> str:
         problem = job_texts.why_not(spec, problem_of=problem_of, has_item=_has_item(spec))
         if problem:
             return problem
+    if (spec.concurrency or spec.rates) and (problem := _why_not_limited(spec)):
+        return problem
     if not is_foreach(spec):
         return ""
     if spec.type != "run":
@@ -193,6 +195,17 @@ def why_not(spec: JobSpec) -> str:
     if spec.foreach_of and spec.foreach_of not in spec.depends_on:
         return f"foreach: {spec.foreach_of[:200]!r} is not in depends_on"
     return _why_not_items(spec.foreach_items) if spec.foreach_items else ""
+
+
+def _why_not_limited(spec: JobSpec) -> str:
+    if spec.concurrency and spec.type not in ("run", "pipeline"):
+        return f"concurrency belongs to a job of type run or pipeline, not {spec.type}"
+    if spec.rates and spec.type != "run":
+        return f"rate belongs to a job of type run, not {spec.type}"
+    if problem := sharing.why_not_concurrency(spec.concurrency):
+        return f"concurrency: {problem}"
+    problem = sharing.why_not_rates(spec.rates, is_filled=not spec.expressions)
+    return problem and f"rate: {problem}"
 
 
 def _has_item(spec: JobSpec) -> bool:
@@ -237,3 +250,20 @@ def why_not_label(text: str, parameters: Mapping[str, object]) -> tuple[str, str
         if problem := problem_of(expression) or why_not_parameters(expression, parameters):
             return source, problem
     return "", ""
+
+
+def why_not_keys(declared: Sequence[Concurrency], parameters: Mapping[str, object] | None) -> str:
+    """What is wrong with the `concurrency` of a run; "" when nothing is. `parameters`: all that it has,
+    None when they are not known yet."""
+    if problem := sharing.why_not_concurrency(declared):
+        return problem
+    try:
+        parts = [part for one in declared for part in templates.split(one.key)]
+        found = [_checked(one, OF_RUNS) for one in parts if isinstance(one, templates.Source)]
+    except NotAnExpression:
+        return "a key holds something that is no expression"
+    except ExpressionError as why:
+        return str(why)
+    if parameters is None:
+        return ""
+    return next(filter(None, (why_not_parameters(one, parameters) for one in found)), "")

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from titan.spec import globs, values
+from titan.spec import globs, sharing, values
 from titan.spec.expressions import OF_FIRST, OF_JOBS, Expression, NotAnExpression, parse
-from titan.spec.model import JobSpec
+from titan.spec.model import Concurrency, JobSpec, Rate
 from titan.spec.operations import ExpressionError, bounded
 from titan.spec.shell_quoting import MARK, VARIABLE, CannotQuote, Place, places, variable
 from titan.spec.shell_quoting import written_out as quoted
@@ -36,6 +36,8 @@ FIELDS: Final[Mapping[str, str]] = {  # attribute of the model → field that pe
     "artifacts_out": "artifacts",
     "artifacts_in": "artifacts",
     "hitl_message": "hitl_message",
+    "concurrency": "concurrency",
+    "rates": "rate",
 }
 _NUMBERS: Final = {"resources": "resources", "limits": "limits"}  # mappings of names to numbers
 _TIMES: Final = {"timeout_ms": "timeout", "stop_timeout_ms": "stop_timeout"}
@@ -340,9 +342,22 @@ def filled(
     return msgspec.structs.replace(spec, **found)
 
 
+def filled_keys(
+    declared: tuple[Concurrency, ...], value_of: Callable[[Expression], Any]
+) -> tuple[Concurrency, ...]:
+    """The same for the limits of a run."""
+    found = tuple(_mapped(declared, partial(_text, value_of=value_of, field="concurrency")))
+    _checked({"concurrency": found})
+    return found
+
+
 def _checked(found: Mapping[str, Any]) -> dict[str, Any]:
     """Texts that have to be more than texts."""
     again: dict[str, Any] = {}
+    if problem := sharing.why_not_concurrency(found.get("concurrency", ())):
+        raise ExpressionError(f"concurrency: {problem}")
+    if problem := sharing.why_not_rates(found.get("rates", ()), is_filled=True):
+        raise ExpressionError(f"rate: {problem}")
     if "requirement" in found:
         again["requirement"] = _in_field("requirement", values.tags, found["requirement"])
     for name, read in (("artifacts_out", globs.clean), ("artifacts_in", _input)):
@@ -492,6 +507,8 @@ def _texts(value: Any) -> Iterator[tuple[str, str]]:
     elif isinstance(value, tuple | list):
         for one in value:
             yield from _texts(one)
+    elif isinstance(value, Concurrency | Rate):
+        yield from _texts(msgspec.structs.astuple(value))
     elif isinstance(value, Mapping):
         for name, one in value.items():
             yield from ((str(name), text) for _, text in _texts(one))
@@ -506,4 +523,8 @@ def _mapped(value: Any, change: Callable[[str], str]) -> Any:
         return change(value)
     if isinstance(value, Mapping):
         return {name: _mapped(one, change) for name, one in value.items()}
+    if isinstance(value, Concurrency):
+        return msgspec.structs.replace(value, key=change(value.key))
+    if isinstance(value, Rate):
+        return msgspec.structs.replace(value, name=change(value.name), units=change(value.units))
     return tuple([_mapped(one, change) for one in value])

@@ -17,7 +17,7 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.more_memory import MoreMemory
 from titan.spec.notify import Rules
 from titan.spec.service import HealthSpec, RestartSpec
-from titan.spec.versions import Since2, Since3, Since4, Since5, newer_values
+from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, newer_values
 
 JOB_TYPES: Final = ("run", "service", "gate", "pipeline")
 UNATTENDED: Final = ("gate", "pipeline")  # these ask for no worker
@@ -30,6 +30,7 @@ V1_JOB_TYPES: Final = {
 TRIGGERS: Final = ("all_success", "all_done", "any_success", "any_failed", "none_failed")
 SERIALIZERS: Final = ("", "pickle")  # of calls
 ISOLATIONS: Final = ("process", "sandbox", "container")
+ON_LIMIT: Final = ("queue", "skip", "cancel_oldest", "cancel_newest")  # of `Concurrency`
 DEFAULT_CAPABILITY: Final = "GENERAL"
 DEFAULT_TIMEOUT_MS: Final = 86_400_000
 
@@ -79,6 +80,29 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     workspace: bool = False  # an empty folder of its own to work in
     blobs: tuple[BlobRef, ...] = ()  # large arguments, which `args` refers to by position
     args_are_blob: bool = False  # `args` themselves are the last of `blobs`
+
+
+class Concurrency(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True
+):
+    """At most `limit` runs and jobs of a namespace hold `key` at once."""
+
+    since: ClassVar[int] = 6
+    key: str = ""  # may hold expressions; "": the name of the pipeline, with that of the job
+    limit: int = 1
+    on_limit: str = "queue"
+
+
+class Rate(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True
+):
+    """The jobs of a namespace spend at most `limit` units of `name` in any period."""
+
+    since: ClassVar[int] = 6
+    name: str  # may hold expressions
+    limit: int
+    period_ms: int
+    units: str = "1"  # what a start costs: a number or an expression
 
 
 class JobSpec(
@@ -150,6 +174,8 @@ class JobSpec(
     on_oom: Since5[MoreMemory | None] = None  # what a retry asks for after it ran out of memory
     cache_ms: Since5[int] = 0  # so long its result counts for jobs that are given the same
     preemptible: Since5[bool] = False  # gives its place to more urgent work, and goes on later
+    concurrency: Since6[tuple[Concurrency, ...]] = ()
+    rates: Since6[tuple[Rate, ...]] = ()
 
 
 CATCHUPS: Final = ("none", "last", "all")
@@ -213,6 +239,7 @@ class PipelineSpec(
     labels: dict[str, str] = {}  # of each of its runs
     notify: Rules = {}  # who is told what of each of its runs
     undeclared: tuple[str, ...] = ()  # parameters whose mere default says that they are numbers
+    concurrency: tuple[Concurrency, ...] = ()  # of each of its runs
 
 
 def slots_of(resources: dict[str, int]) -> int:

@@ -19,7 +19,7 @@ from titan.spec.bundle import Bundle, bundle_files, bundle_project
 from titan.spec.fields import DEFAULT_FIELD, ROOT_FIELD
 from titan.spec.file_names import readable
 from titan.spec.ignore import how_to_include
-from titan.spec.model import Input, PipelineSpec
+from titan.spec.model import Concurrency, Input, PipelineSpec
 from titan.spec.problems import Place, Problems
 from titan.spec.values import kind_of
 from titan.spec.yaml_checks import (
@@ -144,6 +144,7 @@ class _Reader:
             root["parameters"] = yaml_values.by_name(root["parameters"])
         parameters = self._parameters(root.get("parameters"))
         tags = self._labels(root.get("labels"), parameters)
+        concurrency = self._concurrency(root.get("concurrency"), parameters)
         defaults = self._defaults(root.get("defaults"))
         reads = list(self._jobs.jobs(root.get("jobs"), defaults, tree.place))
         is_project = plain.get("project")
@@ -171,6 +172,7 @@ class _Reader:
             triggers=plain.get("triggers") or {},
             budget=plain.get("budget"),
             labels=tags,
+            concurrency=concurrency,
             notify=plain.get("notify") or {},
             undeclared=self._undeclared(root.get("parameters"), parameters),
             jobs=gates.with_gates([self._jobs.spec(read) for read in reads]),
@@ -241,6 +243,16 @@ class _Reader:
                     self._problems.add(problem, field=f"labels.{key}", place=place)
         if problem := labels.why_too_many(len(node.entries)):
             self._problems.add(problem, field="labels", place=node.place)
+        return found
+
+    def _concurrency(
+        self, node: Node | None, parameters: Mapping[str, Input]
+    ) -> tuple[Concurrency, ...]:
+        if node is None:
+            return ()
+        found = self._fields.value(ROOT_FIELD["concurrency"], node, label="concurrency") or ()
+        if problem := conditions.why_not_keys(found, parameters):
+            self._problems.add(problem, field="concurrency", place=node.place)
         return found
 
     def _defaults(self, node: Node | None) -> dict[str, Any]:

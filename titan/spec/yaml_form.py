@@ -13,11 +13,11 @@ import msgspec
 
 from titan.errors import UserError
 from titan.ids import Digest, JobId
-from titan.spec import job_texts, more_memory, secrets
+from titan.spec import job_texts, more_memory, secrets, sharing
 from titan.spec.budgets import BudgetSpec
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.gpu_shares import GPUS, MILLI, WHOLE
-from titan.spec.model import JobSpec
+from titan.spec.model import Concurrency, JobSpec
 from titan.spec.notify import Rules, written_notify
 from titan.spec.service import HealthSpec, RestartSpec
 from titan.spec.typed_values import plain_data, typed_json
@@ -48,6 +48,7 @@ def pipeline_form(
     labels: Mapping[str, str] | None = None,
     budget: BudgetSpec | None = None,
     notify: Rules | None = None,
+    concurrency: Sequence[Concurrency] = (),
 ) -> dict[str, Any]:
     """A whole pipeline as a mapping of YAML fields: jobs with the gates after them as one."""
     form: dict[str, Any] = {"name": name}
@@ -57,6 +58,8 @@ def pipeline_form(
         form["labels"] = dict(labels)
     if budget is not None:
         form["budget"] = _in_seconds(budget, BudgetSpec(), suffix="_s")
+    if concurrency:
+        form["concurrency"] = sharing.written_concurrency(concurrency)
     if notify:
         form["notify"] = written_notify(notify)
     put = {job.id: job for job in jobs if job.gate_of}  # by `hitl_message`; loading puts them again
@@ -227,4 +230,6 @@ _SPECIAL: Final[dict[str, Callable[[Any], Any]]] = {
     "health": _health,
     "restart": _restart,
     "on_oom": more_memory.written,
+    "concurrency": sharing.written_concurrency,
+    "rate": sharing.written_rates,
 }

@@ -143,6 +143,9 @@ def _merge(defaults: Mapping[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     for name in _MERGED_WITH_DEFAULTS:
         if name in merged and name in own:
             own = {**own, name: {**merged[name], **own[name]}}
+    if own.get("type", merged.get("type", "run")) != "run":
+        merged.pop("concurrency", None)  # limits for all jobs mean those that do work and end
+        merged.pop("rates", None)
     merged.update(own)
     if merged.get("type") in UNATTENDED and not any(work in own for work in WORK):
         for name in WORK:

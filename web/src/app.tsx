@@ -4,7 +4,7 @@ import { Suspense, useEffect, useState, type ReactNode } from "react";
 import { Link, Route, Switch, useLocation, useRoute } from "wouter";
 import { ROOT } from "./api/root";
 import { Icon, type IconName } from "./ui/icon";
-import { Agents, Channels, Constructor, DeadLetters, EditSchedule, Events, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, SchedulePage, Schedules, Secrets, Services, TriggerPage } from "./pages";
+import { Agents, Channels, Constructor, DeadLetters, EditSchedule, Events, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, SchedulePage, Schedules, Secrets, Services, Teams, TriggerPage } from "./pages";
 import { Orchestrator } from "./pages/orchestrator";
 import { Runs } from "./pages/runs";
 import { useLive } from "./state/live";
@@ -21,6 +21,7 @@ const PLACES = [
   { path: "/agents", label: "Agent runs", icon: "agents" },
   { path: "/dead", label: "Dead letters", icon: "dead" },
   { path: "/keys", label: "Keys", icon: "keys" },
+  { path: "/teams", label: "Teams", icon: "teams" },
   { path: "/secrets", label: "Secrets", icon: "secrets" },
   { path: "/channels", label: "Channels", icon: "channels" },
   { path: "/events", label: "Events", icon: "events" },
@@ -56,6 +57,7 @@ export function App() {
               <Route path="/agents" component={Agents} />
               <Route path="/dead" component={DeadLetters} />
               <Route path="/keys" component={Keys} />
+              <Route path="/teams" component={Teams} />
               <Route path="/secrets" component={Secrets} />
               <Route path="/channels" component={Channels} />
               <Route path="/events" component={Events} />

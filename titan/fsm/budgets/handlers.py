@@ -12,6 +12,7 @@ from titan.fsm.effects import Draft, batchable
 from titan.fsm.jobs.outputs import asking
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.sharing import rates
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
 from titan.limits import BUDGET_AMOUNT_MAX, BUDGET_UNITS_MAX, NAME_CHARS_MAX
@@ -133,7 +134,9 @@ def _why_not_units(
 
 def apply_spend(turn: Turn, cmd: Spend, _ticket: None) -> Any:
     """Debit it; answers what is left in the tightest budget, None when nothing limits it."""
-    run = turn.state.runs[turn.state.attempts[turn.at.attempt].run]
+    attempt = turn.state.attempts[turn.at.attempt]
+    run = turn.state.runs[attempt.run]
+    rates.spend(turn, attempt, name=cmd.unit, units=cmd.amount)
     _count(run.units, cmd)
     left: int | None = None
     for budget in debits.covering(turn.state, run):

@@ -156,7 +156,7 @@ def run_changed(turn: Turn, run: Run, *, is_other: bool, is_over: bool) -> None:
     state = turn.state
     if not state.channels or run.parent_run:  # the job that a sub-run works for fails as well
         return
-    if is_other:
+    if is_other and not run.skipped:
         _follow_failure(turn, run)
     if is_over:
         failed = state.troubles.get(key_of(kinds.FAILED, _failing(run)))

@@ -27,6 +27,7 @@ from titan.fsm.runs import added
 from titan.fsm.secrets import uses as secrets
 from titan.fsm.services import deployments, ports
 from titan.fsm.services import lifecycle as service_life
+from titan.fsm.sharing import claims, quotas, rates
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.propagation import CancellingRun
 from titan.fsm.waits.loans import needs_lent_cards
@@ -75,6 +76,9 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
         return Rejected("not_ready", f"'{cmd.job}' is {job.state.value} and not ready")
     if state.pauses and (pause := pause_over(state, run)):
         return Rejected("paused", f"run {cmd.run} starts nothing: {pause} is paused")
+    is_limited = state.teams or run.concurrency or rates.RATED in job.spec
+    if is_limited and (why := _over_limit(state, run, job)):
+        return Rejected("over_limit", why)
     worker = state.workers.get(cmd.worker)
     if worker is None:
         return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
@@ -85,6 +89,14 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
     if refusal is not None:
         return refusal
     return _started(turn, run, job, attempt=_open(turn, run, job, worker=worker))
+
+
+def _over_limit(state: State, run: Run, job: Job) -> str:
+    """The key, quota or rate that keeps a ready job from starting; "" when none does."""
+    if claims.is_queued(state, run.id):
+        return f"run {run.id} does not have its concurrency keys"
+    costs = rates.costs_of(state, run, job)
+    return quotas.why_not(state, run, job) or rates.why_not(state, costs, now_ms=state.now_ms)
 
 
 def _assign_service(turn: Turn, run: Run, job: Job, worker: Worker) -> Outcome:
@@ -159,6 +171,11 @@ def _open(turn: Turn, run: Run, job: Job, *, worker: Worker, port: int = 0) -> A
         attempt.borrows_cards = needs_lent_cards(state, worker, attempt)
     if run.suspended:
         run.suspended.pop(job.id, None)
+    if state.teams:
+        quotas.count(state, attempt, sign=1)
+    if rates.RATED in job.spec:
+        for cost in rates.costs_of(state, run, job):
+            rates.pay(turn, cost)
     if state.secrets:
         secrets.note_use(state, run, job, now_ms=at.now_ms)
     turn.events.append(AttemptAssigned(attempt.id, at.index, run.id, job.id, worker.id))
@@ -186,6 +203,8 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
             cause, detail = "artifacts_lost", problem
     turn = Turn(state, at)
     output = attempt.output  # what the task set goes before what it wrote into a file
+    if attempt.prepaid:
+        rates.settle(turn, attempt)
     if cmd.log and state.version >= _MEASURED_SINCE:
         logs.note(turn, attempt, text=cmd.log, samples=cmd.log_times)
     _close(
@@ -383,6 +402,8 @@ def _close(
         vacate(worker, job)
     else:
         del worker.lenders[attempt.id]
+    if state.teams and attempt.lent is None:
+        quotas.count(state, attempt, sign=-1)
     if attempt.port:
         ports.vacate(state, attempt)
     if job.id in run.services:

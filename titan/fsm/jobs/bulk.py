@@ -15,6 +15,7 @@ from titan.fsm.files import artifacts, checkpoints
 from titan.fsm.jobs import dead_letters, steps
 from titan.fsm.kernel.events import JobChanged, JobReady, JobsChanged, JobsReady, JobWithdrawn
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, is_ready
 from titan.fsm.state.records import Service
 from titan.ids import JobId
@@ -57,6 +58,8 @@ class BulkEnd:
         job.reason = self._reason
         job.ended_ms = self._now_ms
         job.queue_due_ms = job.not_before_ms = 0
+        if self._turn.state.key_claims:
+            claims.release(self._turn, self._run.id, job.id)
         if self._turn.state.checkpoints:
             checkpoints.job_is_over(self._turn, self._run, job)
         if job.unpaid:

@@ -1,5 +1,5 @@
 """What is asked before a job starts: `when`, `foreach` and whether its texts have values, all about what
-the jobs above put out; and whether its result is known.
+the jobs above put out; whether its result is known; and whether it has its concurrency keys.
 
 A job that has something to ask is held for a moment once its trigger holds, as a gate is, and the timer of
 that moment (`timers.ASK`) asks: so one entry asks no more than it can afford, and only at a settled run.
@@ -22,6 +22,7 @@ from titan.fsm.jobs.filling import data_for
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.runs.admission import demand_of
+from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX
@@ -41,7 +42,7 @@ def ask(turn: Turn, key: tuple[str, ...]) -> None:
     run = turn.state.runs[RunId(key[0])]
     job = run.jobs[JobId(key[1])]
     spec = decode_spec(job)
-    lifecycle.withdraw(turn, run, job)
+    job.not_before_ms = 0
     try:
         _go_on(turn, run, job, spec)
     except NotTaken as why:
@@ -59,7 +60,9 @@ def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
         return
     if not is_foreach(spec):
         known = fill_in(turn, run, job, spec) if spec.expressions else spec
-        if not spec.cache_ms or not remembered.reuse(turn, run, job, known):
+        if spec.cache_ms and remembered.reuse(turn, run, job, known):
+            return
+        if not spec.concurrency or claims.claim_for_job(turn, run, job, known):
             lifecycle.release(turn, run, job)
         return
     if not is_known and spec.foreach_of:

@@ -24,9 +24,9 @@ from titan.ids import JobId
 from titan.limits import COMMAND_CHARS_SHOWN, EXPRESSION_DATA_BYTES_MAX, LABEL_VALUE_CHARS_MAX
 from titan.spec.conditions import ITEM, ITEM_INDEX
 from titan.spec.expressions import OF_RUNS, Expression, parse
-from titan.spec.job_texts import filled
+from titan.spec.job_texts import filled, filled_keys
 from titan.spec.json_text import as_value
-from titan.spec.model import JobSpec
+from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import Source, split
 from titan.spec.typed_values import SINCE as TYPED_SINCE
@@ -131,10 +131,21 @@ def renew_demand(state: State, run: Run, job: Job) -> None:
             job.demand = demand_of(filled_spec(state, run, decode_spec(job)))
 
 
+def _names_of(run: Run) -> dict[str, Any]:
+    """What an expression about a whole run looks at."""
+    return {"params": {k: typed(v) for k, v in run.parameters.items()}, "run": _about_run(run)}
+
+
+def filled_concurrency(run: Run) -> tuple[Concurrency, ...]:
+    """The limits of a run with values in their keys. Raises `ExpressionError`."""
+    names = _names_of(run)
+    return filled_keys(run.concurrency, lambda one: one.value(names))
+
+
 def filled_labels(run: Run) -> dict[str, str]:
     """The labels of a run that is about to begin. One that cannot be filled in stays as it is."""
     found = dict(run.labels)
-    names = {"params": {k: typed(v) for k, v in run.parameters.items()}, "run": _about_run(run)}
+    names = _names_of(run)
     for key, text in run.labels.items():
         with suppress(ExpressionError, ValueError):
             parts = [

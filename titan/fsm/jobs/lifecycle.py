@@ -18,7 +18,14 @@ from titan.fsm.jobs import dead_letters, steps
 from titan.fsm.jobs.bulk import REOPENED_SINCE, tell_changed, tell_ready
 from titan.fsm.jobs.filling import renew_demand
 from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import Policy, asks_first, backoff_ms, may_be_timed, policy_of
+from titan.fsm.jobs.retry_policy import (
+    KEYED,
+    Policy,
+    asks_first,
+    backoff_ms,
+    may_be_timed,
+    policy_of,
+)
 from titan.fsm.jobs.triggers import (
     TriggerVerdict,
     as_parent,
@@ -36,6 +43,7 @@ from titan.fsm.propagation import pending
 from titan.fsm.runs import retention, subrun_links
 from titan.fsm.runs.run_state import is_over, run_state
 from titan.fsm.services import deployments
+from titan.fsm.sharing import claims
 from titan.fsm.state.model import Attempt, Job, Run, is_ready
 from titan.fsm.state.propagation import PendingNotice
 from titan.fsm.triggers import outbox
@@ -100,6 +108,8 @@ def end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str = "") -> No
         checkpoints.job_is_over(turn, run, job)
     if turn.state.steps:
         steps.job_is_over(turn, run, job, to=to)
+    if turn.state.key_claims:
+        claims.release(turn, run.id, job.id)
     if to is JobState.DEAD:
         dead_letters.enter(turn.state, run, job)
     if job.unpaid:
@@ -131,6 +141,7 @@ def give_back(turn: Turn, run: Run, job: Job, *, delay_ms: int = 0) -> None:
 
 def take_back(turn: Turn, run: Run, job: Job) -> None:
     """RUNNING or WAITING → PENDING: what it did was ended. The caller sees whether it is ready."""
+    claims.release(turn, run.id, job.id)
     job.queue_due_ms = 0
     _move(turn, run, job, to=JobState.PENDING)
 
@@ -145,6 +156,8 @@ def _resume(turn: Turn, run: Run, job: Job, *, policy: Policy, delay_ms: int) ->
     elif found.verdict is TriggerVerdict.HOLDS:
         renew_demand(turn.state, run, job)
         _hold(turn, run, job, policy=policy, delay_ms=delay_ms)
+    else:
+        claims.release(turn, run.id, job.id)  # the parent may need them
 
 
 def unblock_all(turn: Turn, run: Run, free: Iterable[Job]) -> None:
@@ -195,6 +208,9 @@ def hold_again(turn: Turn, run: Run, job: Job, *, delay_ms: int) -> None:
 
 def make_ready(turn: Turn, run: Run, job: Job, *, policy: Policy) -> None:
     """Nothing but a worker is missing."""
+    if KEYED in job.spec and claims.lacks_keys(turn.state, run, job):
+        ask_soon(turn, run, job)
+        return
     job.not_before_ms = 0
     if policy.queue_timeout_ms:
         job.queue_due_ms = turn.at.now_ms + policy.queue_timeout_ms
@@ -207,6 +223,8 @@ def withdraw(turn: Turn, run: Run, job: Job) -> None:
     if is_ready(job):
         turn.events.append(JobWithdrawn(run.id, job.id))
     job.queue_due_ms = job.not_before_ms = 0
+    if turn.state.key_claims:
+        claims.release(turn, run.id, job.id)
 
 
 # --- along the edges ------------------------------------------------------------------------------
@@ -376,6 +394,8 @@ def refresh_run(turn: Turn, run: Run) -> None:
         is_news = not retention.is_shelved(turn.state, run)
         retention.run_is_over(turn, run)
         subrun_links.has_ended(turn, run)
+        if run.concurrency:
+            claims.release(turn, run.id)
     else:
         if run.ended_ms and turn.state.version >= _IDLE_SINCE:
             run.idle_ms += turn.at.now_ms - run.ended_ms
@@ -383,12 +403,14 @@ def refresh_run(turn: Turn, run: Run) -> None:
         is_news = retention.run_is_live(turn.state, run)
         if is_news and turn.state.version >= REOPENED_SINCE:
             run.reopened[JobId("")] = turn.at.now_ms
+        if is_news and run.concurrency:
+            claims.claim_for_run(turn, run, is_revived=True)
     if is_news or state is not run.state:
         is_other = state is not run.state
         run.state = state
         turn.events.append(RunChanged(run.id, state, over))
         telling.run_changed(turn, run, is_other=is_other, is_over=over and is_news)
-        if over and is_news:
+        if over and is_news and not run.skipped:
             outbox.run_ended(turn, run)
 
 

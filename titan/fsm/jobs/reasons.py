@@ -14,6 +14,8 @@ from titan.fsm.propagation import pending
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.services.ports import refusal_everywhere
+from titan.fsm.sharing import quotas, rates
+from titan.fsm.sharing.waiting import key_wait
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
 from titan.fsm.waits.awaited import listed, suspension_of
@@ -51,8 +53,19 @@ class Reasons:
             return _parents(run, job)
         if job.unpaid:
             return debits.why_unpaid(self.state, run)
+        return self._unblocked(run, job)
+
+    def _unblocked(self, run: Run, job: Job) -> str:
+        state = self.state
+        if wait := key_wait(state, run, job):
+            return wait.text
         if job.not_before_ms:
-            return _held(job, now_ms=self.state.now_ms)
+            return _held(job, now_ms=state.now_ms)
+        if why := quotas.why_not(state, run, job):
+            return f"waits for its quota: {why}"
+        costs = rates.costs_of(state, run, job)
+        if costs and (why := rates.why_not(state, costs, now_ms=state.now_ms)):
+            return f"waits: {why}"
         if job.demand not in self._by_demand:
             self._by_demand[job.demand] = _missing(self.state, job.demand)
         return self._by_demand[job.demand]

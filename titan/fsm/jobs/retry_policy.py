@@ -40,6 +40,7 @@ class _Filled(msgspec.Struct, frozen=True, gc=False):
 
 
 CACHED = b"\xa8cache_ms"  # in the `spec` of a job whose result may be used again
+KEYED = b"\xabconcurrency"  # in that of one with concurrency keys
 _EXPRESSIONS = b"\xabexpressions"  # as msgpack spells the name of the field
 _filled_decoder = msgspec.msgpack.Decoder(_Filled)
 _encoder = msgspec.msgpack.Encoder()
@@ -75,8 +76,13 @@ def has_expressions(job: Job) -> bool:
     return _EXPRESSIONS in job.spec and _filled_decoder.decode(job.spec).expressions
 
 
+def has_keys(job: Job) -> bool:
+    """Whether it declares `concurrency`."""
+    return KEYED in job.spec and bool(_spec_decoder.decode(job.spec).concurrency)
+
+
 def asks_first(job: Job) -> bool:
-    """Whether `when`, `foreach`, a value or an earlier result has a say before the job starts
+    """Whether `when`, `foreach`, a value, a key or an earlier result has a say before the job starts
     (`conditions.py`).
 
     Looks for the names of the fields as msgpack spells them. Text of the user that is just such a name
@@ -88,6 +94,7 @@ def asks_first(job: Job) -> bool:
         or b"\xa7foreach" in spec
         or b"\xadforeach_items" in spec
         or CACHED in spec
+        or (KEYED in spec and has_keys(job))
         or (_EXPRESSIONS in spec and has_expressions(job))
     )
 

@@ -223,6 +223,26 @@ class PausesChanged(Event, frozen=True, tag="pauses.changed"):
     """Something was paused or resumed."""
 
 
+class TeamChanged(Event, frozen=True, tag="team.changed"):
+    """A namespace has another share or other quotas."""
+
+    namespace: str
+
+
+class RunAdmitted(Event, frozen=True, tag="run.admitted"):
+    """A run that waited for concurrency keys has them: its jobs may start."""
+
+    run: RunId
+
+
+class RateRefunded(Event, frozen=True, tag="rate.refunded"):
+    """A task has given back units of a rate."""
+
+    namespace: str
+    name: str
+    period_ms: int
+
+
 class ScheduleChanged(Event, frozen=True, tag="schedule.changed"):
     """A schedule was set, paused or deleted, or has fired."""
 
@@ -276,6 +296,9 @@ AnyEvent = (
     | EpochOpened
     | NoticeChanged
     | PausesChanged
+    | TeamChanged
+    | RunAdmitted
+    | RateRefunded
     | ScheduleChanged
     | SpansSent
     | StateReplaced

@@ -18,6 +18,8 @@ from titan.ids import Digest, JobId, RunId, WorkerId
 
 BLOB: Final = "blob"  # an unreferenced blob's lease ends; key: digest
 CHECKPOINT: Final = "checkpoint"  # of a job that is over; key: run, job
+EVICT: Final = "evict"  # `on_limit` ends a run or a job; key: run, job or ""
+RATE: Final = "rate"  # the window of a rate may be empty; key: namespace, name, period
 GATE: Final = "gate"  # a gate has waited too long; key: run, job
 SUBRUN_LINK: Final = "kin"  # a sub-run ended or lost its parent; key: the sub-run
 ASK: Final = "ask"  # a job whose trigger holds asks what it asks first; key: run, job
@@ -123,6 +125,16 @@ def _gate_ms(state: State, key: tuple[str, ...]) -> int:
     return run.gates[job.id].due_ms
 
 
+def _evict_ms(state: State, key: tuple[str, ...]) -> int:
+    claim = state.claimants.get((RunId(key[0]), JobId(key[1])))
+    return claim.evicted_ms if claim else 0
+
+
+def _rate_ms(state: State, key: tuple[str, ...]) -> int:
+    window = state.rates.get((key[0], key[1], int(key[2])))
+    return window.due_ms if window else 0
+
+
 def _kin_ms(state: State, key: tuple[str, ...]) -> int:
     kin = state.kin.get(RunId(key[0]))
     return kin.due_ms if kin else 0
@@ -199,6 +211,8 @@ _AWAITED_MS: Final[dict[str, Callable[[State, tuple[str, ...]], int]]] = {
     BLOB: _blob_ms,
     CHECKPOINT: _checkpoint_ms,
     FORGET: _forget_ms,
+    EVICT: _evict_ms,
+    RATE: _rate_ms,
     GATE: _gate_ms,
     ASK: _job_ms,
     JOB: _job_ms,

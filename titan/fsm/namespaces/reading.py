@@ -36,6 +36,13 @@ BY_ROW: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
     "attempts": lambda state, namespace, _key, row: has_run(state, namespace, row.run),
     "dead": lambda state, namespace, key, _row: has_run(state, namespace, key[0]),
     "notices": lambda _state, namespace, _key, row: namespace_of(row.channel) == namespace,
+    "teams": lambda _state, namespace, key, _row: key == namespace,
+    **dict.fromkeys(
+        ("key_claims", "claimants"), lambda _state, namespace, _key, row: row.namespace == namespace
+    ),
+    **dict.fromkeys(
+        ("concurrency_keys", "rates"), lambda _state, namespace, key, _row: key[0] == namespace
+    ),
     "pauses": lambda state, namespace, key, _row: holds_in(state, key, namespace),
 }
 # Tables of the cluster, which all namespaces see alike.

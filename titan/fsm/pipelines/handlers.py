@@ -47,7 +47,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[JobSpec, ...])
 @handles(SavePipeline)
 def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     """Add a version, unless it is like the latest one. Answers the version's number."""
-    refusal = _why_not(cmd)
+    refusal = _why_not(cmd) or runs.why_not_concurrency(cmd.concurrency)
     if refusal is not None:
         return refusal
     made = make_jobs(cmd.jobs)
@@ -98,6 +98,7 @@ def _version(saved: SavedPipeline, cmd: SavePipeline, at: Stamp) -> PipelineVers
         labels=cmd.labels,
         undeclared=cmd.undeclared,
         notify=cmd.notify,
+        concurrency=cmd.concurrency,
         source=cmd.source,
     )
 
@@ -235,6 +236,7 @@ def prepare(
     stage.run.parameters = values
     stage.run.labels = version.labels
     stage.run.notify = version.notify
+    stage.run.concurrency = version.concurrency
     return stage, made
 
 

@@ -33,13 +33,15 @@ def cancel_run(state: State, cmd: CancelRun, at: Stamp) -> Outcome:
     return turn.done(cancel_all(turn, run))
 
 
-def cancel_all(turn: Turn, run: Run, *, reason: str = "cancelled") -> int:
-    """Cancel what has not ended of a settled run; how many jobs that ends."""
+def cancel_all(
+    turn: Turn, run: Run, *, reason: str = "cancelled", to: JobState = JobState.CANCELLED
+) -> int:
+    """Cancel what has not ended of a settled run, or end it otherwise; how many jobs that ends."""
     live = sum(count for each, count in run.counts.items() if not each.is_over)
     if not live:
         return 0
-    run.cancelled = True
-    work = CancellingRun(turn.at.now_ms, reason=reason)
+    run.cancelled = to is JobState.CANCELLED
+    work = CancellingRun(turn.at.now_ms, reason=reason, to=to)
     if not go_on_with_run(turn, run, work, steps=turn.at.budget.allowance):
         pending.keep_operation(turn, run, work)
     lifecycle.refresh_run(turn, run)
@@ -48,7 +50,7 @@ def cancel_all(turn: Turn, run: Run, *, reason: str = "cancelled") -> int:
 
 def go_on_with_run(turn: Turn, run: Run, work: CancellingRun, *, steps: int) -> bool:
     """Cancel the next jobs; whether that were all."""
-    endings = _endings(turn, run, reason=work.reason)
+    endings = BulkEnd(turn, run, to=work.to, reason=work.reason)
     first = work.at
     work.at = min(len(run.jobs), first + steps)
     for name in islice(run.jobs, first, work.at):
@@ -79,15 +81,21 @@ def cancel_job(state: State, cmd: CancelJob, at: Stamp) -> Outcome:
     if job.state.is_over:
         return Applied(0)
     turn = Turn(state, at)
+    return turn.done(cancel_from(turn, run, job))
+
+
+def cancel_from(turn: Turn, run: Run, job: Job, *, reason: str = "cancelled") -> int:
+    """Cancel a live job of a settled run and what depends on it; how many jobs this entry reached."""
     endings = _endings(turn, run)
     _cancel(turn, run, job, endings)
-    work = CancellingJob(at.now_ms, job.id, [job.id])
-    _cancel_children(turn, run, work, endings, steps=at.budget.allowance)
+    job.reason = reason
+    work = CancellingJob(turn.at.now_ms, job.id, [job.id])
+    _cancel_children(turn, run, work, endings, steps=turn.at.budget.allowance)
     endings.done()
     if work.parents:
         pending.keep_operation(turn, run, work)
     lifecycle.refresh_run(turn, run)
-    return turn.done(len(endings))
+    return len(endings)
 
 
 def begin(turn: Turn, run: Run, job: Job) -> CancellingJob:
@@ -138,8 +146,8 @@ def _cancel_children(
     turn.at.budget.left -= used
 
 
-def _endings(turn: Turn, run: Run, *, reason: str = "cancelled") -> BulkEnd:
-    return BulkEnd(turn, run, to=JobState.CANCELLED, reason=reason)
+def _endings(turn: Turn, run: Run) -> BulkEnd:
+    return BulkEnd(turn, run, to=JobState.CANCELLED, reason="cancelled")
 
 
 def _cancel(turn: Turn, run: Run, job: Job, endings: BulkEnd) -> None:

@@ -36,6 +36,7 @@ from titan.fsm.runs.attach import grow
 from titan.fsm.runs.graph import why_not_graph
 from titan.fsm.runs.run_state import is_over
 from titan.fsm.secrets.uses import why_not_jobs
+from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, StagedRun, State
 from titan.fsm.state.propagation import Starting
 from titan.fsm.state.records import Revision
@@ -47,8 +48,9 @@ from titan.limits import (
     REVISION_NAMES_MAX,
 )
 from titan.spec.budgets import BudgetSpec
+from titan.spec.conditions import why_not_keys
 from titan.spec.labels import problem_of
-from titan.spec.model import Scalar
+from titan.spec.model import Concurrency, Scalar
 
 FILLED_SINCE: Final = 5  # the version of the cluster from which labels take expressions
 
@@ -94,6 +96,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.owner = cmd.owner
     run.labels = cmd.labels
     run.notify = cmd.notify
+    run.concurrency = cmd.concurrency
     launch(turn, stage, made, above=above, own=cmd.budget)
     return turn.done(cmd.run)
 
@@ -143,6 +146,8 @@ def launch(
     budgets.join(turn.state, run, above, own)
     turn.events.append(RunSubmitted(run.id))
     telling.run_submitted(turn, run, due_ms=due_ms)
+    if run.concurrency:
+        claims.claim_for_run(turn, run)
     _start(turn, stage)
 
 
@@ -194,7 +199,19 @@ def _why_not(cmd: SubmitRun) -> Rejected | None:
         return Rejected("invalid", "bundle is a SHA-256 in hex")
     if not 0 <= cmd.parts <= JOBS_PER_RUN_MAX:
         return Rejected("invalid", f"parts is 0 to {JOBS_PER_RUN_MAX}")
-    return why_not_labels(cmd.labels) or why_not_parameters(cmd.parameters)
+    return (
+        why_not_labels(cmd.labels)
+        or why_not_parameters(cmd.parameters)
+        or why_not_concurrency(cmd.concurrency, cmd.parameters)
+    )
+
+
+def why_not_concurrency(
+    declared: Sequence[Concurrency], parameters: Mapping[str, object] | None = None
+) -> Rejected | None:
+    """Why a run cannot have these limits."""
+    problem = why_not_keys(declared, parameters) if declared else ""
+    return Rejected("invalid", f"concurrency: {problem}") if problem else None
 
 
 def why_not_labels(labels: Mapping[str, str]) -> Rejected | None:

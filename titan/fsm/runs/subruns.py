@@ -137,7 +137,7 @@ def _runs_for(child: Run, run: Run, job: Job) -> bool:
 
 
 def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
-    to = _END.get(child.state, JobState.FAILED)
+    to = JobState.SKIPPED if child.skipped else _END.get(child.state, JobState.FAILED)
     is_typed = turn.state.version >= TYPED_SINCE
     output, left_out = outputs_of(child, as_json=output_json if is_typed else as_json)
     reason = f"run {child.id} is {child.state.value}" if to is not JobState.COMPLETED else ""
@@ -145,6 +145,8 @@ def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
         job.output = output
         if left_out:
             reason = f"outputs of {left_out} jobs are left out: more than {OUTPUT_BYTES_MAX} bytes"
+    elif to is JobState.SKIPPED:
+        reason = f"run {child.id} was skipped: {next(iter(child.jobs.values())).reason}"
     elif to is JobState.FAILED:
         reason = f"{reason}{_first_failure(child)}"
     lifecycle.end(turn, run, job, to=to, reason=_clip(reason))

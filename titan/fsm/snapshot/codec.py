@@ -55,6 +55,7 @@ from titan.fsm.state.records import (
 )
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
+from titan.fsm.state.sharing import KeyClaim, RateWindow, Team, WindowId
 from titan.fsm.state.triggers import Trigger
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
@@ -143,6 +144,9 @@ _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
         ("namespaces", dict[str, int]),
         ("pauses", dict[str, Pause]),
         ("results", dict[str, KnownResult]),
+        ("teams", dict[str, Team]),
+        ("key_claims", dict[int, KeyClaim]),
+        ("rates", dict[WindowId, RateWindow]),
         ("timers", list[Timer]),
         ("needs", int),  # the version of the cluster: masters that are older stop here
         ("end", int),

@@ -143,6 +143,9 @@ def _tables(state: State) -> tuple[tuple[str, dict[Any, Any]], ...]:
         ("pauses", state.pauses),  # from version 5 on only
         ("results", state.results),
         ("namespaces", state.namespaces),  # from version 6 on only
+        ("teams", state.teams),  # from version 6 on only, as the next two
+        ("key_claims", state.key_claims),
+        ("rates", state.rates),
     )
 
 

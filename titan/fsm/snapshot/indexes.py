@@ -23,6 +23,7 @@ from titan.fsm.runs.admission import PLAIN
 from titan.fsm.runs.run_state import run_state
 from titan.fsm.runs.staging import note_roots
 from titan.fsm.services import ports
+from titan.fsm.sharing import claims, quotas
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers import outbox
 from titan.fsm.workers.resources import count_anew
@@ -93,6 +94,8 @@ def rebuild(state: State) -> None:
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())
     dead_letters.rebuild(state)
+    claims.rebuild(state)
+    quotas.rebuild(state)
     outbox.listen(state)
     log_packs.rebuild(state)
     state.blob_refs = references.all_references(state)

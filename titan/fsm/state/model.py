@@ -44,10 +44,12 @@ from titan.fsm.state.records import (
 )
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
+from titan.fsm.state.sharing import ConcurrencyKey, KeyClaim, RateWindow, Team, WindowId
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.waits import Loan, Suspension
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
+from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.versions import Since3, Since4, Since5, Since6
 
@@ -169,6 +171,8 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     notes: Since6[tuple[RunNote, ...]] = ()
     last_note: Since6[int] = 0  # the number of the newest, also when that is removed
     idle_ms: Since6[int] = 0  # how long it had ended before jobs of it were reopened
+    concurrency: Since6[tuple[Concurrency, ...]] = ()  # as declared
+    skipped: Since6[bool] = False  # as a whole, by `on_limit`: it has achieved nothing
 
 
 class Attempt(msgspec.Struct, kw_only=True):
@@ -191,6 +195,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     lent: Since6[Loan | None] = None  # it waits, and counts for nothing on its worker
     returns: Since6[int] = 0  # how often it has got its slot back
     borrows_cards: Since6[bool] = False  # it may have been given GPUs of attempts that wait
+    prepaid: Since6[dict[str, int]] = {}  # by rate that it spends of: the rest of its estimate
 
 
 class Worker(msgspec.Struct, kw_only=True):
@@ -364,7 +369,12 @@ class State(msgspec.Struct, kw_only=True):
     )  # by what went into them, oldest first
     namespaces: dict[str, int] = {}  # all but the default one → when it began
     namespace: str = DEFAULT_NAMESPACE  # whose view this is: see `namespaces/reading.py`
+    teams: dict[str, Team] = msgspec.field(default_factory=dict)  # by namespace
+    key_claims: dict[int, KeyClaim] = msgspec.field(default_factory=dict)  # by number, oldest first
+    rates: dict[WindowId, RateWindow] = msgspec.field(default_factory=dict)
     # index
+    claimants: dict[tuple[RunId, JobId], KeyClaim] = msgspec.field(default_factory=dict)
+    concurrency_keys: dict[tuple[str, str], ConcurrencyKey] = {}  # by namespace and key
     listening: dict[str, dict[str, None]] = msgspec.field(
         default_factory=dict
     )  # kind of event inside the cluster → triggers that wait for such

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import msgspec
 
+from titan.api.states import JobState
 from titan.ids import JobId
-from titan.spec.versions import Since3
+from titan.spec.versions import Since3, Since6
 
 
 class PendingNotice(msgspec.Struct, array_like=True):
@@ -39,6 +40,7 @@ class CancellingRun(msgspec.Struct, array_like=True, tag="cancel_run"):
     now_ms: int
     at: int = 0  # how many jobs of the run have been looked at
     reason: str = "cancelled"  # what its jobs say
+    to: Since6[JobState] = JobState.CANCELLED  # or as a concurrency limit has it
 
     @property
     def about(self) -> str:

@@ -11,7 +11,7 @@ from titan.api.mutations import Fields
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import Manifest
-from titan.spec.model import GitSource, Input, Scalar, ScheduleSpec
+from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
 from titan.spec.versions import Since3, Since4, Since5, Since6
@@ -200,6 +200,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     undeclared: Since3[tuple[str, ...]] = ()  # inputs whose numbers stay as they are typed
     notify: Since4[Rules] = {}  # of each of its runs
     source: Since5[GitSource | None] = None  # the newest commit that says the same
+    concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
 
     @property
     def size(self) -> int:
@@ -209,7 +210,16 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
 
     def is_like(self, other: PipelineVersion) -> bool:
         """Whether both would start the same runs."""
-        names = ("jobs", "bundle", "inputs", "budget", "labels", "undeclared", "notify")
+        names = (
+            "jobs",
+            "bundle",
+            "inputs",
+            "budget",
+            "labels",
+            "undeclared",
+            "notify",
+            "concurrency",
+        )
         return all(getattr(self, name) == getattr(other, name) for name in names)
 
 

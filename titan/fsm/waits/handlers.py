@@ -15,6 +15,7 @@ from titan.fsm.kernel.events import JobChanged, LoanChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending
+from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Attempt, State
 from titan.fsm.state.waits import Loan, Suspension
 from titan.fsm.waits.awaited import has_happened, suspension_of
@@ -36,6 +37,7 @@ def lend_slot(state: State, cmd: LendSlot, at: Stamp) -> Outcome:
             sorted([*worker.lenders, attempt.id])
         )  # as when it is rebuilt
         vacate(worker, state.runs[attempt.run].jobs[attempt.job])
+        quotas.count(state, attempt, sign=-1)
     elif attempt.lent.recalled:
         return Applied(attempt.returns)
     attempt.lent = Loan(waits=cmd.waits)
@@ -68,6 +70,7 @@ def return_slot(state: State, cmd: ReturnSlot, at: Stamp) -> Outcome:
     worker = state.workers[attempt.worker]
     del worker.lenders[attempt.id]
     occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+    quotas.count(state, attempt, sign=1)
     attempt.lent = None
     attempt.returns += 1
     return _changed(Turn(state, at), attempt).done()

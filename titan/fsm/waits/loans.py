@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from titan.api.waits import CountReturns, LendSlot
+from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Attempt, Demand, State, Worker
 from titan.spec.gpu_shares import MILLI, taken
+
+QUOTA: Final = "quota"  # in place of a resource: its team has no room for it
 
 
 def why_not_back(state: State, attempt: Attempt) -> str:
@@ -12,6 +17,8 @@ def why_not_back(state: State, attempt: Attempt) -> str:
 
     What nobody else uses is free even where the worker offers less by now than the attempt began with.
     """
+    if not quotas.fits_again(state, attempt):
+        return QUOTA
     worker = state.workers[attempt.worker]
     others = [state.attempts[number] for number in worker.live if number not in worker.lenders]
     used = {**worker.used, "slots": sum(_demand(state, one).of("slots") for one in others)}

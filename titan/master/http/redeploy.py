@@ -63,6 +63,7 @@ async def redeploy(api: Api, call: Call) -> Submitted:
         budget=_budget(api, run),
         labels=dict(run.labels),
         notify=run.notify,
+        concurrency=run.concurrency,
     )
     order = run_command(
         spec,
@@ -86,6 +87,7 @@ async def get_source(api: Api, call: Call) -> Source:
         labels=run.labels,
         budget=_budget(api, run),
         notify=run.notify,
+        concurrency=run.concurrency,
     )
     return await _source(api, form, jobs, bundle=run.bundle)
 
@@ -102,6 +104,7 @@ async def get_saved_source(api: Api, call: Call) -> Source:
         labels=view.labels,
         budget=version.budget,
         notify=version.notify,
+        concurrency=version.concurrency,
     )
     return await _source(api, form, view.jobs, bundle=view.bundle)
 

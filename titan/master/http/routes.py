@@ -33,6 +33,7 @@ from titan.master.http import (
     sso,
     store,
     stream,
+    teams,
     triggers,
     workers,
 )
@@ -67,6 +68,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     *redeploy.ENDPOINTS,
     *store.ENDPOINTS,
     *stream.ENDPOINTS,
+    *teams.ENDPOINTS,
     *triggers.ENDPOINTS,
     *hooks.ENDPOINTS,
 )

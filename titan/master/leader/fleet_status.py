@@ -18,6 +18,7 @@ from titan.ids import RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
 from titan.sched.planner import Planner
 from titan.sched.queue_stats import queues
+from titan.sched.team_stats import teams
 from titan.wire.messages import CardUse, Heartbeat
 
 FRESH_MS: Final = 1000  # an answer is given again for so long, however many pages ask
@@ -58,6 +59,10 @@ class FleetWatch:
         """Those of which anything was heard."""
         return self._heard
 
+    def outdate(self) -> None:
+        """Somebody has changed what the last answer says, and will look."""
+        self._last = None
+
     def look(self, state: State, planner: Planner) -> FleetStatus:
         """The fleet now, or as it was a moment ago."""
         now_ms = self._now_ms()
@@ -66,7 +71,11 @@ class FleetWatch:
             return last
         told = [self._with_jobs(state, one) for one in sorted(self._heard) if one in state.workers]
         self._last = FleetStatus(
-            leader=self._address, now_ms=now_ms, workers=tuple(told), queues=queues(state, planner)
+            leader=self._address,
+            now_ms=now_ms,
+            workers=tuple(told),
+            queues=queues(state, planner),
+            teams=teams(state, planner),
         )
         return self._last
 

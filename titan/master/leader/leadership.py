@@ -27,6 +27,7 @@ from titan.fsm.kernel.events import (
     AttemptAssigned,
     AttemptRevoked,
     LoanChanged,
+    TeamChanged,
     WorkerChanged,
     WorkerExpired,
 )
@@ -187,6 +188,8 @@ class Leadership:
                 self.sessions.tell_whether_to_leave(event.worker)
             elif isinstance(event, WorkerExpired) and self.leases is not None:
                 self.leases.forget(event.worker)
+            elif isinstance(event, TeamChanged):
+                self.fleet.outdate()
         if events:
             self.autoscaler.observe(events)
             self.planner.observe(events)

@@ -62,6 +62,8 @@ class TaskOptions(TypedDict, total=False):
     resources: Mapping[str, float]
     limits: Mapping[str, int]
     priority: int
+    concurrency: int | str | Mapping[str, Any] | Sequence[Any]
+    rate: Mapping[str, Any]
     delay: int
     affinity: bool
     trigger: str

@@ -61,6 +61,7 @@ class TitanJob:
     `on_oom="x2"`, or `{"memory_mb": "x2", "max": 64000}`: after it ran out of memory the retry gets more.
     `cache="7d"`: so long its result is used again while its inputs, arguments and code are the same.
     `preemptible`: it gives its place to a job with a higher priority, and runs again later.
+    `concurrency={"key": "db", "limit": 4}`, `rate={"openai": "60/m"}`: limits across runs.
 
     Raises `FileNotFoundError` for a file that is not there, `TypeError` for an unknown field and
     `InvalidSpec` for values that cannot be, or that ask for what this version does not run.
@@ -116,6 +117,8 @@ class TitanJob:
         on_oom: str | Mapping[str, Any] | None = None,
         preemptible: bool = False,
         cache: float | str = 0,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        rate: Mapping[str, Any] | None = None,
     ) -> None:
         self.id = job_id
         self.filename = filename
@@ -162,6 +165,7 @@ class TitanJob:
         self.parameters = parameters
         self.shell = shell
         self.on_oom, self.preemptible, self.cache = on_oom, preemptible, cache
+        self.concurrency, self.rate = concurrency, rate
         self._check_file()
         spec = self._read()
         before = None if isinstance(requirements, str | os.PathLike) else _kept(vars(self).values())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.spec import values
+from titan.spec import sharing, values
 from titan.spec.fields.field import (
     AMOUNT,
     EXPRESSION,
@@ -44,6 +44,21 @@ PLACING: Final[tuple[Field, ...]] = (
         values.flag,
         {"type": "boolean"},
         "It gives its place to a job with a higher priority that finds none, and runs again later.",
+    ),
+    Field(
+        "concurrency",
+        "concurrency",
+        sharing.read_concurrency,
+        sharing.CONCURRENCY_SCHEMA,
+        "How many jobs with one key run at once, across runs: a number, or {key, limit, on_limit}.",
+        verbatim=True,
+    ),
+    Field(
+        "rate",
+        "rates",
+        sharing.read_rates,
+        sharing.RATE_SCHEMA,
+        "How often jobs may start, across runs, by a name for each rate: {openai: 60/m}.",
     ),
     Field("delay", "delay_ms", *seconds(), "Seconds to wait once it is unblocked."),
     Field(

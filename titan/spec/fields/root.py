@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.spec import budgets, labels, notify, schedules, triggers, values
+from titan.spec import budgets, labels, notify, schedules, sharing, triggers, values
 from titan.spec.fields.field import INPUT, SCALAR_OR_NULL, Field
 
 ROOT_FIELDS: Final[tuple[Field, ...]] = (
@@ -71,6 +71,14 @@ ROOT_FIELDS: Final[tuple[Field, ...]] = (
         notify.read_notify,
         notify.SCHEMA,
         "Which channels are told when a run of it has failed, is late, or waits for a person.",
+    ),
+    Field(
+        "concurrency",
+        "concurrency",
+        sharing.read_concurrency,
+        sharing.CONCURRENCY_SCHEMA,
+        "How many runs with one key go on at once: a number, or {key, limit, on_limit}.",
+        verbatim=True,
     ),
     Field("defaults", "defaults", dict, {}, "Values for every job that does not set its own."),
     Field("jobs", "jobs", list, {}, "The jobs, in any order.", aliases=("tasks",)),

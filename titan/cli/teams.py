@@ -1,0 +1,135 @@
+"""`titan teams`: shares and quotas of namespaces, and who waits for what."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from titan.api.teams import Claimant, TeamView
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import json_option, masters_option
+from titan.errors import UserError
+from titan.spec.sharing import rate_words
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+@click.group(cls=Group)
+def teams() -> None:
+    """Share the cluster between namespaces: shares, quotas, and who waits for what."""
+
+
+@teams.command("list")
+@masters_option()
+@json_option()
+def list_teams(*, masters: ask.Masters, as_json: bool) -> None:
+    """List the teams, what they use, and what their jobs wait for."""
+    found = ask.run(masters, lambda client: client.list_teams())
+    if as_json:
+        output.print_json(msgspec.to_builtins(found))
+    else:
+        _print_teams(found)
+
+
+@teams.command("set")
+@click.argument("name")
+@click.option("--share", type=int, help="Its weight while several teams wait; 1 at first.")
+@click.option("--quota", "quotas", multiple=True, metavar="NAME=N,…",
+              help="The most it may use at once, in place of all earlier quotas; or none.")  # fmt: skip
+@masters_option()
+@json_option()
+def set_team(
+    *, name: str, share: int | None, quotas: tuple[str, ...], masters: ask.Masters, as_json: bool
+) -> None:
+    """Give the namespace NAME a share, quotas, or both.
+
+    \b
+    titan teams set research --share 2 --quota gpus=8,slots=64
+    titan teams set research --quota none
+    """
+    if share is None and not quotas:
+        raise UserError("say what to set", hint="--share 2, --quota gpus=8,slots=64")
+
+    async def work(client: AsyncClient) -> tuple[TeamView, set[str]]:
+        await client.set_team(name, share=share, quota=",".join(quotas) if quotas else None)
+        offered = {one for worker in await client.list_workers() for one in worker.resources}
+        return next(one for one in await client.list_teams() if one.name == name), offered
+
+    team, offered = ask.run(masters, work)
+    if as_json:
+        output.print_json(msgspec.to_builtins(team))
+        return
+    _print_teams([team])
+    for unknown in sorted(team.quota.keys() - offered - {"slots", "gpus", "cpus", "memory_mb"}):
+        output.say(
+            f"no worker offers {unknown}; the usual ones are slots, gpus, cpus and memory_mb"
+        )
+
+
+@teams.command()
+@click.argument("name")
+@masters_option()
+def remove(*, name: str, masters: ask.Masters) -> None:
+    """Take share and quotas away from the namespace NAME. Its runs stay."""
+    was_set = ask.run(masters, lambda client: client.remove_team(name))
+    output.say(
+        f"{name} has a share of 1 and no quota" if was_set else f"nothing was set for {name}"
+    )
+
+
+@teams.command()
+@masters_option()
+@json_option()
+def limits(*, masters: ask.Masters, as_json: bool) -> None:
+    """List the concurrency keys and rates that are in use in the namespace."""
+    found = ask.run(masters, lambda client: client.list_limits())
+    if as_json:
+        output.print_json(msgspec.to_builtins(found))
+        return
+    output.print_table(
+        ("key", "held", "by", "#waiting", "next"),
+        [
+            (
+                one.key,
+                f"{one.held}/{one.limit}",
+                _first(one.holders),
+                str(one.waiting),
+                _first(one.next),
+            )
+            for one in found.keys
+        ],
+        empty="no concurrency key is held",
+    )
+    output.print_table(
+        ("rate", "limit", "#spent"),
+        [(one.name, rate_words(one.limit, one.period_ms), str(one.spent)) for one in found.rates],
+        empty="no rate is in use",
+    )
+    if found.more:
+        output.say(f"and {found.more} more")
+
+
+def _first(named: Sequence[Claimant]) -> str:
+    return f"{named[0].run} {named[0].job}".strip() if named else "-"
+
+
+def _print_teams(found: Sequence[TeamView]) -> None:
+    rows = [(one.name, str(one.share), _use(one) or "-", _waiting(one) or "-") for one in found]
+    output.print_table(("team", "#share", "uses", "waiting"), rows, empty="no teams")
+
+
+def _use(team: TeamView) -> str:
+    most = {name: f"/{amount}" for name, amount in team.quota.items()}
+    names = sorted(team.used | team.quota)
+    return ", ".join(f"{team.used.get(name, 0)}{most.get(name, '')} {name}" for name in names)
+
+
+def _waiting(team: TeamView) -> str:
+    counts = (team.for_workers, team.for_quota, team.for_rates, team.for_keys)
+    pairs = zip(counts, ("workers", "its quota", "rates", "keys"), strict=True)
+    return ", ".join(f"{count} for {what}" for count, what in pairs if count)

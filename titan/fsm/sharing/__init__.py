@@ -1,0 +1,1 @@
+"""Sharing a cluster: quotas of teams, concurrency keys and rates. Turns are taken in `titan/sched`."""

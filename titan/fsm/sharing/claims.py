@@ -1,0 +1,241 @@
+"""Concurrency keys: who holds them, who waits, and who is next.
+
+A run claims its keys when it is submitted or revived, a job once nothing else keeps it from starting; both
+hold them until they end. Keys are taken one by one, the smallest limit first, then by name: with one order
+for all, claims on several keys neither deadlock nor starve. Ending whoever is over a limit reaches into
+another run, so it is left to a timer (`eviction.py`).
+"""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_left, insort
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from titan import limits
+from titan.api.states import JobState
+from titan.fsm.jobs.filling import filled_concurrency
+from titan.fsm.jobs.retry_policy import has_keys
+from titan.fsm.kernel import timers
+from titan.fsm.kernel.events import JobChanged, RunAdmitted
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.state.model import Job, Run, State, Timer
+from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, ConcurrencyKey, KeyClaim
+from titan.ids import JobId, RunId
+from titan.spec.model import Concurrency, JobSpec
+from titan.spec.operations import ExpressionError
+
+_TURNED_AWAY: Final = {"skip": JobState.SKIPPED, "cancel_newest": JobState.CANCELLED}
+
+
+def is_queued(state: State, run: RunId) -> bool:
+    """Whether nothing of the run may start because it lacks a key."""
+    claim = state.claimants.get((run, WHOLE_RUN))
+    return claim is not None and not claim.is_granted
+
+
+def lacks_keys(state: State, run: Run, job: Job) -> bool:
+    """Whether the job declares keys and does not hold them."""
+    claim = state.claimants.get((run.id, job.id))
+    return has_keys(job) if claim is None else claim.held < len(claim.limits)
+
+
+def claimant(claim: KeyClaim) -> str:
+    """Whose it is, in words."""
+    return f"job '{claim.job}' of run {claim.run}" if claim.job else f"run {claim.run}"
+
+
+# --- coming and going -----------------------------------------------------------------------------
+
+
+def claim_for_run(turn: Turn, run: Run, *, is_revived: bool = False) -> None:
+    """The run is live. One that somebody runs again waits its turn, whatever `on_limit` says."""
+    run.skipped = False
+    try:
+        wanted = filled_concurrency(run)
+    except ExpressionError as why:
+        _evict(turn, _open(turn.state, run, WHOLE_RUN, ()), to=JobState.FAILED, reason=str(why))
+        return
+    if is_revived:
+        wanted = tuple([msgspec.structs.replace(one, on_limit="queue") for one in wanted])
+    _arrive(turn, _open(turn.state, run, WHOLE_RUN, _in_order(wanted, default=run.name)))
+
+
+def claim_for_job(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
+    """Whether the job has the keys of its filled-in `spec`. If not, it is held, and asks again once it
+    has."""
+    claim = turn.state.claimants.get((run.id, job.id))
+    if claim is None:
+        wanted = _in_order(spec.concurrency, default=_own_key(run, spec))
+        claim = _open(turn.state, run, job.id, wanted)
+        _arrive(turn, claim)
+    if not claim.is_granted:
+        job.not_before_ms = UNTIL_GRANTED_MS
+        turn.events.append(JobChanged(run.id, job.id, job.state))
+    return claim.is_granted
+
+
+def release(turn: Turn, run: RunId, job: JobId = WHOLE_RUN) -> None:
+    """Give back the keys, or the place in a line; no effect without a claim."""
+    state = turn.state
+    claim = state.claimants.pop((run, job), None)
+    if claim is None:
+        return
+    del state.key_claims[claim.number]
+    if not claim.evicted_ms:
+        _stop_wanting(state, claim)
+    held = [_key(state, claim, one) for one in claim.limits[: claim.held]]
+    for key in held:
+        _remove(key.holders, claim.number)
+    for key in reversed(held):  # who waits for a later key goes before those who come to it now
+        _hand_on(turn, key)
+    _forget_unused(state, claim)
+
+
+def _own_key(run: Run, spec: JobSpec) -> str:
+    """Of a job that names none. All calls of a function share one, as do the instances of a job."""
+    if spec.call is not None:
+        return f"{spec.call.module}.{spec.call.name}"
+    return f"{run.name}/{spec.instance_of or spec.id}"
+
+
+def _in_order(wanted: Sequence[Concurrency], *, default: str) -> tuple[Concurrency, ...]:
+    """Each key once, with its smallest limit, in the order in which all claims take keys."""
+    named = [one if one.key else msgspec.structs.replace(one, key=default) for one in wanted]
+    found: dict[str, Concurrency] = {}
+    for one in sorted(named, key=lambda one: (one.limit, one.key)):
+        found.setdefault(one.key, one)
+    return tuple(found.values())
+
+
+def _open(state: State, run: Run, job: JobId, wanted: tuple[Concurrency, ...]) -> KeyClaim:
+    number = next(reversed(state.key_claims), 0) + 1
+    claim = KeyClaim(number=number, namespace=run.namespace, run=run.id, job=job, limits=wanted)
+    state.key_claims[number] = state.claimants[run.id, job] = claim
+    for one in wanted:
+        _key(state, claim, one).wanting.append(number)
+    return claim
+
+
+def _arrive(turn: Turn, claim: KeyClaim) -> None:
+    """Do what `on_limit` says. A claim that is turned away displaces nobody."""
+    state = turn.state
+    if len(state.key_claims) > limits.KEY_CLAIMS_MAX:
+        reason = f"concurrency: {limits.KEY_CLAIMS_MAX} runs and jobs hold keys or wait for them"
+        _evict(turn, claim, to=JobState.FAILED, reason=reason)
+        return
+    for one in claim.limits:
+        wanting = _key(state, claim, one).wanting
+        if one.on_limit in _TURNED_AWAY and len(wanting) > one.limit:
+            first = claimant(state.key_claims[wanting[0]])
+            reason = (
+                f"concurrency key '{one.key}' is at its limit of {one.limit}: {first} came first"
+            )
+            _evict(turn, claim, to=_TURNED_AWAY[one.on_limit], reason=reason)
+            return
+    for one in claim.limits:
+        if one.on_limit == "cancel_oldest":
+            reason = f"{claimant(claim)} has taken its place at concurrency key '{one.key}'"
+            for number in _key(state, claim, one).wanting[: -one.limit]:
+                _evict(turn, state.key_claims[number], to=JobState.CANCELLED, reason=reason)
+    _take_keys(state, claim)
+
+
+def _evict(turn: Turn, claim: KeyClaim, *, to: JobState, reason: str) -> None:
+    """Its run or job is to end. It keeps what it holds until then, and gets nothing more."""
+    state = turn.state
+    _stop_wanting(state, claim)
+    _forget_unused(state, claim)
+    claim.evicted_ms, claim.ends_as, claim.reason = turn.at.now_ms, to, reason
+    timers.set_timer(state, timers.EVICT, claim.run, claim.job, due_ms=claim.evicted_ms)
+
+
+# --- keys change hands ----------------------------------------------------------------------------
+
+
+def _take_keys(state: State, claim: KeyClaim) -> None:
+    """Take keys as long as they are free, and stand in line for the first that is not."""
+    for one in claim.limits[claim.held :]:
+        key = _key(state, claim, one)
+        if len(key.holders) >= one.limit:
+            insort(key.lines.setdefault(one.limit, []), claim.number)
+            return
+        insort(key.holders, claim.number)
+        claim.held += 1
+
+
+def _hand_on(turn: Turn, key: ConcurrencyKey) -> None:
+    """Give the key to the oldest claims whose limit lets them have it."""
+    while firsts := [
+        (line[0], most) for most, line in key.lines.items() if len(key.holders) < most
+    ]:
+        number, most = min(firsts)
+        _leave_line(key, most, number)
+        claim = turn.state.key_claims[number]
+        _take_keys(turn.state, claim)
+        if claim.is_granted:
+            _wake(turn, claim)
+
+
+def _wake(turn: Turn, claim: KeyClaim) -> None:
+    state = turn.state
+    if claim.job:
+        state.runs[claim.run].jobs[claim.job].not_before_ms = turn.at.now_ms
+        timers.set_timer(state, timers.ASK, claim.run, claim.job, due_ms=turn.at.now_ms)
+        return
+    for row in claim.parked:
+        heapq.heappush(state.timers, Timer(*row))
+    claim.parked = []
+    turn.events.append(RunAdmitted(claim.run))
+
+
+# --- the index ------------------------------------------------------------------------------------
+
+
+def _key(state: State, claim: KeyClaim, limit: Concurrency) -> ConcurrencyKey:
+    return state.concurrency_keys.setdefault((claim.namespace, limit.key), ConcurrencyKey())
+
+
+def _stop_wanting(state: State, claim: KeyClaim) -> None:
+    for one in claim.limits:
+        key = _key(state, claim, one)
+        _remove(key.wanting, claim.number)
+        if one.limit in key.lines:
+            _leave_line(key, one.limit, claim.number)
+
+
+def _leave_line(key: ConcurrencyKey, limit: int, number: int) -> None:
+    _remove(key.lines[limit], number)
+    if not key.lines[limit]:
+        del key.lines[limit]
+
+
+def _remove(numbers: list[int], number: int) -> None:
+    place = bisect_left(numbers, number)
+    if place < len(numbers) and numbers[place] == number:
+        del numbers[place]
+
+
+def _forget_unused(state: State, claim: KeyClaim) -> None:
+    for one in claim.limits:
+        key = _key(state, claim, one)
+        if not key.holders and not key.wanting:
+            del state.concurrency_keys[claim.namespace, one.key]
+
+
+def rebuild(state: State) -> None:
+    """Derive the indexes from the claims."""
+    state.claimants, state.concurrency_keys = {}, {}
+    for number, claim in state.key_claims.items():
+        state.claimants[claim.run, claim.job] = claim
+        for one in claim.limits[: claim.held]:
+            _key(state, claim, one).holders.append(number)
+        if claim.evicted_ms:
+            continue
+        for one in claim.limits:
+            _key(state, claim, one).wanting.append(number)
+        for one in claim.limits[claim.held : claim.held + 1]:
+            _key(state, claim, one).lines.setdefault(one.limit, []).append(number)

@@ -1,0 +1,85 @@
+"""Quotas: what the attempts of a team take together, and whether one more fits."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from titan.fsm.state.model import Attempt, Demand, Job, Run, State
+from titan.fsm.state.sharing import Team
+from titan.spec.sharing import counted, written_amounts
+
+
+def has_quota(state: State, namespace: str) -> bool:
+    """Whether anything of the namespace is bounded."""
+    team = state.teams.get(namespace)
+    return team is not None and bool(team.quota)
+
+
+def lacking(team: Team, demand: Demand, *, beside: Mapping[str, int] | None = None) -> str:
+    """The resource of which the quota has too little left, `beside` what is about to be taken; ""
+    when the demand fits."""
+    for name, amount in counted(demand.resources).items():
+        taken = team.used.get(name, 0) + (beside.get(name, 0) if beside else 0)
+        if name in team.quota and taken + amount > team.quota[name]:
+            return name
+    return ""
+
+
+def why_not(state: State, run: Run, job: Job) -> str:
+    """Why the quota of its team keeps the job from starting; "" when it does not."""
+    team = state.teams.get(run.namespace)
+    name = lacking(team, job.demand) if team is not None and team.quota else ""
+    if team is None or not name:
+        return ""
+    amounts = team.quota[name], team.used.get(name, 0), counted(job.demand.resources)[name]
+    (unit, most), (_, used), (_, needed) = (written_amounts({name: n}).popitem() for n in amounts)
+    if needed > most:
+        return f"it needs {needed} {unit}, and the quota of {run.namespace} is {most}"
+    if used == most:
+        return f"{run.namespace} has its {most} {unit}"
+    return f"{run.namespace} has {used} of its {most} {unit}, and it needs {needed}"
+
+
+def fits_again(state: State, attempt: Attempt) -> bool:
+    """Whether an attempt may take back what it has lent. One whose quota was lowered below its own needs
+    goes on when no other attempt of its team uses that resource."""
+    run = state.runs[attempt.run]
+    team = state.teams.get(run.namespace)
+    return team is None or all(
+        team.used[name] + amount <= team.quota[name]
+        for name, amount in counted(run.jobs[attempt.job].demand.resources).items()
+        if name in team.quota and name in team.used
+    )
+
+
+def count(state: State, attempt: Attempt, *, sign: int) -> None:
+    """The attempt takes its resources (1), or gives them back or lends them (-1)."""
+    run = state.runs[attempt.run]
+    team = state.teams.get(run.namespace)
+    if team is not None and team.quota:
+        add(team.used, run.jobs[attempt.job].demand, sign=sign)
+
+
+def add(used: dict[str, int], demand: Demand, *, sign: int = 1) -> None:
+    """Add a demand to amounts, or take it off them; no zeroes stay."""
+    for name, amount in counted(demand.resources).items():
+        used[name] = used.get(name, 0) + sign * amount
+        if not used[name]:
+            del used[name]
+
+
+def in_use(state: State) -> dict[str, dict[str, int]]:
+    """What each namespace takes now, counted afresh from the attempts."""
+    found: dict[str, dict[str, int]] = {}
+    for attempt in state.attempts.values():
+        run = state.runs[attempt.run]
+        if attempt.lent is None:
+            add(found.setdefault(run.namespace, {}), run.jobs[attempt.job].demand)
+    return found
+
+
+def rebuild(state: State) -> None:
+    """Derive what teams use from the attempts."""
+    used = in_use(state) if state.teams else {}
+    for name, team in state.teams.items():
+        team.used = used.get(name, {}) if team.quota else {}

@@ -1,0 +1,137 @@
+"""Rates: a sliding window for each, so that no period, wherever it begins, holds more than the limit.
+
+An attempt pays when it is assigned; a task tells by `Spend` what it has really used. Payments that are
+close together share a row, with the time of the last: that bounds a window and errs on the side of waiting.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from titan import limits
+from titan.fsm.jobs.filling import filled_spec
+from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.kernel import timers
+from titan.fsm.kernel.events import RateRefunded
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.state.model import Attempt, Job, Run, State
+from titan.fsm.state.sharing import RateWindow, WindowId
+from titan.spec.operations import ExpressionError
+from titan.spec.sharing import rate_words, units_of
+
+RATED: Final = b"\xa5rates"  # in the `spec` of a job that has some, as msgpack spells it
+
+
+class Cost(NamedTuple):
+    """What one start of a job takes of one rate."""
+
+    window: WindowId
+    limit: int
+    units: int
+
+
+def costs_of(state: State, run: Run, job: Job) -> list[Cost]:
+    """What the job pays as it starts."""
+    if RATED not in job.spec:
+        return []
+    try:
+        spec = filled_spec(state, run, decode_spec(job))
+    except ExpressionError:
+        return []  # a value has gone: the attempt fails before a worker hears of it
+    return [
+        Cost((run.namespace, one.name, one.period_ms), one.limit, units_of(one))
+        for one in spec.rates
+    ]
+
+
+def recent(state: State, window: WindowId, *, now_ms: int) -> list[tuple[int, int]]:
+    """The payments that still count."""
+    known = state.rates.get(window)
+    return [row for row in known.spent if row[0] + window[2] > now_ms] if known else []
+
+
+def free_at_ms(state: State, cost: Cost, *, now_ms: int, beside: int = 0) -> int:
+    """When it can be paid, `beside` units that are about to be; 0 when it can now. A job that pays
+    only afterwards needs one unit to be left."""
+    if cost.window not in state.rates and len(state.rates) >= limits.RATES_MAX:
+        return now_ms + limits.RATES_FULL_WAIT_MS
+    room = cost.limit - max(cost.units, 1) - beside
+    if room < 0:
+        return now_ms + cost.window[2]
+    for at_ms, units in reversed(recent(state, cost.window, now_ms=now_ms)):
+        room -= units
+        if room < 0:
+            return at_ms + cost.window[2]
+    return 0
+
+
+def why_not(state: State, costs: list[Cost], *, now_ms: int) -> str:
+    """Why they cannot be paid now; "" when they can."""
+    for cost in costs:
+        if free_at_ms(state, cost, now_ms=now_ms):
+            _, name, period_ms = cost.window
+            if cost.window not in state.rates:
+                return f"{limits.RATES_MAX} other rates are in use, as many as there may be"
+            return f"rate '{name}' of {rate_words(cost.limit, period_ms)} is used up"
+    return ""
+
+
+def pay(turn: Turn, cost: Cost) -> None:
+    """Note the units as spent now."""
+    state, now_ms = turn.state, turn.at.now_ms
+    rows, units = recent(state, cost.window, now_ms=now_ms), cost.units
+    step_ms = -(-cost.window[2] // limits.RATE_ROWS_MAX)
+    if units and rows and rows[-1][0] // step_ms == now_ms // step_ms:
+        units = min(units + rows.pop()[1], limits.BUDGET_AMOUNT_MAX)
+    window = state.rates.setdefault(cost.window, RateWindow(limit=cost.limit))
+    window.limit, window.spent = cost.limit, [*rows, (now_ms, units)] if units else rows
+    if not window.due_ms:
+        _look_again(state, cost.window, after_ms=now_ms)
+
+
+def spend(turn: Turn, attempt: Attempt, *, name: str, units: int) -> None:
+    """A task has used so many units, first of those that its start has paid. The rest may be over the
+    limit: later jobs wait for that."""
+    run = turn.state.runs[attempt.run]
+    for cost in costs_of(turn.state, run, run.jobs[attempt.job]):
+        if cost.window[1] == name:
+            left = attempt.prepaid.get(name, cost.units) - units
+            attempt.prepaid[name] = max(0, left)
+            if left < 0:
+                pay(turn, cost._replace(units=-left))
+
+
+def settle(turn: Turn, attempt: Attempt) -> None:
+    """A task that has told what it used has ended by itself: it gets back what it has paid too much."""
+    run = turn.state.runs[attempt.run]
+    for cost in costs_of(turn.state, run, run.jobs[attempt.job]):
+        if left := attempt.prepaid.get(cost.window[1]):
+            _refund(turn, cost.window, left, since_ms=attempt.assigned_ms)
+
+
+def _refund(turn: Turn, window: WindowId, units: int, *, since_ms: int) -> None:
+    """Take units off the oldest payments that can be this attempt's. One that is older than the period
+    gets nothing: what it paid may have left the window, and the rest be others'."""
+    known = turn.state.rates.get(window)
+    if known is None or since_ms + window[2] <= turn.at.now_ms:
+        return
+    for place, (at_ms, spent) in enumerate(known.spent):
+        if at_ms >= since_ms:
+            back = min(units, spent)
+            known.spent[place] = (at_ms, spent - back)
+            units -= back
+    turn.events.append(RateRefunded(*window))
+
+
+def expire(turn: Turn, key: tuple[str, ...]) -> None:
+    """The timer of a window: it goes once nothing in it counts."""
+    window = (key[0], key[1], int(key[2]))
+    if rows := recent(turn.state, window, now_ms=turn.at.now_ms):
+        _look_again(turn.state, window, after_ms=rows[-1][0])
+    else:
+        del turn.state.rates[window]
+
+
+def _look_again(state: State, window: WindowId, *, after_ms: int) -> None:
+    due_ms = state.rates[window].due_ms = after_ms + window[2]
+    timers.set_timer(state, timers.RATE, *map(str, window), due_ms=due_ms)

@@ -1,0 +1,49 @@
+"""Teams: what the commands of `titan/api/teams.py` do."""
+
+from __future__ import annotations
+
+from titan import limits
+from titan.api.teams import RemoveTeam, SetTeam
+from titan.fsm.kernel.events import TeamChanged
+from titan.fsm.kernel.handlers import Stamp, handles
+from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.sharing import quotas
+from titan.fsm.state.model import State
+from titan.fsm.state.sharing import Team
+from titan.spec.namespaces import why_not_namespace
+
+
+@handles(SetTeam)
+def set_team(state: State, cmd: SetTeam, _: Stamp) -> Outcome:
+    """Give a namespace a share or quotas. What runs beyond a lowered quota goes on."""
+    if problem := _why_not(cmd):
+        return Rejected("invalid", problem)
+    if cmd.name not in state.teams and len(state.teams) >= limits.TEAMS_MAX:
+        return Rejected("limit", f"there are {limits.TEAMS_MAX} teams; remove some")
+    team = state.teams.setdefault(cmd.name, Team())
+    if cmd.share is not None:
+        team.share = cmd.share
+    if cmd.quota is not None:
+        team.quota = cmd.quota
+        quotas.rebuild(state)
+    return Applied(True, (TeamChanged(cmd.name),))
+
+
+def _why_not(cmd: SetTeam) -> str:
+    if cmd.share is not None and not 1 <= cmd.share <= limits.SHARE_MAX:
+        return f"a share is 1 to {limits.SHARE_MAX}, not {cmd.share}"
+    quota = cmd.quota or {}
+    if len(quota) > limits.QUOTAS_PER_TEAM_MAX:
+        return f"a team has at most {limits.QUOTAS_PER_TEAM_MAX} quotas"
+    for name, amount in quota.items():
+        if not 1 <= len(name) <= limits.NAME_CHARS_MAX or amount < 0:
+            return "a quota names a resource and is not negative"
+    return why_not_namespace(cmd.name)
+
+
+@handles(RemoveTeam)
+def remove_team(state: State, cmd: RemoveTeam, _: Stamp) -> Outcome:
+    """Back to a share of 1 and no quota."""
+    if state.teams.pop(cmd.name, None) is None:
+        return Applied(False)
+    return Applied(True, (TeamChanged(cmd.name),))

@@ -1,0 +1,53 @@
+"""Teams over HTTP: shares, quotas, and the limits that are in use."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
+from titan.master.http.api import Api
+from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.runs import ReadQuery
+from titan.master.http.schedules import Effect
+from titan.wire.messages import AskFleet
+
+
+class TeamOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What is left out stays. `quota`: all of them, as `{"gpus": 8}` or `"gpus=8,slots=64"`."""
+
+    share: int | str | None = None
+    quota: dict[str, float] | str | None = None
+
+
+async def list_teams(api: Api, call: Call) -> Page[TeamView]:
+    """The leader is asked: only it knows what waits."""
+    return Page(list((await api.gateway.fleet(AskFleet(), forwarded=False)).teams))
+
+
+async def set_team(api: Api, call: Call) -> Effect:
+    """What runs beyond a lowered quota goes on."""
+    command = team_command(call.path["team"], share=call.body.share, quota=call.body.quota)
+    done = await api.write(command, key=call.idempotency_key)
+    return Effect(done.index, bool(done.value))
+
+
+async def remove_team(api: Api, call: Call) -> Effect:
+    """Back to a share of 1 and no quota."""
+    done = await api.write(RemoveTeam(name=call.path["team"]), key=call.idempotency_key)
+    return Effect(done.index, bool(done.value))
+
+
+async def list_limits(api: Api, call: Call) -> LimitsView:
+    """Of the namespace."""
+    found: LimitsView = api.read(ListLimits())
+    return found
+
+
+ENDPOINTS: Final = (
+    Endpoint("GET", "/api/v1/teams", list_teams, "Teams, their use and what waits", Page[TeamView]),
+    Endpoint("PUT", "/api/v1/teams/{team}", set_team, "Set share and quotas", Effect, body=TeamOrder),
+    Endpoint("DELETE", "/api/v1/teams/{team}", remove_team, "Remove share and quotas", Effect),
+    Endpoint("GET", "/api/v1/limits", list_limits, "Concurrency keys and rates", LimitsView, ReadQuery),
+)  # fmt: skip

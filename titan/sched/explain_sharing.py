@@ -1,0 +1,170 @@
+"""The part of `titan why` about sharing a cluster: keys, quotas, rates, and whose turn it is."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+import msgspec
+
+from titan.fsm.sharing import quotas, rates
+from titan.fsm.sharing.claims import claimant
+from titan.fsm.sharing.waiting import KeyWait, key_wait
+from titan.fsm.state.model import Attempt, Demand, Job, Run, State
+from titan.fsm.state.sharing import KeyClaim
+from titan.sched.explain_types import Remedy, Why
+from titan.sched.outlook import Outlook, first_free_ms, left_ms, turn_words
+from titan.sched.planner import Planner
+from titan.sched.priority_line import ReadyJob
+from titan.sched.queue import Lane
+from titan.spec.sharing import counted
+
+_RUNS_COMPARED_MAX: Final = 1000  # that ended last, to learn how long one of a pipeline takes
+
+
+class Sharing:
+    """Answers about one job, at one moment."""
+
+    def __init__(self, state: State, planner: Planner, run: Run, job: Job, *, now_ms: int) -> None:
+        self._state, self._planner = state, planner
+        self._run, self._job = run, job
+        self._now_ms = now_ms
+        self._outlook = Outlook(state, planner, now_ms=now_ms)
+
+    def limited(self) -> Why | None:
+        """The key, quota or rate that the job waits for; None when there is none."""
+        state, run, job = self._state, self._run, self._job
+        if wait := key_wait(state, run, job):
+            return self._key(wait)
+        queued = self._planner.queue.find(job.seq)
+        if queued is None:
+            return None
+        if text := quotas.why_not(state, run, job):
+            return self._quota(queued[0], text)
+        for cost in rates.costs_of(state, run, job):
+            text = rates.why_not(state, [cost], now_ms=self._now_ms)
+            if text or queued[1].limit == cost.window:
+                return self._rate(queued[0], cost, text or f"it waits for rate '{cost.window[1]}'")
+        return None
+
+    def with_turn(self, why: Why, entry: ReadyJob, lane: Lane) -> Why:
+        """An answer about busy workers, with the job's turn among those who want the same ones."""
+        fleet, queue = self._planner.fleet, self._planner.queue
+        workers = fleet.pool(lane.need.shape).members.keys()
+        scarce = lane.need.shape[1] if why.code == "resources" else ("slots",)
+        lanes = [
+            other
+            for other in queue.lanes.values()
+            if any(map(other.need.demand.of, scarce))
+            and not workers.isdisjoint(fleet.pool(other.need.shape).members)
+        ]
+        ahead = self._outlook.ahead_of(entry, queue.jobs_in(lanes))
+        running = [
+            one
+            for one, has in self._running()
+            if one.worker in workers and any(map(has.of, scarce))
+        ]
+        start_ms = self._outlook.start_ms(ahead, running=running)
+        text = "; ".join(filter(None, (why.text, self._share(), turn_words(len(ahead), start_ms))))
+        return msgspec.structs.replace(why, text=text, ahead=len(ahead), starts_in_ms=start_ms)
+
+    def _share(self) -> str:
+        turns, name = self._planner.queue.turns, self._run.namespace
+        if turns is None or len(turns.root.waiting) < 2:
+            return ""
+        team = turns.team_of(self._run.id)
+        shares = sum(one.share for one in turns.root.waiting)
+        slots = sum(one.slots for one in turns.root.children.values())
+        return (
+            f"{name} has {team.slots} of {slots} busy slots, by a share of {team.share} in {shares}"
+        )
+
+    def _quota(self, entry: ReadyJob, text: str) -> Why:
+        state, queue, name = self._state, self._planner.queue, self._run.namespace
+        scarce = quotas.lacking(state.teams[name], self._job.demand)
+        raised = f"a larger quota (titan teams set {name} --quota …)"
+        if counted(self._job.demand.resources)[scarce] > state.teams[name].quota[scarce]:
+            return self._answer("quota", text, Remedy(kind="quota", text=raised))
+        lanes = [*queue.lanes.values(), *queue.throttled.get(name, {}).values()]
+        jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))
+        own = {run.id for run in state.runs.values() if run.namespace == name}
+        ahead = self._outlook.ahead_of(entry, (one for one in jobs if one.run in own))
+        running = [
+            one
+            for one, has in self._running()
+            if one.run in own and scarce in counted(has.resources)
+        ]
+        change = Remedy(kind="quota", text=f"the end of jobs of {name}, or {raised}")
+        turn = len(ahead), self._outlook.start_ms(ahead, running=running)
+        return self._answer("quota", f"{text}; {turn_words(*turn)}", change, turn=turn)
+
+    def _rate(self, entry: ReadyJob, cost: rates.Cost, text: str) -> Why:
+        queue, now_ms, units = self._planner.queue, self._now_ms, max(1, cost.units)
+        waiting = queue.jobs_in(queue.throttled.get(cost.window, {}).values())
+        ahead = len(self._outlook.ahead_of(entry, waiting))
+        periods, rest = divmod(ahead, cost.limit // units)
+        free_ms = rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=rest * units)
+        turn = ahead, max(0, free_ms - now_ms) + periods * cost.window[2]
+        change = Remedy(kind="time", text="time, or a higher rate", after_ms=turn[1])
+        return self._answer("rate", f"{text}; {turn_words(*turn)}", change, turn=turn)
+
+    def _key(self, wait: KeyWait) -> Why:
+        if wait.holder is None:
+            return self._answer("concurrency", wait.text, Remedy(kind="nothing"))
+        text = f"{'it' if wait.claim.job else 'its run'} {wait.text}"
+        change = Remedy(kind="key", text=f"the end of {claimant(wait.holder)}")
+        if wait.is_held_above:
+            text += (
+                "; a parent keeps its keys while it waits, so each may wait for the other for ever"
+            )
+            change = Remedy(kind="key", text="another key for the child, or a higher limit")
+            return self._answer("concurrency", text, change)
+        turn = wait.ahead, self._key_free_ms(wait)
+        words = turn_words(*turn, noun="job" if wait.claim.job else "run")
+        return self._answer("concurrency", f"{text}; {words}", change, turn=turn)
+
+    def _key_free_ms(self, wait: KeyWait) -> int:
+        state, claim = self._state, wait.claim
+        each_ms = self._outlook.typical_ms(claim.run) if claim.job else self._typical_run_ms()
+        key = state.concurrency_keys[claim.namespace, claim.limits[claim.held].key]
+        holders = (state.key_claims[number] for number in key.holders)
+        places = [left_ms(each_ms, age_ms=self._age_ms(one)) for one in holders] if each_ms else []
+        return first_free_ms(places, ahead=wait.ahead, each_ms=each_ms)
+
+    def _age_ms(self, claim: KeyClaim) -> int:
+        run = self._state.runs[claim.run]
+        started_ms = run.jobs[claim.job].started_ms if claim.job else run.started_ms
+        return self._now_ms - started_ms if started_ms else 0
+
+    def _typical_run_ms(self) -> float:
+        state, mine = self._state, (self._run.namespace, self._run.name)
+        ended = (state.runs[one] for one in islice(reversed(state.over), _RUNS_COMPARED_MAX))
+        took = [
+            run.ended_ms - run.started_ms
+            for run in ended
+            if (run.namespace, run.name) == mine and run.started_ms and not run.cancelled
+        ]
+        return sum(took) / max(1, len(took))
+
+    def _running(self) -> list[tuple[Attempt, Demand]]:
+        """Attempts that will make room: no services, and none that has lent its slot."""
+        runs = self._state.runs
+        return [
+            (one, runs[one.run].jobs[one.job].demand)
+            for one in self._state.attempts.values()
+            if one.lent is None and one.job not in runs[one.run].services
+        ]
+
+    def _answer(
+        self, code: str, text: str, change: Remedy, *, turn: tuple[int, int] = (0, 0)
+    ) -> Why:
+        return Why(
+            run=self._run.id,
+            job=self._job.id,
+            state=self._job.state.value,
+            code=code,
+            text=text,
+            change=change,
+            ahead=turn[0],
+            starts_in_ms=turn[1],
+        )

@@ -1,0 +1,254 @@
+"""`concurrency`, `rate` and quotas as people write them, and the way back. See `docs/sharing.md`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from titan import limits
+from titan.spec import values
+from titan.spec.durations import in_words, seconds_in
+from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE
+from titan.spec.model import ON_LIMIT, Concurrency, Rate
+from titan.spec.problems import did_you_mean
+
+_RATE: Final = re.compile(r"\s*([^/\s]+)\s*(?:/|\sper\s)\s*(\S.*)")
+_NO_KEYS: Final = ("true", "false", "yes", "no", "on", "off", "none", "unlimited")  # by themselves
+_PERIODS: Final = {1000: "s", 60_000: "m", 3_600_000: "h", limits.DAY_MS: "d"}
+_PERIOD: Final = (
+    f"a period is {in_words(limits.RATE_PERIOD_MS_MIN)} to {in_words(limits.RATE_PERIOD_MS_MAX)}"
+)
+_IN_THOUSANDTHS: Final = {MILLI: GPUS, "cpu_milli": "cpus"}
+_LIMIT: Final[Mapping[str, Any]] = {
+    "type": ["object", "integer", "string"],
+    "properties": {
+        "key": {"type": ["string", "number"]},
+        "limit": {"type": "integer", "minimum": 1},
+        "on_limit": {"enum": list(ON_LIMIT)},
+    },
+    "additionalProperties": False,
+}
+CONCURRENCY_SCHEMA: Final[Mapping[str, Any]] = {
+    "anyOf": [_LIMIT, {"type": "array", "items": _LIMIT}]
+}
+RATE_SCHEMA: Final[Mapping[str, Any]] = {
+    "type": "object",
+    "additionalProperties": {
+        "type": ["string", "object"],
+        "properties": {"limit": {"type": "string"}, "units": {"type": ["integer", "string"]}},
+        "required": ["limit"],
+        "additionalProperties": False,
+    },
+}
+
+
+def _only(given: Mapping[Any, Any], names: Sequence[str]) -> None:
+    for name in given:
+        if name not in names:
+            shown = str(name)[:50]
+            raise ValueError(f"has {', '.join(names)}, not {shown!r}{did_you_mean(shown, names)}")
+
+
+def _count(field: str, value: object, *, low: int, high: int = limits.LIMIT_MAX) -> int:
+    try:
+        return values.whole(value, low=low, high=high)
+    except ValueError as why:
+        raise ValueError(f"{field} {why}") from None
+
+
+# --- concurrency ----------------------------------------------------------------------------------
+
+
+def read_concurrency(value: object) -> tuple[Concurrency, ...]:
+    """A number, a key, `{key, limit, on_limit}`, or a list of those. Raises `ValueError`."""
+    found = tuple(map(_one_limit, value if isinstance(value, list | tuple) else [value]))
+    if problem := why_not_concurrency(found):
+        raise ValueError(problem)
+    return found
+
+
+def _one_limit(value: object) -> Concurrency:
+    if not isinstance(value, Mapping):
+        is_key = (
+            isinstance(value, str)
+            and values.number(value) is None
+            and value.lower() not in _NO_KEYS
+        )
+        value = {"key" if is_key else "limit": value}
+    _only(value, Concurrency.__struct_fields__)
+    key = value.get("key", "")
+    if not isinstance(key, str | int | float):
+        raise ValueError(f"key must be text, not {values.kind_of(key)}")
+    try:
+        on_limit = values.choice(value.get("on_limit", "queue"), ON_LIMIT)
+    except ValueError as why:
+        raise ValueError(f"on_limit: {why}") from None
+    limit = _count("limit", value.get("limit", 1), low=1)
+    return Concurrency(key=values.text_of(key), limit=limit, on_limit=on_limit)
+
+
+def why_not_concurrency(declared: Sequence[Concurrency]) -> str:
+    """What is wrong with these limits; "" when nothing is."""
+    if len(declared) > limits.LIMITS_EACH_MAX:
+        return f"has at most {limits.LIMITS_EACH_MAX} keys"
+    for one in declared:
+        if len(one.key) > limits.LIMIT_KEY_CHARS_MAX:
+            return f"a key has at most {limits.LIMIT_KEY_CHARS_MAX} characters"
+        if not 1 <= one.limit <= limits.LIMIT_MAX:
+            return f"a limit is 1 to {limits.LIMIT_MAX}"
+        if one.on_limit not in ON_LIMIT:
+            return f"on_limit is one of {', '.join(ON_LIMIT)}"
+    return ""
+
+
+def written_concurrency(declared: Sequence[Concurrency]) -> Any:
+    """What `read_concurrency` reads as these."""
+    found = [
+        ({"key": one.key} if one.key else {})
+        | {"limit": one.limit}
+        | ({"on_limit": one.on_limit} if one.on_limit != "queue" else {})
+        for one in declared
+    ]
+    return found[0] if len(found) == 1 else found
+
+
+# --- rates ----------------------------------------------------------------------------------------
+
+
+def read_rates(value: object) -> tuple[Rate, ...]:
+    """`{openai: 60/m, tokens: {limit: 90000/m, units: 1200}}`. Raises `ValueError`."""
+    if not isinstance(value, Mapping):
+        raise ValueError("must be a mapping of names to rates, such as {openai: 60/m}")
+    found = []
+    for name, given in value.items():
+        try:
+            found.append(_one_rate(str(name), given))
+        except ValueError as why:
+            raise ValueError(f"{str(name)[:50]}: {why}") from None
+    if problem := why_not_rates(found):
+        raise ValueError(problem)
+    return tuple(found)
+
+
+def _one_rate(name: str, value: object) -> Rate:
+    given = value if isinstance(value, Mapping) else {"limit": value}
+    _only(given, ("limit", "units"))
+    text = str(given.get("limit", ""))[:100]
+    parts = _RATE.fullmatch(text)
+    period_s = parts and seconds_in(f"1{parts[2]}" if parts[2][0].isalpha() else parts[2])
+    if not parts or not period_s:
+        raise ValueError(f"{text!r} is no rate; write 60/m, 5/s or 1000/12h")
+    if not 0 < period_s * 1000 <= limits.RATE_PERIOD_MS_MAX:
+        raise ValueError(_PERIOD)
+    units = given.get("units", 1)
+    return Rate(
+        name=name,
+        limit=_count("limit", parts[1], low=1),
+        period_ms=round(period_s * 1000),
+        units=str(units if values.is_expression(units) else _count("units", units, low=0)),
+    )
+
+
+def why_not_rates(declared: Sequence[Rate], *, is_filled: bool = False) -> str:
+    """What is wrong with these rates; "" when nothing is. `is_filled`: no expression is left in them."""
+    if len(declared) > limits.LIMITS_EACH_MAX:
+        return f"has at most {limits.LIMITS_EACH_MAX} rates"
+    if len({one.name for one in declared}) < len(declared):
+        return "names a rate twice"
+    for one in declared:
+        if not 1 <= len(one.name) <= limits.LIMIT_KEY_CHARS_MAX:
+            return f"a name has 1 to {limits.LIMIT_KEY_CHARS_MAX} characters"
+        if problem := _why_not_rate(one, is_filled=is_filled):
+            return f"{one.name}: {problem}"
+    return ""
+
+
+def _why_not_rate(rate: Rate, *, is_filled: bool) -> str:
+    if not 1 <= rate.limit <= limits.LIMIT_MAX:
+        return f"a limit is 1 to {limits.LIMIT_MAX}"
+    if not limits.RATE_PERIOD_MS_MIN <= rate.period_ms <= limits.RATE_PERIOD_MS_MAX:
+        return _PERIOD
+    if is_filled or not values.is_expression(rate.units):
+        try:
+            units_of(rate)
+        except ValueError as why:
+            return str(why)
+    return ""
+
+
+def units_of(rate: Rate) -> int:
+    """What a start costs. Raises `ValueError`, also for more than would ever fit."""
+    return _count("units", rate.units, low=0, high=rate.limit)
+
+
+def rate_words(limit: int, period_ms: int) -> str:
+    """`60/m`."""
+    return f"{limit}/{_PERIODS.get(period_ms) or in_words(period_ms)}"
+
+
+def written_rates(declared: Sequence[Rate]) -> dict[str, Any]:
+    """What `read_rates` reads as these."""
+    found: dict[str, Any] = {}
+    for one in declared:
+        limit = rate_words(one.limit, one.period_ms)
+        units = int(one.units) if one.units.isdecimal() else one.units
+        found[one.name] = limit if units == 1 else {"limit": limit, "units": units}
+    return found
+
+
+# --- quotas ---------------------------------------------------------------------------------------
+
+
+def read_share(value: object) -> int:
+    """The weight of a team. Raises `ValueError`."""
+    return _count("share", value, low=1, high=limits.SHARE_MAX)
+
+
+def read_quota(given: Mapping[str, object] | str) -> dict[str, int]:
+    """`{gpus: 8, slots: 64}`, `gpus=8,slots=64` or `none`, as quotas count: cards and processors in
+    thousandths. Raises `ValueError`."""
+    found: dict[str, int] = {}
+    for name, amount in (_pairs(given) if isinstance(given, str) else given).items():
+        number = values.number(amount)
+        if number is None or not 0 <= number <= 2**31:
+            raise ValueError(
+                f"quota: {name[:50]} must be a number from 0, not {str(amount)[:50]!r}"
+            )
+        if name == GPUS:
+            found[MILLI] = round(number * WHOLE)
+        else:
+            found |= values.resources({name: number})
+    return found
+
+
+def _pairs(text: str) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for pair in () if text.strip().lower() == "none" else text.strip(", ").split(","):
+        name, equals, amount = (part.strip() for part in pair.partition("="))
+        if not name or not equals:
+            raise ValueError(f"quota: {pair[:50]!r} is not NAME=N; write gpus=8,slots=64 or none")
+        found[name] = amount
+    return found
+
+
+def counted(resources: Sequence[tuple[str, int]]) -> dict[str, int]:
+    """What a job with these resources takes of a quota. A part of a card that is given by memory alone
+    counts as a whole one: how large a part it is depends on the worker."""
+    found = {name: amount for name, amount in resources if amount}
+    if GPUS in found:
+        found[MILLI] = found.pop(GPUS) * WHOLE
+    elif MEMORY in found:
+        found.setdefault(MILLI, WHOLE)
+    return found
+
+
+def written_amounts(amounts: Mapping[str, int]) -> dict[str, float]:
+    """Amounts of a quota in the units that people write."""
+    found: dict[str, float] = {}
+    for name, amount in sorted(amounts.items()):
+        if name in _IN_THOUSANDTHS:
+            found[_IN_THOUSANDTHS[name]] = amount / WHOLE if amount % WHOLE else amount // WHOLE
+        else:
+            found[name] = amount
+    return found

@@ -1,0 +1,191 @@
+// Teams: the share and quotas of each namespace, what it uses, and who waits for which key or rate.
+
+import { useState } from "react";
+import { Link } from "wouter";
+import type { Claimant, LimitsView, Page, TeamView } from "../api/types";
+import { useLive } from "../state/live";
+import { usePolled } from "../state/polled";
+import { useAct } from "../ui/act";
+import { Allowed } from "../ui/allowed";
+import { Confirm } from "../ui/confirm";
+import { Empty, Panel } from "../ui/parts";
+import { SetForm, type Field } from "../ui/set-form";
+import { duration } from "../ui/time";
+
+const FIELDS: readonly [Field, ...Field[]] = [
+  { name: "name", label: "Team", hint: "namespace", isNeeded: true },
+  { name: "share", label: "Share", hint: "share, as 2" },
+  { name: "quota", label: "Quota", hint: "quota, as gpus=8,slots=64" },
+];
+
+const pathOf = (name: string) => `/api/v1/teams/${encodeURIComponent(name)}`;
+const slotsOf = (team: TeamView) => team.used["slots"] ?? 0;
+const isActive = (team: TeamView) => slotsOf(team) > 0 || team.for_workers > 0;
+const percent = (part: number, whole: number) => `${Math.round((100 * part) / whole)}%`;
+
+export function Teams() {
+  const { client } = useLive();
+  const teams = usePolled<Page<TeamView>>("/api/v1/teams").answer?.items;
+  const limits = usePolled<LimitsView>("/api/v1/limits").answer;
+  const act = useAct();
+  const [leaving, setLeaving] = useState("");
+  const save = async (name: string, typed: object) => (await act.run(() => client.change("PUT", pathOf(name), typed))) !== undefined;
+  return (
+    <div className="teams">
+      <h1>Teams</h1>
+      <SetForm fieldsOf={() => FIELDS} isBusy={act.isBusy} save={save} />
+      {act.problem !== "" && <p className="problem">{act.problem}</p>}
+      {teams === undefined ? <Empty>Asking the leader…</Empty> : <Shares teams={teams} onReset={setLeaving} />}
+      {limits !== null && <Keys keys={limits.keys} />}
+      {limits !== null && <Rates rates={limits.rates} />}
+      {limits !== null && limits.more > 0 && <p>{limits.more} more keys and rates are in use.</p>}
+      {leaving !== "" && (
+        <Confirm title={`Reset ${leaving}?`} verb="Reset" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")}>
+          It gets a share of 1 and no quota. Its runs stay.
+        </Confirm>
+      )}
+    </div>
+  );
+}
+
+function Shares({ teams, onReset }: { readonly teams: readonly TeamView[]; readonly onReset: (name: string) => void }) {
+  const shares = teams.filter(isActive).reduce((sum, team) => sum + team.share, 0);
+  const busy = teams.reduce((sum, team) => sum + slotsOf(team), 0);
+  return (
+    <table className="rows cards-when-narrow">
+      <Head names={["team", "share", "busy slots", "quota", "waiting", "change"]} />
+      <tbody>
+        {teams.map((team) => (
+          <tr key={team.name}>
+            <td>{team.name}</td>
+            <td data-label="share">
+              {team.share}
+              {isActive(team) && ` (${percent(team.share, shares)} among those at work)`}
+            </td>
+            <td data-label="busy slots">{busy === 0 ? "none" : <Gauge used={slotsOf(team)} most={busy} unit={`(${percent(slotsOf(team), busy)})`} />}</td>
+            <td data-label="quota">
+              {Object.entries(team.quota).map(([name, most]) => (
+                <Gauge key={name} used={team.used[name] ?? 0} most={most} unit={name} />
+              ))}
+              {Object.keys(team.quota).length === 0 && "none"}
+            </td>
+            <td data-label="waiting">{waitingOf(team) || "nothing"}</td>
+            <td>
+              {(team.share !== 1 || Object.keys(team.quota).length > 0) && (
+                <Allowed to="operate">
+                  <button type="button" aria-label={`Reset ${team.name}`} onClick={() => onReset(team.name)}>
+                    Reset
+                  </button>
+                </Allowed>
+              )}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+function waitingOf(team: TeamView): string {
+  const counts = { workers: team.for_workers, "its quota": team.for_quota, rates: team.for_rates, keys: team.for_keys };
+  return Object.entries(counts)
+    .filter(([, count]) => count > 0)
+    .map(([what, count]) => `${count} for ${what}`)
+    .join(", ");
+}
+
+function Keys({ keys }: Pick<LimitsView, "keys">) {
+  return (
+    <Panel title="Concurrency keys of this namespace">
+      {keys.length === 0 ? (
+        <Empty>
+          None is held. A pipeline or a job that says <code>concurrency: 1</code> runs once at a time.
+        </Empty>
+      ) : (
+        <table className="rows cards-when-narrow">
+          <Head names={["key", "held", "by", "waiting"]} />
+          <tbody>
+            {keys.map((one) => (
+              <tr key={one.key}>
+                <td>
+                  <code>{one.key}</code>
+                </td>
+                <td data-label="held">
+                  <Gauge used={one.held} most={one.limit} />
+                </td>
+                <td data-label="by">
+                  <Claimants first={one.holders} count={one.held} />
+                </td>
+                <td data-label="waiting">{one.waiting === 0 ? "nobody" : <Claimants first={one.next} count={one.waiting} />}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+    </Panel>
+  );
+}
+
+function Rates({ rates }: Pick<LimitsView, "rates">) {
+  return (
+    <Panel title="Rates of this namespace">
+      {rates.length === 0 ? (
+        <Empty>
+          None is in use. Jobs that say <code>{"rate: {openai: 60/m}"}</code> start at most 60 times a minute.
+        </Empty>
+      ) : (
+        <table className="rows cards-when-narrow">
+          <Head names={["rate", "spent"]} />
+          <tbody>
+            {rates.map((one) => (
+              <tr key={`${one.period_ms} ${one.name}`}>
+                <td>
+                  <code>{one.name}</code>
+                </td>
+                <td data-label="spent">
+                  <Gauge used={one.spent} most={one.limit} unit={`in ${duration(one.period_ms)}`} />
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+    </Panel>
+  );
+}
+
+function Claimants({ first, count }: { readonly first: readonly Claimant[]; readonly count: number }) {
+  return (
+    <div>
+      {first.map(({ run, job }) => (
+        <div key={`${run}/${job}`}>
+          <Link href={`/runs/${encodeURIComponent(run)}`}>{run}</Link> {job}
+        </div>
+      ))}
+      {count > first.length && `and ${count - first.length} more`}
+    </div>
+  );
+}
+
+function Gauge({ used, most, unit = "" }: { readonly used: number; readonly most: number; readonly unit?: string }) {
+  return (
+    <div>
+      {used} of {most} {unit}
+      <div className="meter" aria-hidden="true">
+        <i style={{ width: used < most ? percent(used, most) : "100%" }} />
+      </div>
+    </div>
+  );
+}
+
+function Head({ names }: { readonly names: readonly string[] }) {
+  return (
+    <thead>
+      <tr>
+        {names.map((name) => (
+          <th key={name}>{name}</th>
+        ))}
+      </tr>
+    </thead>
+  );
+}
