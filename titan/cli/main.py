@@ -7,6 +7,7 @@ A user's mistake never shows a traceback; `TITAN_DEBUG=1` shows it for everythin
 from __future__ import annotations
 
 import contextlib
+import gc
 import importlib
 import io
 import os
@@ -28,6 +29,7 @@ EXIT_INTERNAL: Final = 70
 EXIT_SYSTEM: Final = 71  # the operating system said no: a file, a permission, a full disk
 EXIT_INTERRUPTED: Final = 128 + signal.SIGINT
 EXIT_PIPE_CLOSED: Final = 128 + signal.SIGPIPE
+_YOUNG_OBJECTS_MAX: Final = 200_000
 
 
 class Entry(NamedTuple):
@@ -255,7 +257,12 @@ def run(argv: list[str] | None = None) -> int:
 def main() -> NoReturn:
     """The `titan` script."""
     _prepare_streams()
-    sys.exit(run())
+    # Most commands are little but imports, and what these make is no garbage: looking through it, while
+    # it grows and again at the exit, takes a fifth of their time.
+    gc.set_threshold(_YOUNG_OBJECTS_MAX)
+    code = run()
+    gc.freeze()
+    sys.exit(code)
 
 
 def _prepare_streams() -> None:

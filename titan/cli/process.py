@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import gc
 import logging
 import os
 import signal
@@ -17,6 +18,7 @@ from typing import Final
 from titan.cli import supervision
 
 PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>
+_YOUNG_OBJECTS_MAX: Final = 2000  # as Python 3.13 has it; `main` has raised it for the imports
 
 
 class Stop(asyncio.Event):
@@ -42,6 +44,8 @@ def die_with_parent(parent: int) -> None:
 
 def serve(service: Service, *, use_uvloop: bool = True) -> None:
     """Run `service(stop)` until it ends; SIGTERM and SIGINT set `stop`, and a second one ends at once."""
+    gc.freeze()  # the modules, which stay
+    gc.set_threshold(_YOUNG_OBJECTS_MAX)
     if use_uvloop:
         import uvloop
 

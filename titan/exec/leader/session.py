@@ -39,6 +39,7 @@ _DIAL_TIMEOUT_S: Final = 2.0
 _REGISTER_TIMEOUT_S: Final = 3.0  # a leader without a quorum never answers
 _BACKOFF_FIRST_S: Final = 0.02
 _BACKOFF_LAST_S: Final = 1.0
+_EAGER_TRIES: Final = 40  # of a new worker, before it backs off: its masters may be starting too
 _REDIRECTS_MAX: Final = 3  # followed at once; more of them are masters that disagree
 _CONFLICTS_MAX: Final = 20  # over ten seconds: a dead connection counts as live for about five
 _BARRED: Final = "barred"  # an admin has shut it out: its jobs run elsewhere
@@ -117,7 +118,7 @@ class LeaderSession:
 
     async def run(self) -> None:
         """Stay registered until `close`. Raises `Fatal` when another worker uses this one's id."""
-        failures = redirects = conflicts = 0
+        failures, redirects, conflicts = -_EAGER_TRIES, 0, 0
         told: set[tuple[str, str]] = (
             set()
         )  # masters that start, or are gone, are no news each second
@@ -136,7 +137,7 @@ class LeaderSession:
             except Conflict as error:
                 if error.reason in (_LAUNCH_OVER, _BARRED):
                     raise Fatal(f"this worker is not wanted: {error}") from error
-                conflicts += 1
+                conflicts, failures = conflicts + 1, max(failures, 0)  # these tries must take time
                 self._hint = address
                 log.warning("%s refuses this worker: %s", address, error)
                 if conflicts >= _CONFLICTS_MAX:
@@ -152,7 +153,7 @@ class LeaderSession:
                 known = (address, str(error)) in told
                 told.add((address, str(error)))
                 _tell(address, error, is_known=known)
-            await asyncio.sleep(_backoff_s(failures))
+            await asyncio.sleep(_backoff_s(max(failures, 0)))
             failures += 1
 
     def _choose(self) -> str:

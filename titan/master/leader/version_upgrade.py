@@ -8,6 +8,7 @@ started with --hold-version says that it reads what the cluster has now, so olde
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 from collections.abc import Callable
 from typing import Final
@@ -22,6 +23,8 @@ from titan.master.state.replica import Replica
 log = logging.getLogger(__name__)
 
 LOOK_PERIOD_S: Final = 0.25  # a new cluster takes new commands once its masters have met
+FIRST_LOOKS: Final = 40  # come sooner: the first job of a new cluster waits for them
+FIRST_LOOKS_PERIOD_S: Final = 0.025
 
 
 class VersionUpgrade:
@@ -44,13 +47,13 @@ class VersionUpgrade:
 
     async def run(self) -> None:
         """Until cancelled."""
-        while True:
+        for looks in itertools.count():
             if self._leadership.current is not None and self._replica.state.version < self._reads():
                 try:
                     await self.raise_if_all_can()
                 except TitanError as error:
                     log.info("the cluster's version stays: %s", error)
-            await asyncio.sleep(LOOK_PERIOD_S)
+            await asyncio.sleep(FIRST_LOOKS_PERIOD_S if looks < FIRST_LOOKS else LOOK_PERIOD_S)
 
     async def raise_if_all_can(self) -> None:
         """Propose the newest version that every voter has just said it reads. A silent voter holds it."""
