@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from bench import report
+from bench import pythons, report, summary
 from bench.cases import chosen
 from bench.runner import run_case
 
@@ -20,19 +20,26 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--only", default="", help="cases by name, with commas between")
     parser.add_argument("--repeat", type=int, default=REPETITIONS)
-    parser.add_argument("--quick", action="store_true", help="smaller sizes; the report says so")
+    parser.add_argument("--quick", action="store_true", help="smaller sizes; nothing is written")
+    parser.add_argument("--python", default="", help="for all sides; default: an optimised one")
     options = parser.parse_args()
     try:
         cases = chosen(options.only)
+        base = pythons.choose(options.python)
     except ValueError as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
+    print(f"all sides run on {base.path}: {base}", flush=True)
     results = report.load()
     for case in cases:
-        results[case.name] = run_case(case, repetitions=options.repeat, is_quick=options.quick)
-        report.plot(case, results[case.name])
-        report.save(results)
-    print(f"written: {report.MARKDOWN}")
+        result = run_case(case, repetitions=options.repeat, is_quick=options.quick, base=base)
+        if not options.quick:
+            results[case.name] = result
+            report.plot(case, result)
+            report.save(results)
+            summary.PAGE.write_text(summary.rewritten(summary.PAGE.read_text(), results))
+    if not options.quick:
+        print(f"written: {report.MARKDOWN}, {summary.PAGE}")
     return 0
 
 

@@ -34,6 +34,12 @@ class Side:
     program: str
     case: str
     sizes: Mapping[str, Any] = field(default_factory=dict)  # where they differ from the case's
+    at_most: Mapping[str, int] = field(default_factory=dict)  # where it would take too long
+
+    def sized(self, sizes: Mapping[str, Any]) -> dict[str, Any]:
+        """The case's sizes as this side gets them."""
+        bounded = {name: min(most, sizes[name]) for name, most in self.at_most.items()}
+        return {**sizes, **self.sizes, **bounded}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,10 +56,8 @@ class Case:
     note: str = ""
 
 
-def _sides(
-    case: str, program: str, *peers: str, sizes: Mapping[str, Mapping[str, Any]] | None = None
-) -> tuple[Side, ...]:
-    """Titan's program and those of the peers."""
+def _sides(case: str, program: str, *peers: str, **at_most: Mapping[str, int]) -> tuple[Side, ...]:
+    """Titan's program and those of the peers; `at_most` is by peer."""
     own = Side(name=TITAN, system=TITAN, program=f"bench.titan.{program}", case=case)
     others = (
         Side(
@@ -61,7 +65,7 @@ def _sides(
             system=peer,
             program=f"bench.peers.{peer}",
             case=case,
-            sizes=(sizes or {}).get(peer, {}),
+            at_most=at_most.get(peer, {}),
         )
         for peer in peers
     )
@@ -117,9 +121,19 @@ _SCALE = tuple(
 )
 _HOPS: Mapping[str, Any] = {"figures": _HOP, "sizes": {"hops": 300}, "quick": {"hops": 100}}
 _ONES: Mapping[str, Any] = {"figures": _LATENCY, "sizes": {"ones": 200}, "quick": {"ones": 50}}
-_BOTH_CLIENTS = (
-    "Clients are connections of one Python process on uvloop on both sides; with many clients that process "
-    "takes a good part of the two cores (client-bound), on both sides alike."
+_LOAD: Mapping[str, Any] = {
+    "figures": _PUTS,
+    "sizes": {"clients": _CLIENTS, "processes": 4, "seconds": 2},
+    "quick": {"clients": _CLIENTS, "processes": 4, "seconds": 0.5},
+}
+_FIRST_MINUTE = (
+    Figure(key="install_s", title="a new environment and `pip install`", unit="s", digits=0),
+    Figure(key="embedded_s", title="`titan run -- echo hello` without a cluster", unit="s"),
+    Figure(key="up_s", title="`titan up`, then that command, until it has ended", unit="s"),
+    Figure(key="status_cpu_s", title="`titan status`", unit="s of processor"),
+    Figure(key="runs_cpu_s", title="`titan runs`", unit="s of processor"),
+    Figure(key="logs_cpu_s", title="`titan logs`", unit="s of processor"),
+    Figure(key="table_cpu_s", title="`titan jobs` with 10,000 rows", unit="s of processor"),
 )
 
 
@@ -148,7 +162,7 @@ CASES = (
     Case(
         name="B1",
         work="independent jobs, each a process `true`",
-        target="≥ 1.2× Ray, ≥ 2× HyperQueue, ≥ 2.5× Dask and Celery",
+        target="≥ 1.3× Ray, ≥ 2× HyperQueue, ≥ 2.5× Dask and Celery",
         **_rate(2000, quick=500),
         sides=_sides("B1", "jobs", "ray", "hyperqueue", "dask", "celery"),
         note="Ray, Dask and Celery run `subprocess.run` in a worker process that lives on.",
@@ -156,7 +170,7 @@ CASES = (
     Case(
         name="B2",
         work="jobs, each a one-line `.py` file in a process of its own",
-        target="≥ 4× the best peer",
+        target="≥ 3.5× the best peer",
         **_rate(500, quick=150, script=SCRIPT),
         sides=_sides("B2", "jobs", "ray", "hyperqueue", "dask", "celery"),
         note="Peers start the Python of their virtual environment; Titan forks a warm one, its default.",
@@ -164,31 +178,43 @@ CASES = (
     Case(
         name="B3",
         work="independent functions that do nothing",
-        target="≥ 2× Ray",
+        target="≥ 2.5× Ray",
         **_rate(10_000, quick=2000),
         sides=_sides(
-            "B3", "functions", "ray", "dask", "celery", "prefect", sizes={"prefect": {"jobs": 300}}
+            "B3",
+            "functions",
+            "ray",
+            "dask",
+            "celery",
+            "prefect",
+            dask={"jobs": 3000},
+            celery={"jobs": 3000},
+            prefect={"jobs": 300},
         ),
-        note="Prefect is asked for 300 calls, since it needs minutes for 10,000.",
+        note="Dask and Celery are asked for 3,000 calls and Prefect for 300, which takes them seconds too.",
     ),
     Case(
         name="B4-functions",
         work="a chain of functions that do nothing, each given the result before",
-        target="≤ 1.0× Ray",
+        target="≥ 1.1× Ray",
         **_HOPS,
-        sides=_sides("B4-functions", "functions", "ray", "dask", "celery", "prefect"),
+        sides=_sides(
+            "B4-functions", "functions", "ray", "dask", "celery", "prefect", prefect={"hops": 100}
+        ),
+        note="Prefect is asked for 100 hops.",
     ),
     Case(
         name="B4-true",
         work="a chain of processes `true`",
-        target="≤ 3 ms per hop",
+        target="≥ 1.1× Ray",
         **_HOPS,
-        sides=_sides("B4-true", "jobs", "ray", "hyperqueue"),
+        sides=_sides("B4-true", "jobs", "ray", "hyperqueue", hyperqueue={"hops": 50}),
+        note="HyperQueue is asked for 50 hops.",
     ),
     Case(
         name="B5-function",
         work="one function that does nothing, submit → result",
-        target="p50 ≤ 1.2× Ray, p99 ≤ Ray",
+        target="≥ 0.6× Ray, p50 and p99",
         **_ONES,
         sides=_sides("B5-function", "functions", "ray", "dask", "celery"),
     ),
@@ -203,12 +229,10 @@ CASES = (
     Case(
         name="B6",
         work="durable puts of 256 bytes by network clients, one request in flight each",
-        target="1 client: p50 ≤ 1.2× etcd; 256: ≥ 2× etcd; follower ≥ 0.8× leader",
-        figures=_PUTS,
-        sizes={"clients": _CLIENTS, "seconds": 3},
-        quick={"clients": _CLIENTS, "seconds": 1},
+        target="1 client: ≥ 1.1× etcd; 256: ≥ 2× etcd; follower ≥ 0.8× leader",
+        **_LOAD,
         sides=_sides("B6", "kv", "etcd"),
-        note=_BOTH_CLIENTS,
+        note="On both sides the clients are connections of Python processes on uvloop, on the same cores.",
     ),
     Case(
         name="B7",
@@ -249,15 +273,23 @@ CASES = (
         quick={"mib": 128, "jobs": 20},
         sides=_sides("B9", "output"),
     ),
+    Case(
+        name="B10",
+        work="installing, the first job, and each command; Titan alone",
+        target="install ≤ 60 s; `titan run` ≤ 2 s; `titan up` ≤ 1.5 s; status, runs and logs ≤ 0.2 s",
+        figures=_FIRST_MINUTE,
+        sizes={"installs": True, "rows": 10_000},
+        quick={"installs": False, "rows": 10_000},
+        sides=_sides("B10", "first_minute"),
+        note="Installing depends on the way to the package index.",
+    ),
     _with_tls("B3", "functions", "functions that do nothing", **_rate(10_000, quick=2000)),
     _with_tls("B4-functions", "functions", "a chain of functions that do nothing", **_HOPS),
     _with_tls(
         "B6",
         "kv",
         "durable puts",
-        figures=_PUTS,
-        sizes={"clients": _CLIENTS, "seconds": 3},
-        quick={"clients": _CLIENTS, "seconds": 1},
+        **_LOAD,
     ),
     Case(
         name="files",

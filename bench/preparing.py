@@ -1,18 +1,24 @@
-"""What each peer needs, and its own environment under `bench/out/venvs`.
+"""What each side needs, and its own environment under `bench/out/venvs`, or `$TITAN_BENCH_OUT/venvs`.
 
 A peer that cannot be had on this machine is left out by name, with the reason.
 """
 
 from __future__ import annotations
 
+import os
+import re
+import shlex
 import shutil
 import subprocess
-import sys
+import sysconfig
 from dataclasses import dataclass
 from pathlib import Path
 
+from bench import pythons
+from bench.pythons import Python
+
 ROOT = Path(__file__).parent.parent
-OUT = ROOT / "bench" / "out"
+OUT = Path(os.environ.get("TITAN_BENCH_OUT") or ROOT / "bench" / "out").absolute()
 INSTALL_TIMEOUT_S = 900
 TITAN = "titan"
 
@@ -26,8 +32,9 @@ class Peer:
     """A system to compare with."""
 
     name: str
+    title: str
     requirements: tuple[str, ...]  # for pip
-    programs: tuple[tuple[str, str], ...] = ()  # on the PATH, and the Debian package of each
+    programs: tuple[tuple[str, str], ...] = ()  # with the Debian package of each
     durability: str  # what has to have happened before work counts as taken
 
 
@@ -36,32 +43,38 @@ PEERS = {
     for peer in (
         Peer(
             name="ray",
+            title="Ray",
             requirements=("ray==2.*",),
             durability="memory of one head process; lost with it",
         ),
         Peer(
             name="dask",
+            title="Dask",
             requirements=("distributed",),
             durability="memory of one scheduler; lost with it",
         ),
         Peer(
             name="celery",
+            title="Celery",
             requirements=("celery[redis]==5.*",),
             programs=(("redis-server", "redis-server"),),
             durability="memory of one Redis, written to disk now and then (its built-in default)",
         ),
         Peer(
             name="hyperqueue",
+            title="HyperQueue",
             requirements=("hyperqueue",),
             durability="memory of one server; lost with it (its journal is off by default)",
         ),
         Peer(
             name="prefect",
+            title="Prefect",
             requirements=("prefect==3.*", "fastapi<0.120"),
             durability="one SQLite file of one server",
         ),
         Peer(
             name="etcd",
+            title="etcd",
             requirements=("uvloop",),
             programs=(("etcd", "etcd-server"),),
             durability="fsync on a majority of three members before the answer",
@@ -71,38 +84,65 @@ PEERS = {
 TITAN_DURABILITY = "fdatasync on a majority of three masters before anything is acted on"
 
 
-def python_of(name: str) -> Path:
+def python_of(name: str, base: Python) -> Path:
     """The interpreter that runs a side's programs, made ready. Raises `Missing`."""
     if name == TITAN:
-        return Path(sys.executable)
-    peer = PEERS[name]
-    for program, package in peer.programs:
-        if shutil.which(program) is None:
-            raise Missing(f"there is no {program} here (Debian: apt-get install {package})")
+        pins = f"--constraint={ROOT / 'constraints.txt'}"
+        python = environment(name, (pins, f"--editable={ROOT}"), base=base)
+        _run(str(python), "-m", "compileall", "-q", str(ROOT / "titan"))  # as pip does for peers
+        return python
+    python = environment(name, PEERS[name].requirements, base=base)
+    for program, package in PEERS[name].programs:
+        if shutil.which(program) is None and not python.with_name(program).exists():
+            _unpack(package, launcher=python.with_name(program))
+    return python
+
+
+def environment(name: str, requirements: tuple[str, ...], *, base: Python | None = None) -> Path:
+    """The interpreter of an environment with these packages, made ready. Raises `Missing`."""
+    base = base or pythons.choose()
     folder = OUT / "venvs" / name
-    stamp = folder / ".installed"
-    wanted = "\n".join(peer.requirements)
+    python, stamp = folder / "bin" / "python", folder / ".installed"
+    if python.resolve() != Path(base.path):
+        _run(base.path, "-m", "venv", "--clear", str(folder))
+    wanted = "\n".join(requirements)
+    if f"--editable={ROOT}" in requirements:  # what Titan needs may have changed
+        wanted += (ROOT / "constraints.txt").read_text()
     if not stamp.exists() or stamp.read_text() != wanted:
-        _install(folder, peer.requirements)
+        print(f"installing {name} …", flush=True)
+        _run(
+            str(python), "-m", "pip", "install", "-q", "--disable-pip-version-check", *requirements
+        )
         stamp.write_text(wanted)
-    return folder / "bin" / "python"
+    return python
 
 
-def _install(folder: Path, requirements: tuple[str, ...]) -> None:
-    print(f"installing {', '.join(requirements)} …", flush=True)
-    python = folder / "bin" / "python"
-    if not python.exists():
-        _run(sys.executable, "-m", "venv", str(folder))
-    _run(str(python), "-m", "pip", "install", "-q", "--disable-pip-version-check", *requirements)
+def _unpack(package: str, *, launcher: Path) -> None:
+    """Put a program of Debian's into an environment: without root, and no service is started."""
+    if shutil.which("apt-get") is None:
+        raise Missing(f"there is no {launcher.name} in the PATH, and no apt-get to fetch it")
+    print(f"unpacking {package} …", flush=True)
+    root = launcher.parent.parent / "debian"
+    root.mkdir(exist_ok=True)
+    plan = _run("apt-get", "install", "--simulate", "--no-install-recommends", package)
+    _run("apt-get", "download", package, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE), cwd=root)
+    for archive in root.glob("*.deb"):
+        _run("dpkg-deb", "--extract", str(archive), str(root))
+        archive.unlink()
+    libraries = shlex.quote(f"{root}/usr/lib/{sysconfig.get_config_var('MULTIARCH')}")
+    program = shlex.quote(f"{root}/usr/bin/{launcher.name}")
+    launcher.write_text(f'#!/bin/sh\nLD_LIBRARY_PATH={libraries} exec {program} "$@"\n')
+    launcher.chmod(0o755)
 
 
-def _run(*argv: str) -> None:
+def _run(*argv: str, cwd: Path | None = None) -> str:
     try:
         done = subprocess.run(
-            argv, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S, check=False
+            argv, cwd=cwd, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
         raise Missing(f"it could not be installed within {INSTALL_TIMEOUT_S} s") from None
     if done.returncode:
         last = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
         raise Missing(f"it could not be installed: {last}")
+    return done.stdout

@@ -40,7 +40,7 @@ def save(results: Mapping[str, CaseResult]) -> None:
     kept = {name: dataclasses.asdict(result) for name, result in sorted(results.items())}
     JSON.write_text(json.dumps(kept, indent=1, ensure_ascii=False) + "\n")
     ordered = [(case, results[case.name]) for case in CASES if case.name in results]
-    MARKDOWN.write_text("\n".join([INTRODUCTION, *_durability(ordered), *_sections(ordered)]))
+    MARKDOWN.write_text("\n".join([INTRODUCTION, *durability(), "", *_sections(ordered)]))
 
 
 def _result(found: Mapping[str, object]) -> CaseResult:
@@ -54,14 +54,12 @@ def _result(found: Mapping[str, object]) -> CaseResult:
 # --- text -------------------------------------------------------------------------------------
 
 
-def _durability(ordered: Sequence[tuple[Case, CaseResult]]) -> Iterator[str]:
-    taking_part = {side.system for case, _ in ordered for side in case.sides}
+def durability() -> Iterator[str]:
+    """The table of what each side promises."""
     yield "| system | what has happened before work counts as taken |\n|---|---|"
     yield f"| Titan | {TITAN_DURABILITY} |"
     for peer in PEERS.values():
-        if peer.name in taking_part:
-            yield f"| {peer.name} | {peer.durability} |"
-    yield ""
+        yield f"| {peer.title} | {peer.durability} |"
 
 
 def _sections(ordered: Sequence[tuple[Case, CaseResult]]) -> Iterator[str]:

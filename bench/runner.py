@@ -14,14 +14,17 @@ import signal
 import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from bench import offline
 from bench.cases import Case, Side
 from bench.preparing import ROOT, TITAN, Missing, python_of
+from bench.pythons import Python
 
 PROGRAM_TIMEOUT_S = 2400  # B8 on a busy machine
 
@@ -56,14 +59,14 @@ class CaseResult:
     sides: dict[str, SideResult]
 
 
-def run_case(case: Case, *, repetitions: int, is_quick: bool) -> CaseResult:
+def run_case(case: Case, *, repetitions: int, is_quick: bool, base: Python) -> CaseResult:
     """Measure all sides that can take part."""
     sizes = dict(case.quick if is_quick else case.sizes)
     sides: dict[str, SideResult] = {side.name: SideResult() for side in case.sides}
     pythons: dict[str, Path] = {}
     for side in case.sides:
         try:
-            pythons[side.name] = python_of(side.system)
+            pythons[side.name] = python_of(side.system, base)
         except Missing as error:
             _skip(case, side, sides[side.name], str(error))
     load: list[float] = []
@@ -73,19 +76,20 @@ def run_case(case: Case, *, repetitions: int, is_quick: bool) -> CaseResult:
             if result.skipped:
                 continue
             load.append(round(os.getloadavg()[0], 1))
-            _measure(case, side, pythons[side.name], sizes | dict(side.sizes), result)
+            _measure(case, side, pythons[side.name], side.sized(sizes), result)
             if sides[TITAN].skipped:
                 for other in case.sides:  # there is nothing to compare
                     sides[other.name].skipped = (
                         sides[other.name].skipped or "Titan's side was skipped"
                     )
     today = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d %H:%M UTC")
-    return CaseResult(today, machine(), tuple(load), repetitions, sizes, sides)
+    return CaseResult(today, machine(base), tuple(load), repetitions, sizes, sides)
 
 
 def _measure(
     case: Case, side: Side, python: Path, sizes: Mapping[str, Any], result: SideResult
 ) -> None:
+    start = time.monotonic()
     try:
         found = run_program(python, side, sizes)
     except Missing as error:
@@ -93,7 +97,7 @@ def _measure(
         return
     result.add(found)
     shown = ", ".join(f"{key} {value:,.6g}" for key, value in found["figures"].items())
-    print(f"{case.name} {side.name}: {shown}", flush=True)
+    print(f"{case.name} {side.name} ({time.monotonic() - start:.0f} s): {shown}", flush=True)
 
 
 def _skip(case: Case, side: Side, result: SideResult, why: str) -> None:
@@ -107,7 +111,9 @@ def run_program(python: Path, side: Side, sizes: Mapping[str, Any]) -> dict[str,
     with TemporaryDirectory(
         prefix="b-"
     ) as folder:  # short: sockets of peers have it in their names
-        env = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": folder, "HOME": folder}
+        env = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": folder}
+        env |= offline.environment(Path(folder))
+        env.pop("PYTHONDONTWRITEBYTECODE", None)
         if side.system != TITAN:
             env["PATH"] = f"{python.parent}:{env['PATH']}"
         with Path(folder, "stderr").open("w+") as said:
@@ -147,7 +153,7 @@ def _last_line(text: str) -> str:
     return lines[-1][:200] if lines else ""
 
 
-def machine() -> str:
+def machine(python: Python) -> str:
     """One line about where this ran."""
     model = "unknown CPU"
     with contextlib.suppress(OSError):
@@ -155,5 +161,4 @@ def machine() -> str:
             if line.startswith("model name"):
                 model = line.partition(":")[2].strip()
                 break
-    kernel, python = os.uname().release, sys.version.split()[0]
-    return f"{os.cpu_count()} × {model}, Linux {kernel}, Python {python}"
+    return f"{os.cpu_count()} × {model}, Linux {os.uname().release}, {python}"

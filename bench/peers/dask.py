@@ -11,10 +11,12 @@ from typing import Any
 
 import distributed
 from distributed import Client, LocalCluster
+from distributed.comm import inproc
 
 from bench import program
 
 SLOTS = 2
+inproc.global_manager._ip = "127.0.0.1"  # else each process looks for a route to a public address
 
 
 def nothing(_before: object = None) -> None:
@@ -82,7 +84,8 @@ def _warm(measure: Any) -> program.Measure:
                 n_workers=SLOTS,
                 threads_per_worker=1,
                 local_directory=folder,
-                dashboard_address=":0",
+                host="127.0.0.1",
+                dashboard_address="127.0.0.1:0",
             ) as cluster,
             Client(cluster) as client,
         ):

@@ -9,18 +9,17 @@ import statistics
 import subprocess
 import time
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import uvloop
 
-from bench import program
+from bench import program, puts
 from bench.peers.http2 import CallFailed, EtcdConnection
 
 MEMBERS = 3
-VALUE = b"v" * 256
 TUNED = ("--heartbeat-interval", "30", "--election-timeout", "300")
 PATIENCE_S = 0.05  # a writer that asks again so soon adds little to a gap
 
@@ -69,7 +68,8 @@ class Cluster:
 
     def stop(self) -> None:
         for member in self.members:
-            program.end(member.process)
+            member.process.kill()  # asked to end, the last one waits for a successor
+            member.process.wait()
 
     async def leader(self) -> Member:
         async with asyncio.timeout(20):
@@ -103,39 +103,19 @@ async def running(options: tuple[str, ...] = ()) -> Any:
             await asyncio.to_thread(cluster.stop)
 
 
-async def _client(port: int, ident: int, ready: asyncio.Barrier, *, seconds: float) -> list[float]:
-    """How long each write took, after all clients were there."""
-    connection, latencies = await EtcdConnection.dial(port), []
-    key = b"bench/%d" % ident
-    await ready.wait()
-    until_s = time.perf_counter() + seconds
-    while (start := time.perf_counter()) < until_s:
-        await connection.put(key, VALUE)
-        latencies.append(time.perf_counter() - start)
-    connection.close()
-    return latencies
+@contextlib.asynccontextmanager
+async def connect(port: int, number: int) -> AsyncIterator[puts.Put]:
+    key = b"bench/%d" % number
+    with contextlib.closing(await EtcdConnection.dial(port)) as connection:
+        yield lambda: connection.put(key, puts.VALUE)
 
 
-async def _load(port: int, *, clients: int, seconds: float) -> tuple[float, float]:
-    ready = asyncio.Barrier(clients)
-    each = await asyncio.gather(
-        *(_client(port, number, ready, seconds=seconds) for number in range(clients))
-    )
-    latencies = [one for some in each for one in some]
-    return len(latencies) / seconds, statistics.median(latencies) * 1e3
-
-
-async def puts(sizes: Mapping[str, Any]) -> program.Figures:
-    figures: dict[str, float] = {}
+async def durable_puts(sizes: Mapping[str, Any]) -> program.Figures:
     async with running() as cluster:
         leader = await cluster.leader()
         follower = next(one for one in cluster.members if one is not leader)
-        for where, member in (("leader", leader), ("follower", follower)):
-            for clients in sizes["clients"]:
-                rate, p50_ms = await _load(member.client, clients=clients, seconds=sizes["seconds"])
-                figures[f"{where}_{clients}_per_s"] = rate
-                figures[f"{where}_{clients}_p50_ms"] = p50_ms
-    return figures
+        ports = {"leader": leader.client, "follower": follower.client}
+        return await asyncio.to_thread(puts.measure, connect, ports, sizes)
 
 
 class Writers:
@@ -206,7 +186,7 @@ def _versions() -> Mapping[str, str]:
 if __name__ == "__main__":
     program.main(
         {
-            "B6": lambda sizes: uvloop.run(puts(sizes)),
+            "B6": lambda sizes: uvloop.run(durable_puts(sizes)),
             "B7": lambda sizes: uvloop.run(kills(sizes, ())),
             "B7-tuned": lambda sizes: uvloop.run(kills(sizes, TUNED)),
         },

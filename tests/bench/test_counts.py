@@ -40,8 +40,8 @@ def test_a_case_is_chosen_by_its_name_or_by_that_of_its_group() -> None:
     assert [case.name for case in chosen("b4")] == ["B4-functions", "B4-true"]
     assert [case.name for case in chosen("B1,B6")] == ["B1", "B6"]
     assert chosen("") == CASES
-    with pytest.raises(ValueError, match="b10"):
-        chosen("B10")
+    with pytest.raises(ValueError, match="b99"):
+        chosen("B99")
 
 
 def test_every_case_has_titan_first_and_only_known_peers() -> None:
