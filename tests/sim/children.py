@@ -15,6 +15,8 @@ from typing import Any, Final
 
 from tests.sim.loop import Life, SimLoop
 from titan.exec.warden.client import WardenListener
+from titan.exec.warden.spawn import SpawnOrder
+from titan.exec.warden.standby_queue import StandbyQueue
 from titan.ids import AttemptId
 
 SPAWN_S: Final = 0.002
@@ -88,6 +90,7 @@ class SimWarden:
         assert life is not None
         self._reports, self._life = reports, life
         self._running: dict[AttemptId, tuple[Execution, Path, bool]] = {}
+        self._standby = StandbyQueue()
         self.pid = 1
 
     def spawn(
@@ -102,11 +105,26 @@ class SimWarden:
         door: object = None,
     ) -> None:
         assert door is None, "functions are not simulated"
-        self.loop.later(SPAWN_S, self._start, attempt, dict(env), log)
+        order = SpawnOrder(attempt, list(argv), bytes(cwd), dict(env), bytes(log), how={})
+        is_standby = how is not None and how.get("is_standby")
+        self.loop.later(SPAWN_S, self._standby.add if is_standby else self._start, order)
 
-    def _start(self, attempt: AttemptId, env: dict[bytes, bytes], log: Path) -> None:
-        if not self._life.is_alive:
+    def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
+        self.loop.later(
+            SPAWN_S, lambda: self._start(self._standby.take(attempt, passes_slot=passes_slot))
+        )
+
+    def withdraw(self, attempt: AttemptId) -> None:
+        self.loop.later(SPAWN_S, self._standby.take, attempt)
+
+    def stop_passing(self) -> None:
+        self.loop.later(SPAWN_S, self._standby.stop_passing)
+        self.loop.later(SPAWN_S, self.loop.post, self._life, self._reports.on_passing_stopped)
+
+    def _start(self, order: SpawnOrder | None) -> None:
+        if order is None or not self._life.is_alive:
             return
+        attempt, env, log = AttemptId(order.key), order.env, Path(order.log.decode())
         rng = self.executions.rng
         refused = errno.EAGAIN if rng.random() < 0.01 else 0
         if refused or not log.parent.is_dir():
@@ -131,7 +149,11 @@ class SimWarden:
         if code == 0:
             output.write_bytes(execution.output)
         duration_us = int((self.loop.now - execution.started_s) * 1e6)
+        successor = self._standby.job_ended(attempt, has_succeeded=not code)
+        if successor is not None:
+            self.loop.post(self._life, self._reports.on_slot_passed, attempt)
         self.loop.post(self._life, self._report, attempt, code, duration_us)
+        self._start(successor)
 
     def _report(self, attempt: AttemptId, code: int, duration_us: int) -> None:
         self._reports.on_exited(
