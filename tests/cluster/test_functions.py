@@ -214,6 +214,14 @@ async def test_a_scripts_own_classes_and_functions_are_there_in_every_process(
     assert "all is well" in await shell(line, shop.parent, masters=masters)
 
 
+async def test_functions_of_cells_travel_by_value(single: Cluster, tmp_path: Path) -> None:
+    cells = Path(__file__).with_name("notebook_cells.txt").read_text()
+    (tmp_path / "cells.py").write_text(f"del __file__\nexec(compile({cells!r}, '<cell>', 'exec'))")
+    assert "all is well" in await shell(
+        "python cells.py", tmp_path, masters=",".join(single.addresses)
+    )
+
+
 async def shell(line: str, folder: Path, *, masters: str) -> str:
     program, *arguments = line.split()
     assert program == "python"

@@ -75,3 +75,33 @@ async def test_names_stay_short_however_deep_calls_are(monkeypatch: pytest.Monke
         names += p.nodes
     assert len(set(names)) == 21
     assert max(map(len, names)) <= 120
+
+
+async def test_a_pickled_call_is_known_again_though_its_bytes_differ(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def made(factor: int, words: list[str]) -> str:
+        repeat = task(serializer="cloudpickle")(lambda items: items * factor)
+        return (await client.submit(repeat, words)).node.id
+
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, first = await begin(cluster, client)
+        act_as(first, monkeypatch)
+        before = await made(2, ["word"] * 2)  # one object twice, which pickle writes once
+        act_as(lose(cluster, first), monkeypatch)
+        assert await made(3, ["word"] * 2) != before
+        assert await made(2, ["word", "other"]) != before
+        assert await made(2, ["word", "WORD".lower()]) == before
+
+
+async def test_the_order_inside_of_a_set_makes_no_other_call(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("TITAN_ATTEMPT", "992")
+    one, other = set(range(0, 9, 8)), set(range(8, -1, -8))
+    assert list(one) != list(other)
+    with pipeline("sets") as p:
+        task(len)(one), task(len)(other)
+    first, second = p.nodes
+    assert second == f"{first}-2"

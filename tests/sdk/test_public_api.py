@@ -36,6 +36,7 @@ NAMES = [
     "TitanJob",
     "current",
     "pipeline",
+    "step",
     "task",
 ]
 JOB_V1 = (

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import functools
+import runpy
 import threading
 from dataclasses import dataclass
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 from tests.sdk.test_task import Make, begin, lose
-from titan.errors import Conflict
-from titan.limits import OUTPUT_BYTES_MAX
-from titan.sdk import AsyncClient, AsyncTaskContext, TaskContext, TitanClient, TitanJob
+from titan.errors import Conflict, UserError
+from titan.limits import OUTPUT_BYTES_MAX, STEPS_BYTES_PER_JOB_MAX
+from titan.sdk import AsyncClient, AsyncTaskContext, TaskContext, TitanClient, TitanJob, step
 from titan.sdk.task.context import Identity
 
 
@@ -134,3 +138,87 @@ async def test_steps_inside_of_steps_are_a_tree_with_time_and_cost(make_cluster:
         assert (inner.name, outer.name) == ("read", "research")
         assert (inner.above, outer.above) == (outer.key, "")
         assert outer.units == {"tokens": 7}
+
+
+async def test_arrays_partials_and_data_beside_a_client_tell_steps_apart(
+    make_cluster: Make,
+) -> None:
+    model = Model()
+
+    def shown(value: Any) -> str:
+        model.asked.append(value)
+        return str(value[0])
+
+    async def steps(me: AsyncTaskContext, n: int) -> list[str]:
+        return [
+            await me.step("s", shown, np.array([n])),
+            await me.step("s", shown, [n, model]),
+            await me.step("s", functools.partial(shown, [n])),
+        ]
+
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, first = await begin(cluster, client)
+        await steps(first, 1), await steps(first, 2)
+        second = lose(cluster, first)
+        assert [await steps(second, 2), await steps(second, 1)] == [["2"] * 3, ["1"] * 3]
+        assert len(model.asked) == 6
+
+
+async def test_an_edited_function_is_refused_and_a_new_comment_is_not(
+    make_cluster: Make, tmp_path: Path
+) -> None:
+    def written(name: str, body: str) -> Any:
+        (tmp_path / name).write_text(f"def ask():\n    {body}\n")
+        return runpy.run_path(str(tmp_path / name))["ask"]
+
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, first = await begin(cluster, client)
+        for name in ("a", "b"):
+            await first.step(name, written("first.py", "return 1"))
+        second = lose(cluster, first)
+        assert await second.step("a", written("same.py", "# why\n    return (1)")) == 1
+        with pytest.raises(Conflict, match="ask, whose code has changed"):
+            await second.step("b", written("edited.py", "return 2"))
+
+
+async def test_results_beyond_the_room_in_the_state_become_files(make_cluster: Make) -> None:
+    size = OUTPUT_BYTES_MAX - 10
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, first = await begin(cluster, client)
+        for _ in range(STEPS_BYTES_PER_JOB_MAX // size + 1):
+            await first.step("long", bytes, size)
+        assert await lose(cluster, first).step("more", bytes, size) == bytes(size)
+
+
+async def test_the_function_step_is_awaited_for_async_work_and_is_a_call_outside_of_tasks(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = []
+
+    async def ask(question: str) -> str:
+        asked.append(question)
+        return question.upper()
+
+    async def both() -> list[str]:
+        return list(await asyncio.gather(step("ask", ask, "a"), step("ask", ask, "b")))
+
+    assert await step("both", both) == ["A", "B"]
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        run, me = await begin(cluster, client)
+        with pytest.raises(UserError, match="returned a coroutine"):
+            await me.steps.end(me.steps.name("hidden", ask, (), {}), ask("c"))
+        asked.clear()
+        for is_first in (True, False):
+            with TitanClient(cluster.addresses) as plain:
+                task = TaskContext(identity_of(me), plain)
+                monkeypatch.setenv("TITAN_ATTEMPT", str(me.attempt))
+                monkeypatch.setitem(step.__globals__, "current", lambda at=task: at)
+                assert await step("both", both) == ["A", "B"]
+            me = lose(cluster, me) if is_first else me
+        assert sorted(asked) == ["a", "b"]
+        *inner, outer = await client.job_steps("a", run)
+        assert [one.above for one in inner] == [outer.key] * 2

@@ -15,6 +15,7 @@ from typing import Any, Final
 from titan.exec.attempt_errors import reason_of
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending
+from titan.exec.functions.protocol import CALL_FAILED, FAILED_MARK
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.exit_causes import ExitCause
 from titan.exec.isolation.launcher import IsolationLauncher
@@ -121,6 +122,9 @@ class Completion:
             workspace.output.unlink(missing_ok=True)
             self._over(replace(end, cause=end.cause or _TOLD, detail=_TOLD_DETAIL))
             return
+        if order.spec.call is not None and end.exit_code and output.startswith(FAILED_MARK):
+            reason = output.removeprefix(FAILED_MARK).decode(errors="replace")
+            output, verdict = b"", ExitCause(cause=CALL_FAILED, detail=reason)
         detail = verdict.detail or problem or end.detail
         if not detail and is_disk_full(log_file.parent):
             detail = OUTPUT_CUT

@@ -25,6 +25,7 @@ from titan.sdk.store_arguments import ANY
 from titan.sdk.sync_base import CallHandle
 from titan.sdk.sync_client import RunHandle, TaskContext, TitanClient
 from titan.sdk.task.context import current
+from titan.sdk.task.step_function import step
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -47,6 +48,7 @@ __all__ = [
     "TitanJob",
     "current",
     "pipeline",
+    "step",
     "task",
 ]
 

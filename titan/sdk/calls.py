@@ -115,7 +115,7 @@ class CallsApi(RunsApi):
         known, first, named = opened(task, (), {})
         graph = Pipeline(known.job_name)
         rows = zip(*iterables, strict=False)
-        nodes = [graph.add(known, (*first, *args), named) for args in rows]
+        nodes = graph.add_each(known, ((*first, *args) for args in rows), named)
         if not nodes:
             return []
         handle = await self.submit_pipeline(graph)

@@ -7,6 +7,7 @@ that, the rest becomes a blob as well. Pure: who stores them is the client's bus
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -42,15 +43,20 @@ def from_values(positional: Sequence[msgspec.Raw], named: Mapping[str, msgspec.R
     return _fitted(encode_call(args, kwargs), blobs)
 
 
-def from_objects(args: list[Any], kwargs: dict[str, Any], where: str) -> Arguments:
+def from_objects(
+    args: list[Any], kwargs: dict[str, Any], where: str, *, with_code: bool = False
+) -> Arguments:
     """Pickled. The same object, given twice, arrives as one. Raises `CannotTravel`."""
-    from titan.spec.call_pickles import dumps
+    from titan.spec import call_pickles
 
+    dumps = functools.partial(call_pickles.dumps, with_code=with_code)
     data = dumps((args, kwargs), where)
     if len(data) <= CALL_VALUE_BYTES_MAX:
         return Arguments(data)
     own = {id(one): dumps(one, where) for one in (*args, *kwargs.values())}
     chosen = _chosen({key: len(one) for key, one in own.items()}, total=len(data))
+    if with_code:
+        del chosen[CALL_BLOBS_MAX - 2 :]  # the function takes a blob too
     large = {key: place for place, key in enumerate(chosen)}
     return _fitted(dumps((args, kwargs), where, large=large), [own[key] for key in chosen])
 

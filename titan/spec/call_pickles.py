@@ -6,8 +6,10 @@ Imported by the process of such a task and by the client that submits it, never 
 from __future__ import annotations
 
 import contextlib
+import functools
 import io
 import pickle
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -28,6 +30,21 @@ class _Pickler(pickle.Pickler):
         return None if place is None else -1 - place
 
 
+@functools.cache
+def _code_pickler() -> type[_Pickler]:
+    """Takes along the code of functions and classes that nobody can import."""
+    import cloudpickle
+
+    return type("_CodePickler", (_Pickler, cloudpickle.Pickler), {})
+
+
+def _fill_class(fill: Any, kind: type, state: Any) -> Any:
+    """Leave a class alone that comes home in a result. cloudpickle would replace its methods with copies,
+    which no longer see the variables of the notebook."""
+    is_home = getattr(sys.modules.get(kind.__module__), kind.__name__, None) is kind
+    return kind if is_home else fill(kind, state)
+
+
 class _Unpickler(pickle.Unpickler):
     """`modules`: the names that modules have here, by those they had where the pickle was made."""
 
@@ -41,6 +58,8 @@ class _Unpickler(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         """A script's classes are in `__main__` where it was started, and in a module where it was not."""
+        if (module, name) == ("cloudpickle.cloudpickle", "_class_setstate"):
+            return functools.partial(_fill_class, super().find_class(module, name))
         if (here := self._modules.get(module)) is not None:
             with contextlib.suppress(AttributeError):
                 return super().find_class(here, name)
@@ -50,12 +69,14 @@ class _Unpickler(pickle.Unpickler):
         return self._inputs[position] if position >= 0 else self._large[-1 - position]
 
 
-def dumps(value: Any, where: str, *, large: Mapping[int, int] = {}) -> bytes:
+def dumps(
+    value: Any, where: str, *, large: Mapping[int, int] = {}, with_code: bool = False
+) -> bytes:
     """The pickle of a value; parts of it may be `Ref`. `large`: the places of the objects, by their `id`,
-    that travel by themselves. Raises `CannotTravel`."""
+    that travel by themselves. `with_code`: by cloudpickle. Raises `CannotTravel`."""
     out = io.BytesIO()
     try:
-        _Pickler(out, large).dump(value)
+        (_code_pickler() if with_code else _Pickler)(out, large).dump(value)
     except Exception as error:
         raise CannotTravel(value, where, f"it cannot be pickled: {error}") from None
     return out.getvalue()
@@ -74,9 +95,9 @@ def loads(
     return _Unpickler(data, inputs, large, modules).load()
 
 
-def dump_result(value: Any) -> bytes:
+def dump_result(value: Any, *, with_code: bool = False) -> bytes:
     """A result; None is no bytes at all."""
-    return b"" if value is None else PICKLED + dumps(value, "result")
+    return b"" if value is None else PICKLED + dumps(value, "result", with_code=with_code)
 
 
 def load_result(data: bytes, *, modules: Mapping[str, str] = {}) -> Any:

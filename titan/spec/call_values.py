@@ -117,8 +117,10 @@ class _Lowering:
             return [self.lower(one, f"{where}[{n}]", depth + 1) for n, one in enumerate(value)]
         if kind is dict:
             return self._dict(value, where, depth)
-        if kind is tuple or kind in _SETS:
-            return self._ext(_SETS.get(kind, _TUPLE), self._items(value, where, depth))
+        if kind is tuple:
+            return self._ext(_TUPLE, self._items(value, where, depth))
+        if kind in _SETS:  # sorted: equal calls must have equal bytes in every process
+            return self._ext(_SETS[kind], sorted(self._items(value, where, depth), key=_pack))
         return self._other(value, where, depth)
 
     def _dict(self, value: dict[Any, Any], where: str, depth: int) -> Any:

@@ -81,6 +81,10 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     blobs: tuple[BlobRef, ...] = ()  # large arguments, which `args` refers to by position
     args_are_blob: bool = False  # `args` themselves are the last of `blobs`
 
+    def without_arguments(self, *, instead: bytes = b"") -> Call:
+        """The rest of it, for comparing calls whose arguments are pickled."""
+        return msgspec.structs.replace(self, args=instead, blobs=(), args_are_blob=False)
+
 
 class Concurrency(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True

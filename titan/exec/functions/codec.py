@@ -15,9 +15,12 @@ from collections.abc import Callable, Sequence
 from types import ModuleType
 from typing import Any
 
+import msgspec
+
 from titan.exec.functions.protocol import CallOrder
 from titan.limits import OUTPUT_BLOB_BYTES_MAX
 from titan.spec.call_annotations import as_type, check_arrival, is_plain
+from titan.spec.call_code import BY_VALUE, SCRIPT_MODULE, OtherPython, load_function
 from titan.spec.call_types import IMPORTING, Parameters, hints_of
 from titan.spec.call_values import PICKLED, CannotTravel, decode_call, decode_result, encode_result
 
@@ -46,6 +49,8 @@ class Functions:
 
     def find(self, order: CallOrder) -> Target:
         """The function, imported. Raises whatever the user's module raises, and `CallFailed`."""
+        if order.module == BY_VALUE:
+            return Target(self._unpickled(order), order.name)
         key = (order.path, order.module, order.name)
         target = self._known.get(key)
         if target is None:
@@ -65,12 +70,24 @@ class Functions:
             _tell_of_change(result, data, target.returns, order.name)
         return data
 
-    def _find(self, order: CallOrder) -> Callable[..., Any]:
+    def _unpickled(self, order: CallOrder) -> Any:
+        """Anew for each call, so that it sees its variables as they were sent."""
+        if order.path:  # made by a task of this script, whose other functions it may name
+            self._imported(msgspec.structs.replace(order, module=SCRIPT_MODULE))
+        try:
+            return load_function(_read(order.blobs[0]))
+        except OtherPython as error:
+            raise CallFailed(f"{order.name} cannot run here: {error}") from None
+
+    def _imported(self, order: CallOrder) -> ModuleType:
         os.environ[IMPORTING] = order.path or order.module
         try:
-            found: Any = self._module(order)
+            return self._module(order)
         finally:
             del os.environ[IMPORTING]
+
+    def _find(self, order: CallOrder) -> Callable[..., Any]:
+        found: Any = self._imported(order)
         for part in order.name.split("."):
             found = getattr(found, part, None)
         # A task stands for its function; a decorated function is what its decorator has made of it.
@@ -118,7 +135,8 @@ def _read(path: str) -> bytes:
 
 
 def _arguments(order: CallOrder, target: Target) -> tuple[Sequence[Any], dict[str, Any]]:
-    given, blobs, data = order.inputs, [_read(path) for path in order.blobs], order.args
+    paths = order.blobs[1:] if order.module == BY_VALUE else order.blobs
+    given, blobs, data = order.inputs, [_read(path) for path in paths], order.args
     if order.large_inputs:
         large = order.large_inputs
         given = tuple([_read(large[n]) if n in large else one for n, one in enumerate(given)])
@@ -140,7 +158,10 @@ def _arguments(order: CallOrder, target: Target) -> tuple[Sequence[Any], dict[st
                 "give this task serializer='pickle' too"
             )
     plain, named = decode_call(data, [decode_result(one) for one in given], blobs)
-    target.parameters.apply(plain, named)
+    try:
+        target.parameters.apply(plain, named)
+    except TypeError as error:  # a parent's result, which every retry would be given too
+        raise CallFailed(f"TypeError: {error}") from None
     return plain, named
 
 
@@ -162,7 +183,11 @@ def _encoded(result: Any, order: CallOrder) -> bytes:
     if order.serializer == "pickle":
         from titan.spec import call_pickles
 
-        data = call_pickles.dump_result(result)
+        try:
+            data = call_pickles.dump_result(result, with_code=order.module == BY_VALUE)
+        except CannotTravel as error:
+            why = str(error).removeprefix("result: ")
+            raise CallFailed(f"the result of {order.name} cannot be kept: {why}") from None
     else:
         try:
             data = encode_result(result)

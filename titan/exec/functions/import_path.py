@@ -16,14 +16,15 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from types import ModuleType
 
-_PACKAGES = ("msgspec", "pathspec", "cronsim", "yaml", "_yaml", "typing_extensions")
+_PACKAGES = ("msgspec", "pathspec", "cloudpickle", "cronsim", "yaml", "_yaml", "typing_extensions")
 
 
 class Lender:
     """The last to be asked for a module, so what the Python has itself goes before."""
 
     def __init__(self, root: str, library: str) -> None:
-        self._places = {"titan": [root]} | {name: [library] for name in _PACKAGES}
+        self._places = {"titan": [root], "titan_sdk": [root]}
+        self._places |= {name: [library] for name in _PACKAGES}
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None

@@ -12,10 +12,10 @@ import sys
 
 def run(path: str) -> int:
     """Make the call; the exit code."""
-    from titan.exec.functions.codec import Functions
+    from titan.exec.functions.codec import CallFailed, Functions
     from titan.exec.functions.host import _report
     from titan.exec.functions.output import put_out
-    from titan.exec.functions.protocol import order_decoder
+    from titan.exec.functions.protocol import FAILED_MARK, order_decoder
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())
@@ -26,15 +26,17 @@ def run(path: str) -> int:
     if order.workspace:
         os.chdir(os.environ["TMPDIR"])
     target = os.environ["TITAN_OUTPUT"]
+    exit_code = 0
     try:
         functions = Functions(folder)
         output, _ = put_out(functions.call(functions.find(order), order), target)
     except BaseException as error:
-        return _report(error)[0]
+        exit_code, reason = _report(error)
+        output = FAILED_MARK + reason.encode() if isinstance(error, CallFailed) else b""
     if output:
         with open(target, "wb") as file:
             file.write(output)
-    return 0
+    return exit_code
 
 
 if __name__ == "__main__":

@@ -42,6 +42,9 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
 
 
 CALL_FAILED: Final = "call_failed"  # the cause of what would go the same way again
+FAILED_MARK: Final = (
+    b"\xc1f"  # begins the output of an isolated call that ended so; the reason follows
+)
 
 
 class CallEnd(msgspec.Struct, array_like=True, frozen=True):

@@ -41,7 +41,7 @@ class Sandbox:
     def __init__(self, program: str, *, binds: Iterable[Path], data_dir: Path) -> None:
         self.program = program
         package = Path(titan.__file__).parent
-        self._seen = [Path("/usr"), package, *binds]
+        self._seen = [Path("/usr"), package, package.with_name("titan_sdk"), *binds]
         self._data_dir = data_dir.resolve()
 
     def command(

@@ -12,6 +12,8 @@ _FRAME: Final = '  File "'
 def exception_in(log: str) -> str:
     """The last line, when it is that of a traceback; "" of everything else."""
     *above, last = log.splitlines() or [""]
+    if above and last.startswith("hint: "):  # the note of one of Titan's own errors
+        last = above.pop()
     if _EXCEPTION.fullmatch(last) is None:
         return ""  # also a message of several lines, which may be what was printed afterwards
     for line in reversed(above):

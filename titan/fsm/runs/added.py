@@ -23,6 +23,7 @@ from titan.ids import Digest, JobId
 from titan.spec.model import JobSpec
 
 SINCE: Final = 5  # the version of the cluster from which a run remembers who has added its jobs
+_PICKLES_SINCE: Final = 6  # the version from which the bytes of pickled arguments may differ
 _DIGEST_BYTES: Final = 16
 _FAILED: Final = (JobState.FAILED, JobState.DEAD)
 _encoder = msgspec.msgpack.Encoder(order="sorted")
@@ -52,7 +53,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             or added.attempt >= attempt.number
         ):
             left.append(spec)
-        elif added.declared != _digest(spec):
+        elif all(added.declared != _digest(spec, version=one) for one in (state.version, SINCE)):
             why = (
                 f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
                 " declared differently; give this one another name"
@@ -76,7 +77,8 @@ def sign(
     attempt = _adding(state, run, at)
     if attempt is not None:
         for job, spec in zip(jobs, specs, strict=True):
-            job.added = Added(attempt.job, attempt.number, _digest(spec), job.id in detached)
+            declared = _digest(spec, version=state.version)
+            job.added = Added(attempt.job, attempt.number, declared, job.id in detached)
 
 
 def abandon(turn: Turn, run: Run, job: Job) -> None:
@@ -128,8 +130,11 @@ def _is_resumed_for(job: Job, task: Job) -> bool:
     return all(one.cause == SUSPENDED for one in task.history if one.ended_ms >= job.ended_ms)
 
 
-def _digest(spec: JobSpec) -> bytes:
-    """Of the declaration. The code of a call is that of its caller, which may have been mended."""
+def _digest(spec: JobSpec, *, version: int) -> bytes:
+    """Of the declaration. The code of a call is that of its caller, which may have been mended. Equal
+    values pickle to different bytes, so of a pickled call only the id tells the arguments."""
+    if spec.call is not None and spec.call.serializer and version >= _PICKLES_SINCE:
+        spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
     if spec.call is not None and spec.bundle:
         spec = msgspec.structs.replace(spec, bundle=Digest(""))
     return hashlib.sha256(_encoder.encode(spec)).digest()[:_DIGEST_BYTES]

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from titan.ids import JobId
+from titan.sdk.fingerprint import of_content
 
 if TYPE_CHECKING:
     from titan.spec.model import JobSpec
@@ -26,8 +27,14 @@ _ID_CHARS: Final = 120  # with room for a number
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
-def child_id(spec: JobSpec, name: str, *, attempt: int) -> str:
-    """The id of a call that the attempt of this process makes; `spec` has none yet."""
+def child_id(spec: JobSpec, name: str, *, attempt: int, pickled: object = None) -> str:
+    """The id of a call that the attempt of this process makes; `spec` has none yet.
+
+    `pickled`: the values of a call that travel as a pickle, whose bytes differ from process to process.
+    """
+    if pickled is not None and spec.call is not None:
+        call = spec.call.without_arguments(instead=of_content(pickled))
+        spec = msgspec.structs.replace(spec, call=call)
     parent = os.environ.get("TITAN_JOB_ID", "")
     made = hashlib.sha256(parent.encode() + b"\0" + name.encode() + b"\0" + _encoder.encode(spec))
     key = made.hexdigest()[:_KEY_CHARS]

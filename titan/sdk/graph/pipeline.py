@@ -8,12 +8,12 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextvars import Token
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from titan.errors import UserError
 from titan.sdk.graph.node import Node
-from titan.sdk.graph.projects import FunctionHome, home_of
-from titan.sdk.graph.task import Graph, Task, _graph, opened
+from titan.sdk.graph.projects import FunctionHome, home_by_value, home_of
+from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.task.context import attempt_id
 
 if TYPE_CHECKING:
@@ -22,6 +22,14 @@ if TYPE_CHECKING:
     from titan.spec.model import BlobRef, JobSpec
 
 R = TypeVar("R")
+
+
+class _Function(NamedTuple):
+    """How workers get a function. `code` and `fingerprint` are of one that travels by value."""
+
+    home: FunctionHome
+    code: tuple[BlobRef, ...] = ()
+    fingerprint: bytes = b""
 
 
 class Pipeline:
@@ -58,13 +66,32 @@ class Pipeline:
 
     def add(self, task: Task[..., R], args: Any, kwargs: Any) -> Node[R]:
         """Make a node of a call. Raises `TypeError` for arguments that do not fit or cannot travel."""
+        return self._add(task, self._function(task), args, kwargs)
+
+    def add_each(self, task: Task[..., R], rows: Iterable[Any], kwargs: Any) -> list[Node[R]]:
+        """A node for each row of arguments. A function that travels by value is pickled once for all."""
+        function = self._function(task)
+        return [self._add(task, function, args, kwargs) for args in rows]
+
+    def _function(self, task: Task[..., Any]) -> _Function:
+        function = task.__wrapped__
+        if not task.is_by_value:
+            return _Function(home_of(function))
+        from titan.sdk.fingerprint import of_content
+
+        code = (self._keep(task.code()),)
+        return _Function(
+            home_by_value(function), code, of_content(function) if self._attempt else b""
+        )
+
+    def _add(self, task: Task[..., R], function: _Function, args: Any, kwargs: Any) -> Node[R]:
         import msgspec
 
         from titan.ids import JobId
         from titan.spec.call_values import Ref
         from titan.spec.model import Call
 
-        home = home_of(task.__wrapped__)
+        home = function.home
         inputs: dict[str, Node[Any]] = {}
         places: dict[str, int] = {}
 
@@ -81,15 +108,21 @@ class Pipeline:
             name=home.name,
             path=home.path,
             args=given.args,
-            blobs=tuple(map(self._keep, given.blobs)),
+            blobs=(*function.code, *map(self._keep, given.blobs)),
             args_are_blob=given.args_are_blob,
             inputs=tuple(map(JobId, inputs)),
-            serializer=task.task_options.get("serializer", ""),
+            serializer="pickle" if task.is_pickled else "",
             isolated=task.task_options.get("isolated", False),
             workspace=task.task_options.get("workspace", False),
         )
         spec = task.spec("", call, [parent.id for parent in parents])
-        job_id = self._free_id(task) if not self._attempt else self._child_id(task, spec)
+        if not self._attempt:
+            job_id = self._free_id(task)
+        else:
+            given_here = (function.fingerprint, args, kwargs)
+            job_id = self._child_id(
+                task, spec, _marked(given_here, where) if task.is_pickled else None
+            )
         self._specs.append(msgspec.structs.replace(spec, id=JobId(job_id)))
         self._homes[home] = None
         node = Node(job_id, task, tuple(parents))
@@ -125,10 +158,10 @@ class Pipeline:
                 self._numbers[name] = number
                 return job_id
 
-    def _child_id(self, task: Task[..., Any], spec: JobSpec) -> str:
+    def _child_id(self, task: Task[..., Any], spec: JobSpec, pickled: object) -> str:
         from titan.sdk.graph.children import child_id
 
-        return child_id(spec, task.job_name, attempt=self._attempt)
+        return child_id(spec, task.job_name, attempt=self._attempt, pickled=pickled)
 
     def submit(
         self, client: TitanClient | None = None, *, labels: Mapping[str, str] | None = None

@@ -19,11 +19,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.errors import UserError
+from titan.spec.call_code import BY_VALUE, SCRIPT_MODULE
 
 if TYPE_CHECKING:
     from titan.spec.bundle import Bundle
 
-SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported
+_SEND_CODE: Final = 'send the code along: @task(serializer="cloudpickle")'
 _CLOCK_NS: Final = 1_000_000_000  # how coarse the times of files may be
 _BUNDLE: Final = "TITAN_CALL_BUNDLE"  # in a function's process: the digest of what its folder holds
 
@@ -44,18 +45,46 @@ def home_of(function: Callable[..., Any]) -> FunctionHome:
     if "<" in name:
         raise UserError(
             f"{name} is defined inside of a function, so that no worker can import it",
-            hint="define tasks at the top of a module",
+            hint=f"define tasks at the top of a module, or {_SEND_CODE}",
         )
+    return _home_in(module, name)
+
+
+def home_by_value(function: Callable[..., Any]) -> FunctionHome:
+    """Of a function that travels pickled: the folder of the modules that it may need."""
+    name, module = function.__qualname__, function.__module__
+    if module != SCRIPT_MODULE and os.environ.get(_BUNDLE):
+        return FunctionHome(BY_VALUE, name, "", Path(os.environ["TITAN_CALL_FOLDER"]).resolve())
+    try:
+        home = _home_in(module, name)
+    except UserError:
+        return FunctionHome(BY_VALUE, name, "", _notebook_folder())
+    return FunctionHome(BY_VALUE, name, home.path if module == SCRIPT_MODULE else "", home.root)
+
+
+def _notebook_folder() -> Path | None:
+    """The working directory, once a module has been imported from it. Otherwise it stays here: notebooks
+    often lie among large data."""
+    here = Path.cwd()
+    for entry in here.iterdir():
+        module = sys.modules.get(entry.name.removesuffix(".py"))
+        places = [getattr(module, "__file__", None), *getattr(module, "__path__", ())]
+        if any(place and Path(place).resolve() == entry for place in places):
+            return here
+    return None
+
+
+def _home_in(module: str, name: str) -> FunctionHome:
     file = getattr(sys.modules.get(module), "__file__", None)
     if module in ("__main__", SCRIPT_MODULE):
         if file is None or not Path(file).is_file():
             raise UserError(
                 f"{name} is not in a file, so that no worker can import it",
-                hint="put tasks into a module, and import them here",
+                hint=f"put tasks into a module and import them here, or {_SEND_CODE}",
             )
         script = Path(file).resolve()
         if named := main_name():  # `python -m shop.run`: its imports begin at the package
-            root = None if _is_installed(script) else script.parents[named.count(".")]
+            root = None if is_installed(script) else script.parents[named.count(".")]
             return FunctionHome(named, name, "", root)
         return FunctionHome(SCRIPT_MODULE, name, script.name, script.parent)
     if file is None and module in sys.builtin_module_names:
@@ -63,7 +92,7 @@ def home_of(function: Callable[..., Any]) -> FunctionHome:
     if file is None:
         raise UserError(f"module {module} of {name} has no file, so that no worker can import it")
     path = Path(file).resolve()
-    if _is_installed(path):
+    if is_installed(path):
         return FunctionHome(module, name, "", None)
     depth = module.count(".") + (path.name == "__init__.py")
     return FunctionHome(module, name, "", path.parents[depth])
@@ -105,13 +134,21 @@ class Imports:
     def edition(self) -> int:
         """Another number whenever what travelled before is not what was imported since."""
         modules = len(sys.modules)
-        if modules == self._modules and all(
-            getattr(sys.modules.get(name), "__spec__", None) is spec
-            for name, spec in self._specs.items()
+        # IPython's %autoreload patches functions in place, and leaves no trace on their module.
+        is_patched = "IPython.extensions.autoreload" in sys.modules
+        if (
+            not is_patched
+            and modules == self._modules
+            and all(
+                getattr(sys.modules.get(name), "__spec__", None) is spec
+                for name, spec in self._specs.items()
+            )
         ):
             return self._edition
         before, self._specs, self._modules = self._specs, self._found(), modules
-        new = [one for name, one in self._specs.items() if before.get(name) is not one]
+        new = [
+            one for name, one in self._specs.items() if is_patched or before.get(name) is not one
+        ]
         if any(_changed_ns(one.origin) > self._packed_ns - _CLOCK_NS for one in new):
             self._edition += 1
             self._packed_ns = time.time_ns()
@@ -141,7 +178,8 @@ def imports_of(root: Path, pid: int) -> Imports:  # noqa: ARG001 - a fork import
     return Imports(root)
 
 
-def _is_installed(path: Path) -> bool:
+def is_installed(path: Path) -> bool:
+    """Whether a file lies in the library folders of this Python."""
     places = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")}
     return any(path.is_relative_to(Path(place).resolve()) for place in places if place)
 

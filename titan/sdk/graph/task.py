@@ -44,6 +44,7 @@ class TaskOptions(TypedDict, total=False):
 
     `after`: nodes that must end before, without giving a result. `serializer="pickle"`: arguments and
     results of any kind, decoded only by the task's own processes and by whoever asks for its result.
+    `serializer="cloudpickle"`: the function travels pickled too, so it may be of a notebook, or a closure.
     `isolated`: a process for each call. `workspace`: an empty folder of its own for each call.
     `detached`: a call that a task makes goes on when that task is cancelled or times out.
     """
@@ -102,6 +103,8 @@ class Task(Generic[P, R]):
             )
         functools.update_wrapper(self, function)
         self.task_options = options
+        self.is_pickled = bool(options.get("serializer"))
+        self.is_by_value = options.get("serializer") == "cloudpickle"
         self._template = _template(function.__qualname__, options)
         self._signature = inspect.signature(function)
 
@@ -114,6 +117,15 @@ class Task(Generic[P, R]):
 
     def __repr__(self) -> str:
         return f"<task {self.__qualname__}>"
+
+    def __reduce__(self) -> Any:
+        """For functions that travel by value and use this task: by name, where it can be imported."""
+        from titan.sdk.fingerprint import is_importable
+
+        if self.__module__ != "__main__" and is_importable(self):
+            return self.__qualname__
+        state = {name: one for name, one in vars(self).items() if name != "_parameters"}
+        return object.__new__, (Task,), state
 
     @overload
     def __get__(self, instance: None, owner: type) -> Task[P, R]: ...
@@ -172,15 +184,24 @@ class Task(Generic[P, R]):
         bound = self._signature.bind(*args, **kwargs)
         if not bound.args and not bound.kwargs:
             return Arguments()
-        if self.task_options.get("serializer") == "pickle":
+        if self.is_pickled:
             what = f"the arguments of {self.__qualname__}"
-            found = from_objects(list(_marked(args, where)), _marked(kwargs, where), what)
+            listed, named = list(_marked(args, where)), _marked(kwargs, where)
+            found = from_objects(listed, named, what, with_code=self.is_by_value)
             _check_size(max(map(len, found.blobs), default=0), f"one of {what}")
         else:
             found = self._encode_values(bound, where)
         total = sum(map(len, found.blobs))
         _check_size(total, f"the arguments of {self.__qualname__}", CALL_BLOBS_BYTES_MAX)
         return found
+
+    def code(self) -> bytes:
+        """The function as it travels by value. Raises `TypeError` and `LimitExceeded`."""
+        from titan.spec.call_code import dump_function
+
+        data = dump_function(self.__wrapped__)
+        _check_size(len(data), f"{self.__qualname__} with the variables that it uses")
+        return data
 
     def _encode_values(self, bound: inspect.BoundArguments, where: Any) -> Arguments:
         from titan.spec.call_arguments import from_values
@@ -218,7 +239,7 @@ class Task(Generic[P, R]):
         from titan.spec.call_types import hints_of
         from titan.spec.call_values import PICKLED, decode_result
 
-        if self.task_options.get("serializer") == "pickle" and data.startswith(PICKLED):
+        if self.is_pickled and data.startswith(PICKLED):
             from titan.sdk.graph.projects import modules_here
             from titan.spec.call_pickles import load_result
 
@@ -275,8 +296,10 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
     if unknown:
         raise TypeError(f"{name}: a task has no option {unknown[0]!r}")
     serializer = options.get("serializer", "")
-    if serializer not in ("", "pickle"):
-        raise UserError(f"{name}: there is no serializer {serializer!r}", hint='only "pickle"')
+    if serializer not in ("", "pickle", "cloudpickle"):
+        raise UserError(
+            f"{name}: there is no serializer {serializer!r}", hint='"pickle" or "cloudpickle"'
+        )
     return TitanJob(_job_name(name), command=["true"], **fields).to_spec()
 
 
@@ -291,7 +314,7 @@ def _check_size(size: int, what: str, bytes_max: int = CALL_BLOB_BYTES_MAX) -> N
 
 
 def _job_name(qualname: str) -> str:
-    text = qualname.rpartition("<locals>.")[2]
+    text = qualname.rpartition("<locals>.")[2].strip("<>")
     return "".join(c if c.isascii() and (c.isalnum() or c in "._-") else "-" for c in text)[:100]
 
 

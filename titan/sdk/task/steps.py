@@ -7,23 +7,40 @@ calls count: the second one is a step of its own. Nothing else about the code ha
 
 from __future__ import annotations
 
+import ast
 import contextlib
+import functools
 import hashlib
+import inspect
+import json
+import os
+import textwrap
+import threading
 import time
 import typing
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from io import BytesIO
+from pathlib import Path
+from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from titan.api.effects import CommitEffects, Effect
+from titan.api.jobs import GetJobSpec
 from titan.api.steps import GetStepValues, RecordStep, StepValue
-from titan.errors import Conflict, LimitExceeded
+from titan.errors import Conflict, LimitExceeded, UserError
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.limits import OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
+from titan.limits import (
+    OUTPUT_BLOB_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    SECRET_BYTES_MIN,
+    STEPS_BYTES_PER_JOB_MAX,
+)
+from titan.sdk.fingerprint import digest, name_of, of_data
+from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.context import shared_by
 from titan.spec import call_pickles
 from titan.spec.call_annotations import as_type
@@ -32,9 +49,9 @@ from titan.spec.call_values import (
     PICKLED,
     CannotTravel,
     decode_result,
-    encode_argument,
     encode_result,
 )
+from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -42,6 +59,7 @@ if TYPE_CHECKING:
 
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
 _KEY_CHARS: Final = 24
+_INLINE_BYTES_MAX: Final = STEPS_BYTES_PER_JOB_MAX // 2  # the task's waits are recorded beside them
 
 
 class Doing:
@@ -96,30 +114,40 @@ class Steps:
         self._me = me
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
         self._asked: Counter[str] = Counter() if asked is None else asked
+        self._numbering = threading.Lock()
+        self._secrets: tuple[str, ...] | None = None  # the job's variables that hold some
+        self._inline_bytes = 0  # of the job's values in the cluster's state
 
     async def begin(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> Doing:
         """The step, with its value when an earlier attempt has left it.
 
-        Raises `Conflict` when another function has made it.
+        Raises `Conflict` when other code has made it.
         """
+        return await self.recall(self.name(name, work, args, kwargs))
+
+    def name(
+        self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Doing:
+        """The step with its key. Equal calls are numbered in the order in which they come here."""
+        if isinstance(work, functools.partial):
+            return self.name(name, work.func, (*work.args, *args), {**work.keywords, **kwargs})
         around = _DOING.get()
         above = "" if around is None else around.key
-        same = _digest(above, name, *map(_told, args), *_named(kwargs))
-        self._asked[same] += 1
-        doing = Doing(
-            name, f"{same}-{self._asked[same]}", work, above=above, attempt=self._me.attempt
-        )
+        named = [key.encode() + b"=" + of_data(kwargs[key]) for key in sorted(kwargs)]
+        place = above.encode(), name.encode(errors="surrogatepass")
+        same = digest(*place, *map(of_data, args), *named).hex()[:_KEY_CHARS]
+        with self._numbering:
+            number = self._asked[same] = self._asked[same] + 1
+        return Doing(name, f"{same}-{number}", work, above=above, attempt=self._me.attempt)
+
+    async def recall(self, doing: Doing) -> Doing:
+        """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
         known = (await self._all()).get(doing.key)
         if known is None:
             return doing
-        if known.work != _name_of(work):
-            raise Conflict(
-                f"step {name!r} was made by {known.work}, and now {_name_of(work)} is to make it",
-                hint="give the step another name",
-                reason="step_changed",
-            )
+        _refuse_changed(doing, made_by=known.work)
         doing.is_known = True
         doing.value = await self._loaded(doing, known.value, known.blob)
         return doing
@@ -141,20 +169,36 @@ class Steps:
 
     async def _record_of(self, doing: Doing, value: Any) -> RecordStep:
         data = _encoded(value, doing)
+        await self._refuse_secrets(doing, data)
         blob = Digest("")
-        if len(data) > OUTPUT_BYTES_MAX:
+        if len(data) <= min(OUTPUT_BYTES_MAX, _INLINE_BYTES_MAX - self._inline_bytes):
+            self._inline_bytes += len(data)
+        else:
             blob = Digest(hashlib.sha256(data).hexdigest())
             await self._client._put(blob, len(data), lambda: BytesIO(data))
         return RecordStep(
             key=doing.key,
             name=doing.name,
-            work=_name_of(doing.work),
+            work=_label(doing.work),
             value=b"" if blob else data,
             blob=blob,
             above=doing.above,
             duration_ms=doing.duration_ms,
             units=dict(doing.units),
         )
+
+    async def _refuse_secrets(self, doing: Doing, data: bytes) -> None:
+        if self._secrets is None:
+            query = GetJobSpec(run=RunId(self._me.run), job=JobId(self._me.job))
+            self._secrets = tuple((await self._client._read(query, JobSpec)).secrets)
+        for name in self._secrets:
+            value = os.environ.get(name, "").strip()
+            forms = value, json.dumps(value, ensure_ascii=False)[1:-1]
+            if len(value) >= SECRET_BYTES_MIN and any(os.fsencode(one) in data for one in forms):
+                raise UserError(
+                    f"the result of step {doing.name!r} holds the secret in {name}",
+                    hint="whoever may look at the run can read its steps; leave the secret out",
+                )
 
     async def _all(self) -> dict[str, StepValue]:
         if self._known is None:
@@ -163,7 +207,9 @@ class Steps:
             while page := await self._client._read(query, list[StepValue]):
                 found.update((step.key, step) for step in page)
                 query = msgspec.structs.replace(query, after=page[-1].key)
-            self._known = found
+            if self._known is None:  # another step may have asked meanwhile
+                self._known = found
+                self._inline_bytes = sum(len(step.value) for step in found.values())
         return self._known
 
     async def _loaded(self, doing: Doing, value: bytes, blob: str) -> Any:
@@ -189,13 +235,26 @@ def _encoded(value: Any, doing: Doing) -> bytes:
     except (CannotTravel, TypeError, ValueError):
         is_same = False
     if not is_same:
-        data = call_pickles.dump_result(value)
+        data = _pickled(value, doing)
     if len(data) > OUTPUT_BLOB_BYTES_MAX:
         raise LimitExceeded(
             f"step {doing.name!r} has a result of {len(data)} bytes; at most {OUTPUT_BLOB_BYTES_MAX}",
             hint="publish it as an artifact, and return its key",
         )
     return data
+
+
+def _pickled(value: Any, doing: Doing) -> bytes:
+    if inspect.iscoroutine(value):
+        value.close()
+        raise UserError(
+            f"step {doing.name!r} returned a coroutine",
+            hint="name the async function itself: await titan.sdk.step(name, function, *arguments)",
+        )
+    try:
+        return call_pickles.dump_result(value)
+    except CannotTravel:  # of a class that nobody can import, as those of a notebook
+        return call_pickles.dump_result(value, with_code=True)
 
 
 def _awaited(hint: Any) -> Any:
@@ -206,25 +265,38 @@ def _awaited(hint: Any) -> Any:
     return hint
 
 
-def _name_of(work: Callable[..., Any]) -> str:
-    kind = work if hasattr(work, "__qualname__") else type(work)
-    return f"{getattr(kind, '__module__', None) or 'builtins'}.{kind.__qualname__}"
+def _refuse_changed(doing: Doing, *, made_by: str) -> None:
+    name_before, _, source_before = made_by.partition("@")
+    name, _, source = _label(doing.work).partition("@")
+    if name != name_before:
+        why = f"and now {name} is to make it"
+    elif source and source_before and source != source_before:
+        why = "whose code has changed since"
+    else:
+        return
+    raise Conflict(
+        f"step {doing.name!r} was made by {name_before}, {why}",
+        hint="give the step another name, or start a new run",
+        reason="step_changed",
+    )
 
 
-def _named(given: Mapping[str, Any]) -> list[bytes]:
-    return [name.encode() + b"=" + _told(given[name]) for name in sorted(given)]
+def _label(work: Callable[..., Any]) -> str:
+    """Module and name of a function; of the user's own, `@` and a digest of its source too."""
+    code = getattr(inspect.unwrap(work), "__code__", None)
+    name = name_of(work)
+    if not isinstance(code, CodeType) or name.startswith("titan."):
+        return name
+    return name + _source_mark(code)
 
 
-def _told(value: object) -> bytes:
-    """What tells arguments apart; of what is no data, such as a client, its class."""
+@functools.lru_cache(maxsize=1024)
+def _source_mark(code: CodeType) -> str:
+    """Comments and layout do not count. Libraries have none: workers may differ in their versions."""
+    if code.co_name == "<lambda>" or is_installed(Path(code.co_filename).resolve()):
+        return ""
     try:
-        return bytes(encode_argument(value, ""))
-    except CannotTravel:
-        return _name_of(type(value)).encode()
-
-
-def _digest(above: str, name: str, *parts: bytes) -> str:
-    made = hashlib.sha256()
-    for part in (above.encode(), name.encode(errors="surrogatepass"), *parts):
-        made.update(len(part).to_bytes(8, "big") + part)
-    return made.hexdigest()[:_KEY_CHARS]
+        source = ast.unparse(ast.parse(textwrap.dedent(inspect.getsource(code))))
+    except (OSError, SyntaxError):
+        return ""
+    return "@" + digest(source.encode()).hex()[:8]

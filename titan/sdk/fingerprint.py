@@ -1,0 +1,129 @@
+"""Digests of values that are equal in every process: by them a later attempt finds its steps and calls.
+
+A pickle's bytes do not serve. They depend on the order of sets, which differs between processes, and on
+which equal objects are the same object, which differs between a fresh result and a stored one.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import hashlib
+import sys
+import types
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from titan.spec.call_code import variables_of
+from titan.spec.call_values import CannotTravel, encode_argument, fields_of
+
+_SCALARS: Final = (type(None), bool, float, complex)
+_PROTOCOL: Final = 4  # the last one in which arrays give their content as plain bytes
+
+
+def of_content(value: object) -> bytes:
+    """Of everything that a pickle of the value would hold."""
+    return _Walk().content(value)
+
+
+def of_data(value: object) -> bytes:
+    """Of the data in a value. An object that `==` compares by identity, such as an API's client, counts
+    by its class alone: its state differs from attempt to attempt."""
+    return _Walk().data(value)
+
+
+def name_of(thing: Any) -> str:
+    """Module and name of a function or a class; of another object, those of its class."""
+    named = thing if hasattr(thing, "__qualname__") else type(thing)
+    return f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
+
+
+def digest(*parts: bytes) -> bytes:
+    """Of the parts in this order."""
+    made = hashlib.sha256()
+    for part in parts:
+        made.update(len(part).to_bytes(8, "big"))
+        made.update(part)
+    return made.digest()
+
+
+class _Walk:
+    """Goes down one value. It knows the objects above the present one, since a value may hold itself."""
+
+    def __init__(self) -> None:
+        self._above: dict[int, int] = {}
+
+    def data(self, value: Any) -> bytes:
+        try:
+            return bytes(encode_argument(value, ""))
+        except CannotTravel:
+            pass
+        kind: Any = type(value)
+        if isinstance(value, dict):
+            return self._below(value, map(self.data, value.items()))
+        if isinstance(value, list | tuple | set | frozenset):
+            return self._below(value, map(self.data, value))
+        if (fields := fields_of(kind)) is not None:
+            return self._below(value, (self.data(getattr(value, name)) for name, _ in fields))
+        if kind.__eq__ is object.__eq__ or callable(value):
+            return name_of(value).encode()
+        return self.content(value)
+
+    def content(self, value: Any) -> bytes:
+        kind = type(value)
+        if kind in _SCALARS:
+            return repr(value).encode()
+        if kind is int:
+            return hex(value).encode()
+        if kind is str:
+            return digest(b"str", value.encode(errors="surrogatepass"))
+        if kind is bytes:
+            return digest(b"bytes", value)
+        return self._below(value, map(self.content, _parts_of(value)))
+
+    def _below(self, value: object, parts: Iterable[bytes]) -> bytes:
+        if id(value) in self._above:
+            return b"above %d" % self._above[id(value)]
+        self._above[id(value)] = len(self._above)
+        found = sorted(parts) if type(value) in (set, frozenset) else list(parts)
+        del self._above[id(value)]
+        return digest(name_of(value).encode(), *found)
+
+
+def _parts_of(value: Any) -> Iterable[Any]:
+    kind = type(value)
+    if kind in (list, tuple, set, frozenset):
+        return list(value)
+    if kind in (dict, types.MappingProxyType):
+        return list(value.items())
+    if kind is memoryview:
+        return [bytes(value)]
+    if kind is types.ModuleType:
+        return [value.__name__]
+    if kind is types.CodeType:
+        return [value.co_code, value.co_consts, value.co_names]
+    if isinstance(value, type) or is_importable(value):
+        return []
+    if kind is types.FunctionType:
+        return [value.__code__, value.__defaults__, value.__kwdefaults__, variables_of(value)]
+    return _reduced(value)
+
+
+def is_importable(thing: Any) -> bool:
+    """Whether its module and name lead to this very object."""
+    name = getattr(thing, "__qualname__", None)
+    if not isinstance(name, str):
+        return False
+    found = sys.modules.get(getattr(thing, "__module__", ""))
+    for part in name.split("."):
+        found = getattr(found, part, None)
+    return found is thing
+
+
+def _reduced(value: Any) -> list[Any]:
+    """What pickle takes an object apart into; nothing for one that it refuses."""
+    reduce = copyreg.dispatch_table.get(type(value))
+    try:
+        parts = reduce(value) if reduce else value.__reduce_ex__(_PROTOCOL)
+    except Exception:  # each class refuses in its own way
+        return []
+    return [list(one) if isinstance(one, Iterator) else one for one in parts]

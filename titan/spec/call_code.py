@@ -1,0 +1,64 @@
+"""Functions that travel by value, with cloudpickle: those of notebook cells, lambdas, closures.
+
+Such a call names the module `BY_VALUE`, and its first blob is the function. Like `call_pickles.py`, this is
+for the user's own processes only.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+BY_VALUE: Final = "__titan_cloudpickle__"
+SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported
+_PYTHON: Final = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
+
+
+class OtherPython(Exception):
+    """The bytecode is of another version of Python, and could crash this one."""
+
+
+def dump_function(function: Callable[..., Any]) -> bytes:
+    """The function with the present values of the variables that it uses. Raises `CannotTravel`."""
+    from titan.spec.call_pickles import dumps
+    from titan.spec.call_values import CannotTravel
+
+    try:
+        return _PYTHON.encode() + b"\n" + dumps(function, function.__qualname__, with_code=True)
+    except CannotTravel:
+        for name, value in variables_of(function).items():  # to name the one that is at fault
+            dumps(value, f"{function.__qualname__} uses the variable {name!r}", with_code=True)
+        raise
+
+
+def load_function(data: bytes) -> Any:
+    """What `dump_function` made. Raises `OtherPython`, and whatever importing its modules raises."""
+    from titan.spec.call_pickles import loads
+
+    python, _, pickled = data.partition(b"\n")
+    if python.decode() != _PYTHON:
+        raise OtherPython(
+            f"it was pickled by {python.decode()}, and this is {_PYTHON}; "
+            "give the task a `python` of that version, or put the function into a module"
+        )
+    return loads(pickled)
+
+
+def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The global and enclosing variables that a function uses, also in functions inside of it."""
+    import contextlib
+    import types
+
+    if not isinstance(function, types.FunctionType):
+        return {}
+    found: dict[str, Any] = {}
+    codes, known = [function.__code__], function.__globals__
+    while codes:
+        code = codes.pop()
+        found |= {name: known[name] for name in code.co_names if name in known}
+        codes += [one for one in code.co_consts if isinstance(one, types.CodeType)]
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # not assigned yet
+            found[name] = cell.cell_contents
+    return found
