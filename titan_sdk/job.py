@@ -3,53 +3,33 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from titan import sdk
-
-SHARED: Final = (
-    "V1_WORKSPACE"  # where a worker's jobs share a folder; `titan worker --env V1_WORKSPACE`
-)
-
-# Runs in the job: Titan v1 kept scripts in one folder of the worker, and started them in `shared` below it.
-_IN_SHARED: Final = """\
-import os, runpy, sys
-name, text = {name!r}, {text!r}
-home = os.environ.get({variable!r})
-if home:
-    os.makedirs(os.path.join(home, "shared"), exist_ok=True)
-    os.chdir(os.path.join(home, "shared"))
-script = os.path.join(home or os.getcwd(), name)
-part = script + "." + os.environ["TITAN_ATTEMPT"]
-with open(part, "wb") as file:
-    file.write(text)
-os.replace(part, script)
-sys.argv[0], sys.path[0] = script, os.path.dirname(script)
-runpy.run_path(script, run_name="__main__")
-"""
+from titan.sdk.jobs.shared_folder import python_script, shell_script
 
 
 class TitanJob(sdk.TitanJob):
     """One job. A text of `args` is split at blanks, whatever quotes are in it."""
 
-    def __init__(  # noqa: PLR0917 - as v1 has them
+    def __init__(
         self,
         job_id: str,
-        filename: str | None = None,
+        filename: str | Path | None = None,
         job_type: str = "RUN_PAYLOAD",
         args: str | list[object] | None = None,
-        parents: list[str] | None = None,
-        port: int = 0,
-        is_archive: bool = False,
+        *rest: Any,
         **more: Any,
     ) -> None:
         words = args.split() if isinstance(args, str) else args
-        is_script = filename is not None and filename.endswith(".py") and not is_archive
-        if is_script and job_type == "RUN_PAYLOAD":
-            assert filename is not None
-            script = Path(filename)
-            more["script_content"] = _IN_SHARED.format(
-                name=script.name, text=script.read_bytes(), variable=SHARED
+        super().__init__(job_id, filename, job_type, words, *rest, **more)
+        if filename is None or job_type != "RUN_PAYLOAD" or self.is_archive or self.bundle:
+            return
+        script = Path(filename)
+        if script.suffix == ".py":
+            self.filename, self.script_content = (
+                None,
+                python_script(script.name, script.read_bytes()),
             )
-            filename = None
-        super().__init__(job_id, filename, job_type, words, parents, port, is_archive, **more)
+        elif script.suffix == ".sh":
+            self.filename, self.script_content = None, shell_script(script.read_text("utf-8"))

@@ -86,6 +86,18 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert "there is no plan" in await refused(client, "apply_change", plan=name)
         assert (await single.client.get_job("load2", run)).id == "load2"
 
+        half = [{"add_yaml": "jobs: [{id: never, command: 'rm -r x'}]"}, {"rerun": "DAG-watch"}]
+        plan = await say(client, "plan_change", run=run, changes=half)
+        assert "rm -r x" in plan  # people see what they say yes to
+        await refused(client, "apply_change", plan=re.search(r"plan='(\w+)'", plan)[1])
+        assert "never" not in await single.jobs(run)
+        for wrong, said in (
+            ({"add_yaml": "jobs: [{id: a, comand: b}]"}, "did you mean 'command'"),
+            ({"cancel_run": False}, "stands alone"),
+            ({"reroute": "load", "to": "GPU"}, "takes requirement"),
+        ):
+            assert said in await refused(client, "plan_change", run=run, changes=[wrong])
+
         stale = await say(client, "plan_change", run=run, changes=[{"cancel_run": True}])
         await single.client.add_jobs(run, [TitanJob("more", command="true")])
         name = re.search(r"plan='(\w+)'", stale)[1]
@@ -125,8 +137,18 @@ async def the_tools_of_titan_v1_mean_what_they_did(single: Cluster) -> None:
         assert json.loads(await say(client, "store_put", key="k", value="v"))["status"] == "ok"
         assert json.loads(await say(client, "store_get", key="k"))["value"] == "v"
         assert json.loads(await say(client, "store_get", key="none"))["value"] == "NULL"
+        await say(client, "store_put", key="long", value="x" * 12_000 + "end")
+        assert "offset=12000" in await say(client, "store_get", key="long")
+        assert '"value": "end"' in await say(client, "store_get", key="long", offset=12_000)
         deployed = await say(client, "deploy_script", script_name="a.py", script_content="1/0")
         assert json.loads(deployed)["master_response"] == "DEPLOY_SUCCESS"
+        kept = await client.read_resource("titan://artifacts/uploads/a.py")
+        assert kept.contents[0].text == "1/0"
+        leaving = TitanJob("out", command="mkdir d; echo 7 > d/n.txt", artifacts={"out": ["d/*"]})
+        run = await single.client.submit_job(leaving)
+        await run.wait(30)
+        left = await client.read_resource(f"titan://runs/{run}/jobs/out/artifacts/d/n.txt")
+        assert left.contents[0].text == "7\n"
         status = json.loads(await say(client, "get_job_status", job_id="nobody"))
         assert status["status"] == "UNKNOWN"
 
@@ -138,6 +160,7 @@ async def saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
     await single.client.save_dag(
         "day report", [TitanJob("a", command="echo $TITAN_PARAM_DAY")], parameters=inputs
     )
+    await single.client.save_dag("day_report", [TitanJob("other", command="false")])
     async with Client(served(single, "--jobs", "2", "--agent", "helper")) as client:
         [tool] = [
             one for one in (await client.list_tools()).tools if "day report" in one.description
@@ -147,6 +170,12 @@ async def saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
         for _ in range(2):
             assert "has begun" in await say(client, tool.name, day="01")
         assert "budget" in await refused(client, tool.name, day="03")
+        more = [{"add_yaml": "jobs: [{id: free, command: 'true'}]"}]
+        assert "budget" in await refused(
+            client, "plan_change", run=await _run(client), changes=more
+        )
+        for stage in await single.client.list_runs(name="day report"):
+            await single.client.wait(stage.id, 30)
         assert (await single.client.agent_run("helper")).jobs == {"COMPLETED": 2}
 
 
@@ -182,6 +211,8 @@ async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
             names = {one.name for one in (await client.list_tools()).tools}
             assert V1_TOOLS - names == DECIDING
             assert "ok" in await say(client, "ping_master")
+            around = {"run": await _run(client), "changes": [{"skip": "watch"}]}
+            assert "left to people" in await refused(client, "plan_change", **around)
     finally:
         process.terminate()
         await process.wait()

@@ -35,8 +35,13 @@ http.server.HTTPServer(at, http.server.BaseHTTPRequestHandler).serve_forever()
 """,
     "agent/main.py": "import helper; print(helper.word)",
     "agent/helper.py": "word = 'packed'",
+    "count.sh": "wc -w < data.csv",
     "drop_tables.py": "raise SystemExit('it must not run')",
-    "flow.yaml": "jobs: [{id: y, command: 'true'}, {id: srv, type: service, command: 'python3 server.py'}]",
+    "flow.yaml": """
+description: fields that v1 ignored
+owner: ann
+jobs: [{id: y, type: RUN, command: 'true'}, {id: web, type: service, file: server.py}]
+""",
 }
 SCRIPT = """
 import json, sys, time
@@ -61,6 +66,12 @@ assert client.store_put("titan:hitl:status:hitl-gate-second", "APPROVED") == "OK
 assert until("third", "COMPLETED", "FAILED", "DEAD") == "COMPLETED", client.fetch_logs("third")
 assert client.fetch_logs("second") == "7 rows 7\\n", client.fetch_logs("second")
 
+client.submit_job(TitanJob("count", "count.sh", "RUN_PAYLOAD", None, None, 0, False, 1, 0, False, "V1"))
+assert until("count", "COMPLETED") and client.fetch_logs("count") == "2\\n"
+assert client.store_put("settings", {"a": None}) == "OK"
+assert client.submit_yaml("flow.yaml", wait=True, poll_interval=0.1) is True
+client.stop_service("web")
+
 assert client.upload_project_folder("agent") == "UPLOAD_SUCCESS"
 client.submit_job(TitanJob("packed", "agent.zip/main.py", is_archive=True))
 assert until("packed", "COMPLETED", "FAILED", "DEAD") == "COMPLETED", client.fetch_logs("packed")
@@ -82,10 +93,9 @@ async def test_scripts_of_titan_v1_run_unchanged(single: Cluster, tmp_path: Path
     for name, text in JOBS.items():
         (tmp_path / "p" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "p" / name).write_text(text)
-    shared = {**os.environ, "V1_WORKSPACE": str(tmp_path / "workspace")}
     worker = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "titan.cli.main", "worker", "--masters", at, "--capability", "V1",
-        "--data", str(tmp_path / "worker"), "--env", "V1_WORKSPACE", env=shared,
+        "--data", str(tmp_path / "worker"), "--shared", str(tmp_path / "workspace"),
     )  # fmt: skip
     try:
         script = await asyncio.create_subprocess_exec(

@@ -56,11 +56,13 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 @click.option("--env-file", "env_file", metavar="FILE",
               help="Variables for all jobs: NAME=value, a line each.",
               type=EXISTING_FILE)  # fmt: skip
+@click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
+              help="A folder for all jobs, as $TITAN_SHARED; scripts of v1 run in it.")  # fmt: skip
 @log_format_option()
 @json_option()
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
-    http_port: int | None, env_file: Path | None, log_format: str, as_json: bool,
+    http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str, as_json: bool,
 ) -> None:  # fmt: skip
     """Start a whole cluster on this machine, as separate processes. Ctrl-C stops all of them.
 
@@ -85,6 +87,8 @@ def up(
         env=env,
         log_format=log_format,
     )
+    if shared is not None:
+        cluster.workers = [one.with_options("--shared", str(shared)) for one in cluster.workers]
 
     async def service(stop: asyncio.Event) -> None:
         try:

@@ -45,6 +45,8 @@ if TYPE_CHECKING:
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--env", "env", multiple=True, metavar="NAME",
               help="Hand this variable of its own to its jobs; may be repeated.")  # fmt: skip
+@click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
+              help="A folder for all jobs, as $TITAN_SHARED; scripts of v1 run in it.")  # fmt: skip
 @click.option("--advertise", default="127.0.0.1", show_default=True, metavar="HOST",
               help="Where others reach the services that run here.")  # fmt: skip
 @service_ports_option()
@@ -80,6 +82,7 @@ def worker(
     resources: dict[str, int],
     data: Path,
     env: tuple[str, ...],
+    shared: Path | None,
     advertise: str,
     service_ports: tuple[int, int],
     checkpoint_s: float,
@@ -128,6 +131,7 @@ def worker(
         slots=slots or default_slots(),
         data_dir=data,
         env=env,
+        shared=shared,
         checkpoint_s=checkpoint_s,
         name=name,
         advertise=advertise,

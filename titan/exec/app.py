@@ -66,6 +66,7 @@ from titan.exec.logs.store import LogStore
 from titan.exec.runner import Runner, RunnerContext
 from titan.exec.standby import Standby
 from titan.exec.warden.client import kill_leftovers
+from titan.exec.workspaces.shared_folder import open_shared
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.ids import AttemptId, new_incarnation
@@ -309,6 +310,7 @@ class Worker:
                     data_dir=data.root,
                     capabilities=self._offered,
                     handed=config.env,
+                    shared=open_shared(config.shared, user=self._user),
                     user={} if self._user is None else self._user.env,
                 ),
                 user=self._user,

@@ -75,6 +75,7 @@ class WorkerConfig:
     advertise: str = "127.0.0.1"  # where others reach its services
     run_as: str = ""  # the system user of its jobs; "": its own
     env: tuple[str, ...] = ()  # variables of its own that its jobs get as well
+    shared: Path | None = None  # a folder for all its jobs
     service_ports: tuple[int, int] = (
         SERVICE_PORTS_FIRST,
         SERVICE_PORTS_LAST,

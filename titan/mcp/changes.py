@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import secrets
 import tempfile
+import textwrap
 from collections import OrderedDict
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import yaml
+from titan.api.jobs import JobView
+from titan.api.runs import RunView
+from titan.ids import strip_v1_prefix
 
 from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.mcp import answers
-from titan.mcp.service import Service, tool
+from titan.mcp.service import Service, Tools, tool
 from titan.sdk import RunEdits
 
 _PLANS_MAX: Final = 100
@@ -31,9 +34,7 @@ class Plan(NamedTuple):
     run: str
     revision: int  # of the run, as it was looked at
     edits: RunEdits
-    pipeline: str  # YAML of jobs that join the run
     cancels: bool  # the whole run
-    said: str
 
 
 class Plans:
@@ -60,12 +61,15 @@ class Plans:
         return plan
 
 
-def tools(service: Service) -> tuple[Callable[..., Any], ...]:
+class ChangeTools(Tools):
     """Planning and applying."""
-    client, plans = service.client, Plans()
+
+    def __init__(self, service: Service) -> None:
+        super().__init__(service)
+        self._plans = Plans()
 
     @tool
-    async def plan_change(run: str, changes: list[dict[str, Any]]) -> str:
+    async def plan_change(self, run: str, changes: list[dict[str, Any]]) -> str:
         """Say what a change of a run would do, without doing it. Show the answer to your user, then
         apply_change.
 
@@ -73,85 +77,105 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
         "resources", "parents", "retries", "timeout"} for a job that has not started; {"skip": JOB};
         {"cancel": JOB}; {"rerun": JOB}; {"reroute": JOB, "requirement": …, "restart": true};
         {"add_yaml": "jobs: …"}, new jobs as in a pipeline file; {"cancel_run": true}.
+        To repair a failed job: rerun it, then set what is to differ.
         """
-        graph = await client.graph(run)
-        states = {str(job.id): job.state for job in graph.jobs}
-        plan = _planned(run, graph.revision, changes, states)
-        name = plans.keep(plan)
-        return f"{plan.said}\nNothing has happened yet. To do it: apply_change(plan={name!r})"
+        if not changes:
+            raise InvalidSpec("no change is asked for", hint=", ".join(_ACTIONS))
+        view, jobs = await self.client.get_run(run), await self.client.list_jobs(run)
+        cancels = "cancel_run" in map(_action, changes)
+        if cancels and changes != [{"cancel_run": True}]:
+            raise InvalidSpec('{"cancel_run": true} stands alone')
+        edits = RunEdits()
+        said = [f"run {run}, revision {view.revision}:"]
+        said += [await self._plan(edits, change, view, jobs) for change in changes]
+        said.append("Nothing has happened yet.")
+        name = self._plans.keep(Plan(run, view.revision, edits, cancels))
+        return "\n".join(said) + f" To do it: apply_change(plan={name!r})"
 
     @tool
-    async def apply_change(plan: str) -> str:
+    async def apply_change(self, plan: str) -> str:
         """Do what plan_change has shown, all of it or nothing. Refused when the run has changed since."""
-        chosen = plans.take(plan)
-        if (now := (await client.get_run(chosen.run)).revision) != chosen.revision:
+        run, revision, edits, cancels = self._plans.take(plan)
+        if (now := (await self.client.get_run(run)).revision) != revision:
             raise Conflict(
-                f"run {chosen.run} is at revision {now} by now; the plan is for {chosen.revision}",
+                f"run {run} is at revision {now} by now; the plan is for {revision}",
                 hint="plan it anew",
             )
-        if chosen.cancels:
-            await client.cancel(chosen.run)
-            return f"run {chosen.run} is cancelled"
-        revision = chosen.revision
-        if chosen.pipeline:
-            with tempfile.TemporaryDirectory() as folder:
-                file = Path(folder, "jobs.yaml")
-                file.write_text(chosen.pipeline, encoding="utf-8")
-                revision = await client.add_yaml(
-                    chosen.run, file, if_revision=revision, note="by an assistant"
-                )
-        if chosen.edits.edits:
-            revision = await client.mutate(
-                chosen.run, chosen.edits, if_revision=revision, note="by an assistant"
-            )
-        undo = f"`titan graph {chosen.run} --undo` undoes it"
-        return f"done; run {chosen.run} is at revision {revision}. {undo}"
+        if cancels:
+            await self.client.cancel(run)
+            return f"run {run} is cancelled"
+        now = await self.client.mutate(run, edits, if_revision=revision, note="by an assistant")
+        return f"done; run {run} is at revision {now}"
 
-    return plan_change, apply_change
-
-
-def _planned(
-    run: str, revision: int, changes: list[dict[str, Any]], states: dict[str, str]
-) -> Plan:
-    """Raises `InvalidSpec` for what cannot be done, `NotFound` for a job that the run does not have."""
-    edits, added, cancels = RunEdits(), [], False
-    said = [f"run {run}, revision {revision}:"]
-    for change in changes:
-        action = next((name for name in _ACTIONS if name in change), "")
-        if not action:
-            raise InvalidSpec(f"cannot tell what {change} asks for", hint=", ".join(_ACTIONS))
+    async def _plan(
+        self, edits: RunEdits, change: dict[str, Any], run: RunView, jobs: list[JobView]
+    ) -> str:
+        """Add one change to the edits; answers what it would do."""
+        action = _action(change)
+        subject = str(change[action])
         rest = {name: value for name, value in change.items() if name != action}
-        subject = change[action]
         if action == "cancel_run":
-            live = sum(state not in _ENDED for state in states.values())
-            cancels = True
-            said.append(
-                f"- the whole run is cancelled: {live} of its {len(states)} jobs have not ended"
+            live = sum(job.state not in _ENDED for job in jobs)
+            return f"- the whole run is cancelled: {live} of its {len(jobs)} jobs have not ended"
+        if action == "add_yaml":
+            return await self._plan_jobs(edits, subject, run)
+        job = _job_named(subject, jobs)
+        if not self.service.limits.may_approve:
+            _refuse_way_around_gates(action, job, rest, jobs)
+        return _edit(edits, action, job, rest)
+
+    async def _plan_jobs(self, edits: RunEdits, text: str, run: RunView) -> str:
+        if self.service.limits.budget is not None and run.agent_run_id != self.service.agent_run:
+            raise InvalidSpec(
+                f"jobs added to run {run.id} would be outside of this server's budget",
+                hint="submit them as a run of their own",
             )
-        elif action == "add_yaml":
-            added.append(str(subject))
-            names = ", ".join(_names_in(str(subject)))
-            said.append(f"- new jobs: {names}")
-        else:
-            said.append(_edit(edits, action, str(subject), rest, states))
-    if not changes:
-        raise InvalidSpec("no change is asked for", hint=", ".join(_ACTIONS))
-    if len(added) > 1 or (cancels and len(changes) > 1):
-        raise InvalidSpec("put all new jobs into one add_yaml, and cancel_run alone")
-    return Plan(run, revision, edits, "".join(added), cancels, "\n".join(said))
+        with tempfile.TemporaryDirectory() as folder:
+            file = Path(folder, "add_yaml.yaml")
+            file.write_text(text, encoding="utf-8")
+            added = await self.client._yaml_edit(file)
+        edits.edits.insert(0, added)
+        names = ", ".join(answers.as_json(job.id) for job in added.jobs)
+        return f"- new jobs: {names}\n{textwrap.indent(text.strip(), '    ')}"
 
 
-def _edit(
-    edits: RunEdits, action: str, job: str, rest: dict[str, Any], states: dict[str, str]
-) -> str:
-    state = states.get(job)
-    if state is None:
-        raise NotFound(f"the run has no job {job!r}", hint=", ".join(list(states)[:20]))
+def _action(change: dict[str, Any]) -> str:
+    found = [name for name in _ACTIONS if name in change]
+    if len(found) != 1:
+        raise InvalidSpec(
+            f"cannot tell what {change} asks for", hint=f"one of {', '.join(_ACTIONS)}"
+        )
+    return found[0]
+
+
+def _job_named(name: str, jobs: list[JobView]) -> JobView:
+    known = {str(job.id): job for job in jobs}
+    job = known.get(name) or known.get(strip_v1_prefix(name))
+    if job is None:
+        raise NotFound(f"the run has no job {name!r}", hint=", ".join(list(known)[:20]))
+    return job
+
+
+def _refuse_way_around_gates(
+    action: str, job: JobView, rest: dict[str, Any], jobs: list[JobView]
+) -> None:
+    """A skip or other parents could start what a gate holds back, as an approval does."""
+    closed = [one.id for one in jobs if one.type == "gate" and one.state != "COMPLETED"]
+    if closed and (job.id in closed or action == "skip" or "parents" in rest):
+        raise InvalidSpec(
+            f"this could lead around the gate {closed[0]!r}, and gates are left to people here"
+        )
+
+
+def _edit(edits: RunEdits, action: str, view: JobView, rest: dict[str, Any]) -> str:
+    job, state = view.id, view.state
     wanted = "; ".join(f"{name} = {value!r}" for name, value in rest.items())
     if action == "set":
         edits.set(job, **rest)
         return f"- {job} ({state}): {wanted}"
     if action == "reroute":
+        if rest.keys() - {"requirement", "affinity", "restart"}:
+            raise InvalidSpec(f"reroute takes requirement, affinity and restart, not {wanted}")
         edits.reroute(job, **rest)
         return f"- {job} ({state}) runs elsewhere: {wanted}"
     if rest:
@@ -163,11 +187,3 @@ def _edit(
         "rerun": "runs again, with its descendants",
     }
     return f"- {job} ({state}) {does[action]}"
-
-
-def _names_in(text: str) -> list[str]:
-    try:
-        jobs = yaml.safe_load(text)["jobs"]
-        return [answers.as_json(job["id"]) for job in jobs]
-    except (yaml.YAMLError, KeyError, TypeError) as error:
-        raise InvalidSpec(f"add_yaml is no pipeline with jobs that have an id: {error}") from None

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import tempfile
+import contextlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,50 +16,70 @@ from titan.sdk.logs import lines_of
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
+    from titan.ids import Digest
+    from titan.sdk import AsyncClient
 
+_JOB: Final = "titan://runs/{run}/jobs/{job}"
 _BYTES_MAX: Final = 1 << 20
 
 
 def add(server: MCPServer[Any], service: Service) -> None:
     """Put all of them on the server."""
-    client = service.client
+    read = Resources(service.client)
+    server.resource(f"{_JOB}/log", mime_type="text/plain")(read.log)
+    server.resource(f"{_JOB}/artifacts", mime_type="application/json")(read.artifacts)
+    server.resource(_JOB + "/artifacts/{+path}")(read.job_file)
+    server.resource("titan://artifacts/{+key}")(read.artifact)
 
-    @server.resource("titan://runs/{run}/jobs/{job}/log", mime_type="text/plain")
-    async def log(run: str, job: str) -> str:
+
+class Resources:
+    """A method for each kind of address."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def log(self, run: str, job: str) -> str:
         """The end of what a job has written."""
-        try:
-            lines = lines_of(await client.fetch_logs(job, run))
-        except TitanError as error:
-            raise _refusal(error) from error
+        with _refusals():
+            lines = lines_of(await self._client.fetch_logs(job, run))
         return str(answers.part_of(lines, first=-1000, size=1000))[-_BYTES_MAX:]
 
-    @server.resource("titan://runs/{run}/jobs/{job}/artifacts", mime_type="application/json")
-    async def artifacts(run: str, job: str) -> str:
+    async def artifacts(self, run: str, job: str) -> str:
         """The files that a job has left, with their sizes."""
-        try:
-            found = await client.job_artifacts(job, run)
-        except TitanError as error:
-            raise _refusal(error) from error
+        with _refusals():
+            found = await self._client.job_artifacts(job, run)
         return answers.as_json([{"name": one.path, "bytes": one.size} for one in found])
 
-    @server.resource("titan://artifacts/{key}", mime_type="application/octet-stream")
-    async def artifact(key: str) -> bytes:
+    async def job_file(self, run: str, job: str, path: str) -> str | bytes:
+        """A file that a job has left, of at most 1 MiB."""
+        with _refusals():
+            found = await self._client.job_artifacts(job, run)
+            return await self._content(path, {one.path: (one.digest, one.size) for one in found})
+
+    async def artifact(self, key: str) -> str | bytes:
         """A published file of at most 1 MiB."""
-        with tempfile.TemporaryDirectory() as folder:
-            try:
-                known = [one for one in await client.list_artifacts(key) if one.key == key]
-                if not known:
-                    raise ResourceNotFoundError(f"no artifact is called {key!r}")
-                if known[0].size > _BYTES_MAX:
-                    raise ResourceError(
-                        f"{key!r} has {known[0].size} bytes; `titan artifacts get` brings it"
-                    )
-                path = await client.get_artifact(key, Path(folder, "file"))
-                return Path(str(path)).read_bytes()
-            except TitanError as error:
-                raise _refusal(error) from error
+        with _refusals():
+            found = await self._client.list_artifacts(key)
+            return await self._content(key, {one.key: (one.digest, one.size) for one in found})
+
+    async def _content(self, name: str, known: dict[str, tuple[Digest, int]]) -> str | bytes:
+        """As text where it is one: a model cannot read base64."""
+        if name not in known:
+            raise NotFound(f"no artifact is called {name!r}")
+        digest, size = known[name]
+        if size > _BYTES_MAX:
+            raise ResourceError(f"{name!r} has {size} bytes; `titan artifacts get` brings it")
+        data = await self._client._fetched(digest)
+        try:
+            return data.decode()
+        except UnicodeDecodeError:
+            return data
 
 
-def _refusal(error: TitanError) -> ResourceError:
-    kind = ResourceNotFoundError if isinstance(error, NotFound) else ResourceError
-    return kind(in_words(error))
+@contextlib.contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except TitanError as error:
+        kind = ResourceNotFoundError if isinstance(error, NotFound) else ResourceError
+        raise kind(in_words(error)) from error

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from mcp.server.mcpserver import Context
 
 from titan.mcp import answers
-from titan.mcp.service import Service, tool
+from titan.mcp.service import Tools, tool
 from titan.sdk.logs import lines_of
 
 if TYPE_CHECKING:
@@ -23,19 +23,18 @@ _WAIT_S_MAX: Final = 3600.0
 _RUNS_MAX: Final = 50
 
 
-def tools(service: Service) -> tuple[Callable[..., Any], ...]:
+class RunTools(Tools):
     """All of them; none changes anything."""
-    client = service.client
 
     @tool
     async def find_runs(
-        name: str = "", state: str = "", label: str = "", hours: float = 0, limit: int = 20
+        self, name: str = "", state: str = "", label: str = "", hours: float = 0, limit: int = 20
     ) -> str:
         """List runs, newest first: of that exact pipeline `name`, in that `state` (such as FAILED or
         RUNNING), with that `label` (key=value), begun in the last `hours`."""
         wanted = min(max(1, limit), _RUNS_MAX)
         labels = [label] if label else []
-        found = await client.list_runs(wanted, name=name, state=state.upper(), labels=labels)
+        found = await self.client.list_runs(wanted, name=name, state=state.upper(), labels=labels)
         since_ms = (time.time() - hours * 3600) * 1000 if hours else 0
         rows = [_run_line(run) for run in found if run.created_ms >= since_ms]
         if not rows:
@@ -43,9 +42,9 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
         return answers.shortened(rows, more="Ask for fewer by name, state, label or hours.")
 
     @tool
-    async def show_run(run: str) -> str:
+    async def show_run(self, run: str) -> str:
         """A run with its jobs: those that failed, run or wait first."""
-        view, jobs = await asyncio.gather(client.get_run(run), client.list_jobs(run))
+        view, jobs = await asyncio.gather(self.client.get_run(run), self.client.list_jobs(run))
         order = ("DEAD", "FAILED", "RUNNING", "WAITING", "PENDING")
         rank = {state: at for at, state in enumerate(order)}
         jobs.sort(key=lambda job: rank.get(job.state, len(order)))
@@ -53,14 +52,14 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
         return answers.shortened(rows, more="get_job_status tells of one job.")
 
     @tool
-    async def why_did_it_fail(run: str) -> str:
+    async def why_did_it_fail(self, run: str) -> str:
         """Why a run failed: each job that failed by itself, its reason, and the lines around the error."""
-        view = await client.get_run(run)
-        jobs = await client.list_jobs(run)
+        view = await self.client.get_run(run)
+        jobs = await self.client.list_jobs(run)
         failed = [job for job in jobs if job.state in _FAILED and job.attempts]
         others = [job for job in jobs if job.state in _FAILED and not job.attempts]
         parts = [_run_line(view)]
-        parts += await asyncio.gather(*map(_failure, failed[:_FAILURES_MAX]))
+        parts += await asyncio.gather(*map(self._failure, failed[:_FAILURES_MAX]))
         parts += [_job_line(job) for job in others[:_FAILURES_MAX]]
         if len(failed) > _FAILURES_MAX:
             names = ", ".join(job.id for job in failed[_FAILURES_MAX:][:_RUNS_MAX])
@@ -69,24 +68,20 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
             parts.append("none of its jobs has failed")
         return answers.shortened(parts, more="read_log shows the log of one job.")
 
-    async def _failure(job: JobView) -> str:
-        found = answers.around_error(lines_of(await client.fetch_logs(job.id, job.run)))
+    async def _failure(self, job: JobView) -> str:
+        found = answers.around_error(lines_of(await self.client.fetch_logs(job.id, job.run)))
         told = f"its log, lines {found.start} to {found.start + len(found.lines) - 1} of {found.total}:"
-        return (
-            f"{_job_line(job)}\n{told}\n{found}"
-            if found.total
-            else f"{_job_line(job)}\nit wrote nothing"
-        )
+        return f"{_job_line(job)}\n" + (f"{told}\n{found}" if found.total else "it wrote nothing")
 
     @tool
     async def read_log(
-        job: str, run: str = "", first_line: int = -100, lines: int = 100, text: str = ""
+        self, job: str, run: str = "", first_line: int = -100, lines: int = 100, text: str = ""
     ) -> str:
         """What a job has written: `lines` lines from `first_line` on; negative counts from the end.
 
         With `text` only the lines that hold it. Without a `run`: of the newest one that has the job.
         """
-        whole = await client.fetch_logs(job, run or None, grep=text or None)
+        whole = await self.client.fetch_logs(job, run or None, grep=text or None)
         found = answers.part_of(lines_of(whole), first=first_line, size=max(1, lines))
         if not found.lines:
             return "nothing there" if found.total else "it has written nothing"
@@ -95,19 +90,17 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
         return answers.shortened(rows, more="Ask for fewer lines from that one on.")
 
     @tool
-    async def wait_for_run(run: str, context: Context, timeout_s: float = 300) -> str:
+    async def wait_for_run(self, run: str, context: Context, timeout_s: float = 300) -> str:
         """Wait until a run has ended, and say how. Progress is told meanwhile. It goes on when the time
         is over: ask again."""
         try:
             async with asyncio.timeout(min(timeout_s, _WAIT_S_MAX)):
-                async for change in client.watch_run(run, jobs=False):
+                async for change in self.client.watch_run(run, jobs=False):
                     done, count = _progress(change.run)
                     await context.report_progress(done, count, f"{done} of {count} jobs have ended")
         except TimeoutError:
             pass  # it goes on, and the answer says so
-        return _run_line(await client.get_run(run))
-
-    return find_runs, show_run, why_did_it_fail, read_log, wait_for_run
+        return _run_line(await self.client.get_run(run))
 
 
 def _progress(run: RunView) -> tuple[int, int]:

@@ -6,6 +6,7 @@ They are looked up whenever an assistant lists the tools: one that was saved a m
 from __future__ import annotations
 
 import re
+import zlib
 from typing import TYPE_CHECKING, Any, Final
 
 from mcp.types import Tool, ToolAnnotations
@@ -22,7 +23,7 @@ _TYPES: Final = {"string": "string", "int": "integer", "float": "number", "bool"
 
 
 async def tools(service: Service) -> list[Tool]:
-    """One for each saved pipeline whose name fits."""
+    """One for each saved pipeline."""
     return [_tool(view) for view in await _views(service)]
 
 
@@ -43,7 +44,10 @@ async def _views(service: Service) -> list[PipelineView]:
 
 
 def _name_of(view: PipelineView) -> str:
-    return (PREFIX + re.sub(r"[^A-Za-z0-9_-]", "_", view.name))[:_NAME_CHARS_MAX]
+    """A name that had to be changed ends with a checksum: "a b" and "a_b" are two pipelines."""
+    name = (PREFIX + re.sub(r"[^A-Za-z0-9_-]", "_", view.name))[:_NAME_CHARS_MAX]
+    mark = "" if name == PREFIX + view.name else f"_{zlib.crc32(view.name.encode()):08x}"
+    return name[: _NAME_CHARS_MAX - len(mark)] + mark
 
 
 def _tool(view: PipelineView) -> Tool:

@@ -39,12 +39,12 @@ class TitanServer(MCPServer[Any]):
         super().__init__("titan", instructions=INSTRUCTIONS, version=__version__, log_level=None)
         self._service = service
         limits = service.limits
-        looking = v1_tools.looking(service), runs.tools(service), waiting.tools(service)
-        self._add(_LOOKS, *itertools.chain(*looking))
+        self._add(_LOOKS, *v1_tools.ReadTools(service), *runs.RunTools(service))
+        self._add(_LOOKS, *waiting.WaitTools(service))
         if not limits.is_read_only:
-            self._add(_STARTS, *v1_tools.changing(service), *changes.tools(service))
+            self._add(_STARTS, *v1_tools.SubmitTools(service), *changes.ChangeTools(service))
         if limits.may_approve and not limits.is_read_only:
-            self._add(_STARTS, *v1_tools.deciding(service))
+            self._add(_STARTS, *v1_tools.GateTools(service))
         resources.add(self, service)
         prompts.add(self)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, ParamSpec, TypeVar
 
 from mcp.server.mcpserver.exceptions import ToolError
@@ -53,6 +53,17 @@ class Service:
         """The agent run of a run that asks for this one: with a budget that of the server, since another
         would have a budget of its own."""
         return self.agent_run if self.limits.budget is not None else agent_run_id or self.agent_run
+
+
+class Tools:
+    """A group of tools: the public methods of a subclass. Their docstrings are what the assistant reads."""
+
+    def __init__(self, service: Service) -> None:
+        self.service = service
+        self.client = service.client
+
+    def __iter__(self) -> Iterator[Callable[..., Any]]:
+        return (getattr(self, name) for name in vars(type(self)) if not name.startswith("_"))
 
 
 def tool(work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:

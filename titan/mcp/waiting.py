@@ -6,24 +6,23 @@ from collections.abc import Callable
 from typing import Any
 
 from titan.mcp import answers
-from titan.mcp.service import Service, tool
+from titan.mcp.service import Tools, tool
 
 
-def tools(service: Service) -> tuple[Callable[..., Any], ...]:
+class WaitTools(Tools):
     """All of them; none changes anything."""
-    client = service.client
 
     @tool
-    async def why_does_it_wait(job: str, run: str = "") -> str:
+    async def why_does_it_wait(self, job: str, run: str = "") -> str:
         """Why a job does not run, and the smallest change that would start it."""
-        found = await client.why(job, run or None)
+        found = await self.client.why(job, run or None)
         change = f"\nwould start it: {found.change.text}" if found.change.text else ""
         return f"{found.job} of {found.run} is {found.state}: {found.text}{change}"
 
     @tool
-    async def list_gates(run: str = "") -> str:
+    async def list_gates(self, run: str = "") -> str:
         """What waits for people: gates with their questions and the fields of their forms."""
-        found = await client.pending_gates(run or None)
+        found = await self.client.pending_gates(run or None)
         rows = [
             f"{gate.id} in {gate.run}: {gate.message!r}"
             + "".join(f"\n  field {name}: {field.type}" for name, field in gate.form.items())
@@ -32,13 +31,11 @@ def tools(service: Service) -> tuple[Callable[..., Any], ...]:
         return answers.shortened(rows or ["nothing waits"], more="Name a run.")
 
     @tool
-    async def list_workers() -> str:
+    async def list_workers(self) -> str:
         """The workers: what they offer, and how busy they are."""
         rows = [
             f"{one.name or one.id} {one.state}: {one.running} of {one.slots} slots are busy"
             f"{', ' + ' '.join(one.capabilities) if one.capabilities else ''}"
-            for one in await client.list_workers()
+            for one in await self.client.list_workers()
         ]
         return answers.shortened(rows or ["there is none"], more="")
-
-    return why_does_it_wait, list_gates, list_workers

@@ -99,12 +99,17 @@ class MutationsApi(RunsApi):
     ) -> int:
         """Add the jobs of a pipeline's YAML file; they may depend on jobs that the run has. What the
         file says about the pipeline itself, such as parameters, does not count."""
+        added = await self._yaml_edit(path)
+        return await self.mutate(run, [added], if_revision=if_revision, note=note)
+
+    async def _yaml_edit(self, path: str | os.PathLike[str]) -> Add:
+        """The edit that adds the jobs of a file; the cluster has their files by then."""
         from titan.spec.yaml_file import load_pipeline
 
         loaded = await asyncio.to_thread(lambda: load_pipeline(path, open_world=True))
         async with self._bundled(loaded) as bundle:
             jobs = tuple(_in_bundle(job, bundle) for job in loaded.spec.jobs)
-        return await self.mutate(run, [Add(jobs=jobs)], if_revision=if_revision, note=note)
+        return Add(jobs=jobs)
 
     @contextlib.asynccontextmanager
     async def changing(

@@ -55,6 +55,7 @@ def base(
     data_dir: Path,
     capabilities: tuple[str, ...],
     handed: tuple[str, ...] = (),
+    shared: str = "",
     user: Mapping[str, str] = MappingProxyType({}),
 ) -> Base:
     """What every job of this worker gets; `source` is the worker's own environment, of which `handed` are
@@ -67,6 +68,8 @@ def base(
         "TITAN_WORKER_DIR": str(data_dir),  # how a later life finds what this one left running
         "TITAN_CAPABILITIES": ",".join(capabilities),
     }
+    if shared:
+        own["TITAN_SHARED"] = shared
     credentials = data_dir / CREDENTIALS
     if credentials.is_dir():  # for jobs that an older master gives no token
         own[_CREDENTIALS] = str(credentials)
