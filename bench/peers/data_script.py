@@ -184,7 +184,8 @@ def main():
         *zip(cases(), *found.values(), strict=True),
     ):
         print(f"| {' | '.join(row)} |")
-    return any({"fails", "differs"} & set(found[system]) for system in titan)
+    is_wrong = any({"fails", "differs"} & set(found[system]) for system in titan)
+    return is_wrong or "refused" in found["Titan cloudpickle"]
 
 
 if __name__ == "__main__":

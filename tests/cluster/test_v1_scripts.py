@@ -38,9 +38,7 @@ http.server.HTTPServer(at, http.server.BaseHTTPRequestHandler).serve_forever()
     "count.sh": "wc -w < data.csv",
     "drop_tables.py": "raise SystemExit('it must not run')",
     "flow.yaml": """
-description: fields that v1 ignored
-owner: ann
-jobs: [{id: y, type: RUN, command: 'true'}, {id: web, type: service, file: server.py}]
+jobs: [{id: y, command: 'true'}, {id: web, type: service, file: server.py, port: 0}]
 """,
 }
 SCRIPT = """

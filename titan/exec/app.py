@@ -66,9 +66,9 @@ from titan.exec.logs.store import LogStore
 from titan.exec.runner import Runner, RunnerContext
 from titan.exec.standby import Standby
 from titan.exec.warden.client import kill_leftovers
-from titan.exec.workspaces.shared_folder import open_shared
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.pool import WorkspacePool
+from titan.exec.workspaces.shared_folder import open_shared
 from titan.ids import AttemptId, new_incarnation
 from titan.spec.data_folders import CREDENTIALS
 from titan.wire.channel import Channel

@@ -10,18 +10,17 @@ import secrets
 import tempfile
 import textwrap
 from collections import OrderedDict
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from titan.api.jobs import JobView
+from titan.api.jobs import GetJobSpec, JobView
 from titan.api.runs import RunView
-from titan.ids import strip_v1_prefix
-
 from titan.errors import Conflict, InvalidSpec, NotFound
+from titan.ids import strip_v1_prefix
 from titan.mcp import answers
 from titan.mcp.service import Service, Tools, tool
 from titan.sdk import RunEdits
+from titan.spec.model import JobSpec
 
 _PLANS_MAX: Final = 100
 _ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
@@ -121,8 +120,17 @@ class ChangeTools(Tools):
             return await self._plan_jobs(edits, subject, run)
         job = _job_named(subject, jobs)
         if not self.service.limits.may_approve:
-            _refuse_way_around_gates(action, job, rest, jobs)
+            await self._refuse_way_around_gates(job, change)
         return _edit(edits, action, job, rest)
+
+    async def _refuse_way_around_gates(self, job: JobView, change: dict[str, Any]) -> None:
+        """A skip or other parents could start what a gate holds back, as an approval does."""
+        spec = await self.client._read(GetJobSpec(run=job.run, job=job.id), JobSpec)
+        if spec.type == "gate" or "skip" in change or "parents" in change:
+            raise InvalidSpec(
+                "gates are left to people here, and so are skips and changes of parents",
+                hint="ask your user to make this change",
+            )
 
     async def _plan_jobs(self, edits: RunEdits, text: str, run: RunView) -> str:
         if self.service.limits.budget is not None and run.agent_run_id != self.service.agent_run:
@@ -154,17 +162,6 @@ def _job_named(name: str, jobs: list[JobView]) -> JobView:
     if job is None:
         raise NotFound(f"the run has no job {name!r}", hint=", ".join(list(known)[:20]))
     return job
-
-
-def _refuse_way_around_gates(
-    action: str, job: JobView, rest: dict[str, Any], jobs: list[JobView]
-) -> None:
-    """A skip or other parents could start what a gate holds back, as an approval does."""
-    closed = [one.id for one in jobs if one.type == "gate" and one.state != "COMPLETED"]
-    if closed and (job.id in closed or action == "skip" or "parents" in rest):
-        raise InvalidSpec(
-            f"this could lead around the gate {closed[0]!r}, and gates are left to people here"
-        )
 
 
 def _edit(edits: RunEdits, action: str, view: JobView, rest: dict[str, Any]) -> str:

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from mcp.server.mcpserver.exceptions import ResourceError, ResourceNotFoundError
 
 from titan.errors import NotFound, TitanError
+from titan.ids import Digest
 from titan.mcp import answers
 from titan.mcp.service import Service, in_words
 from titan.sdk.logs import lines_of
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
-    from titan.ids import Digest
+
     from titan.sdk import AsyncClient
 
 _JOB: Final = "titan://runs/{run}/jobs/{job}"
@@ -62,14 +62,14 @@ class Resources:
             found = await self._client.list_artifacts(key)
             return await self._content(key, {one.key: (one.digest, one.size) for one in found})
 
-    async def _content(self, name: str, known: dict[str, tuple[Digest, int]]) -> str | bytes:
+    async def _content(self, name: str, known: dict[str, tuple[str, int]]) -> str | bytes:
         """As text where it is one: a model cannot read base64."""
         if name not in known:
             raise NotFound(f"no artifact is called {name!r}")
         digest, size = known[name]
         if size > _BYTES_MAX:
             raise ResourceError(f"{name!r} has {size} bytes; `titan artifacts get` brings it")
-        data = await self._client._fetched(digest)
+        data = await self._client._fetched(Digest(digest))
         try:
             return data.decode()
         except UnicodeDecodeError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-import itertools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 

@@ -9,7 +9,7 @@ import json
 import re
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from titan.errors import InvalidSpec, NotFound
 from titan.mcp import answers

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from titan.mcp import answers
 from titan.mcp.service import Tools, tool
 

@@ -61,6 +61,32 @@ def as_type(value: Any, kind: Any, *, where: str) -> Any:
         raise TypeError(f"{where}: {error}") from None
     except (TypeError, NotImplementedError):
         return _by_parts(value, kind)
+    finally:
+        _drop_caches(kind)
+
+
+def _drop_caches(kind: Any) -> None:
+    """msgspec leaves a note on each class that it has read, which cannot be pickled. On a class of a script
+    or a notebook it would break cloudpickle, and with it joblib and Dask."""
+    with contextlib.suppress(TypeError):  # an annotation without a hash
+        for one in _unimportable_classes(kind):
+            with contextlib.suppress(AttributeError):
+                del one.__msgspec_cache__
+
+
+@functools.lru_cache(maxsize=1024)
+def _unimportable_classes(kind: Any) -> tuple[Any, ...]:
+    seen: dict[int, Any] = {}
+    left = [kind]
+    while left:
+        one = left.pop()
+        if id(one) not in seen:
+            seen[id(one)] = one
+            left += [typing.get_origin(one), *typing.get_args(one)]
+            with contextlib.suppress(Exception):  # no class, or annotations that cannot be read
+                left += typing.get_type_hints(one).values()
+    classes = [one for one in seen.values() if isinstance(one, type)]
+    return tuple(one for one in classes if one.__module__ == "__main__" or "<" in one.__qualname__)
 
 
 def _foreign(kind: Any, value: Any) -> Any:

@@ -205,7 +205,7 @@ class Task(Generic[P, R]):
 
     def _encode_values(self, bound: inspect.BoundArguments, where: Any) -> Arguments:
         from titan.spec.call_arguments import from_values
-        from titan.spec.call_values import encode_argument
+        from titan.spec.call_values import CannotTravel, encode_argument
 
         references: list[Node[Any]] = []
 
@@ -216,7 +216,11 @@ class Task(Generic[P, R]):
         def encoded(name: str, value: Any, place: int | str) -> Any:
             text = f"argument {name!r} of {self.__qualname__}"
             known = len(references)
-            data = encode_argument(_marked(value, noted), text)
+            try:
+                data = encode_argument(_marked(value, noted), text)
+            except CannotTravel as error:
+                error.add_note("hint: give the task serializer='pickle'")
+                raise
             _check_size(len(data), text)
             if len(references) == known:  # what is known now need not fail there
                 self._parameters.check(value, data, place=place)
