@@ -51,6 +51,7 @@ from titan.api.files import (
 from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
+from titan.api.namespaces import NAMES
 from titan.api.notes import AddNote, RemoveNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
@@ -119,6 +120,7 @@ from titan.spec.model import (
     ScheduleSpec,
     TriggerSpec,
 )
+from titan.spec.namespaces import namespace_of, plain
 from titan.spec.notify import Rules
 from titan.spec.scopes import read_scopes
 from titan.spec.service import RestartSpec
@@ -1102,7 +1104,9 @@ def grow(
         return _grow(numbers, upgrade_at=upgrade_at, first=first)
 
 
-def _grow(numbers: Sequence[int], *, upgrade_at: int, first: int) -> list[Entry]:
+def _grow(
+    numbers: Sequence[int], *, upgrade_at: int, first: int, namespaces: Sequence[str] = ()
+) -> list[Entry]:
     scout = Machine()
     log: list[Entry] = []
     now_ms, epoch, requests = START_MS, 1, dict.fromkeys(CLIENTS, 0)
@@ -1128,9 +1132,36 @@ def _grow(numbers: Sequence[int], *, upgrade_at: int, first: int) -> list[Entry]
             write(epoch, Proposal(OpenEpoch(epoch=epoch, leader="m2")))
         moves = [dice.choice(_WEIGHTED) for _ in range(dice.choice([1, 1, 1, 3]))]
         proposals = [_propose(scout.state, dice, move, requests) for move in moves]
+        if namespaces:
+            proposals = [_somewhere(scout.state, dice, one, namespaces) for one in proposals]
         known = [one for one in proposals if needed_version(one.command) <= scout.state.version]
         write(epoch - (dice.random() < 0.02), *known)
     return log
+
+
+def shared_log(seed: int, namespaces: Sequence[str], *, length: int = 300) -> list[Entry]:
+    """A log whose clients work in these namespaces, with the same few names."""
+    dice = Dice(seed)
+    numbers = [dice.randrange(2**32) for _ in range(length)]
+    return _grow(numbers, upgrade_at=0, first=VERSION, namespaces=namespaces)
+
+
+def _somewhere(state: State, dice: Dice, proposal: Proposal, namespaces: Sequence[str]) -> Proposal:
+    """Mostly in the namespace of what it is about. Moves take names as they are filed."""
+    command, namespace = proposal.command, dice.choice(namespaces)
+    if not proposal.client:
+        return proposal
+    fields = NAMES.get(str(command.__struct_config__.tag), ())
+    names = {field: getattr(command, field) for field in fields}
+    if dice.random() < 0.9:
+        run = state.runs.get(getattr(command, "run", ""))
+        found = [namespace_of(one) for one in names.values() if one != plain(one)]
+        namespace = "" if proposal.attempt else run.namespace if run else [*found, namespace][0]
+    command = msgspec.structs.replace(command, **{field: plain(names[field]) for field in fields})
+    if rules := getattr(command, "notify", None):
+        rules = {kind: {plain(one): ms for one, ms in told.items()} for kind, told in rules.items()}
+        command = msgspec.structs.replace(command, notify=rules)
+    return msgspec.structs.replace(proposal, command=command, namespace=namespace)
 
 
 def _readable(move: Callable[[State, Dice], Command], state: State, dice: Dice) -> Command:

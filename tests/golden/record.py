@@ -21,13 +21,14 @@ from typing import Any, Final
 import msgpack
 
 from tests.fsm.driver import MachineDriver, job
-from tests.fsm.logs import long_log
+from tests.fsm.logs import encoded, long_log, shared_log
 from tests.golden.replay import FOLDER, member_node, replay_entries, took_effect
 from titan import limits
 from titan.api.cluster import NoteSpansSent
 from titan.api.commands import KINDS, VERSION
-from titan.api.coordination import KvPut
+from titan.api.coordination import KvDelete, KvPut
 from titan.api.jobs import FinishAttempt
+from titan.api.namespaces import RemoveNamespace
 from titan.api.runs import CancelRun, StageJobs, SubmitRun
 from titan.ids import RunId
 from titan.master.state.replica import Replica
@@ -41,8 +42,8 @@ STAGE_JOBS: Final = 1500
 
 def _logs_of_everything() -> list[list[bytes]]:
     """Random logs in which together every kind of command takes effect, as few as seeds in turn give."""
-    missing, logs = set(KINDS), [_log_of_spans()]
-    missing -= took_effect(logs[0])
+    logs = [_log_of_spans(), _log_of_removal(), encoded(shared_log(0, ("default", "a", "b")))]
+    missing = set(KINDS).difference(*map(took_effect, logs))
     for seed in SEEDS:
         log = long_log(seed, steps=STEPS)
         found = took_effect(log) & missing
@@ -59,6 +60,14 @@ def _log_of_spans() -> list[bytes]:
     machine = MachineDriver()
     machine.submit([job("a")])
     machine.do(NoteSpansSent(until=machine.state.index))
+    return machine.log
+
+
+def _log_of_removal() -> list[bytes]:
+    """A namespace that is removed: in random logs none gets empty."""
+    machine = MachineDriver()
+    for command in (KvPut(key="k", value=b"v"), KvDelete(key="k"), RemoveNamespace(name="a")):
+        machine.do(command, namespace="a", who="ann")
     return machine.log
 
 

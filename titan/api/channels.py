@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar, Final
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.ids import JobId, RunId
+from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
 from titan.spec.versions import Since5, newer_values
 
@@ -111,3 +111,4 @@ class NoticeView(msgspec.Struct, frozen=True, kw_only=True):
     settled_ms: int  # when it arrived or was given up; 0: neither yet
     answer: str
     problem: str
+    namespace: str = DEFAULT_NAMESPACE  # of the run, else of the channel

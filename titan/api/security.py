@@ -8,7 +8,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.spec.scopes import Scope
-from titan.spec.versions import Since4
+from titan.spec.versions import Since4, Since6
 
 
 class TrustRoot(Command, frozen=True, kw_only=True, tag="security.root"):
@@ -75,6 +75,7 @@ class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
     subject: Since4[str | None] = (
         None  # at the provider of sign-ins: "*" whoever it calls so, "" nobody
     )
+    namespaces: Since6[dict[str, str] | None] = None  # see `User.namespaces`
 
 
 class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_user"):
@@ -95,6 +96,7 @@ class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.acc
     role: str = ""  # less than the owner's
     about: str = ""
     may: Since4[tuple[Scope, ...]] = ()  # less than the owner may
+    namespaces: Since6[dict[str, str]] = {}  # only these, each with this role at most
 
 
 class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_access"):
@@ -147,6 +149,7 @@ class UserView(msgspec.Struct, frozen=True, kw_only=True):
     added_ms: int
     may: tuple[str, ...] = ()  # narrowed to these rights; () is as the role says
     has_sso: bool = False  # signs in by the provider, or may
+    namespaces: tuple[str, ...] = ()  # research, prod=viewer; () is the default one, for admins all
 
 
 class AccessTokenView(msgspec.Struct, frozen=True, kw_only=True):
@@ -158,6 +161,7 @@ class AccessTokenView(msgspec.Struct, frozen=True, kw_only=True):
     expires_ms: int
     about: str
     may: tuple[str, ...] = ()  # narrowed to these rights
+    namespaces: tuple[str, ...] = ()  # narrowed to these
 
 
 class TrustView(msgspec.Struct, frozen=True, kw_only=True):

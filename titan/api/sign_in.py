@@ -8,7 +8,8 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.security.permissions import ROLES
+from titan.ids import DEFAULT_NAMESPACE
+from titan.security.permissions import role_of
 
 
 class Grant(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,6 +76,7 @@ class Me(msgspec.Struct, frozen=True):
     how: str = ""
     rights: tuple[str, ...] = ()
     may: tuple[tuple[str, ...], ...] = ()  # narrowed to these: one of each has to fit
+    namespace: str = DEFAULT_NAMESPACE  # where `role` and `rights` hold
 
 
 def me(
@@ -85,8 +87,8 @@ def me(
     groups: tuple[str, ...],
     is_safe: bool,
     may: tuple[tuple[str, ...], ...],
+    namespace: str,
 ) -> Me:
     """With the smallest role that has all these rights."""
     held = frozenset(rights)
-    role = next((name for name, given in ROLES.items() if held <= given), "")
-    return Me(name, role, groups, is_safe, how, tuple(sorted(held)), may)
+    return Me(name, role_of(held), groups, is_safe, how, tuple(sorted(held)), may, namespace)

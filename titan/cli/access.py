@@ -38,12 +38,16 @@ def _may_option(about: str) -> Decorator:
     return click.option("--may", multiple=True, metavar="RIGHT", help=about)
 
 
+def _in_option(about: str) -> Decorator:
+    return click.option("--in", "namespaces", multiple=True, metavar="NAMESPACE[=ROLE]", help=about)
+
+
 async def _trust(client: AsyncClient) -> TrustView:
     return await client.trust()
 
 
 @click.group(invoke_without_command=True)
-@masters_option()
+@masters_option(with_namespace=False)
 @json_option()
 @click.pass_context
 def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
@@ -55,7 +59,7 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(found)
         return
     output.print_table(
-        ("name", "role", "decides as", "signs in by", "since", "may"),
+        ("name", "role", "decides as", "signs in by", "since", "may", "in"),
         [
             (
                 one.name,
@@ -68,6 +72,7 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
                 ),
                 output.ago(one.added_ms),
                 ", ".join(one.may) or "-",
+                ", ".join(one.namespaces) or ("*" if one.role == "admin" else "default"),
             )
             for one in found
         ],
@@ -83,18 +88,20 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @_may_option(
     "Narrow a submitter to it, as submit:etl-* or submit:team=data; may be repeated. '' lifts that."
 )
+@_in_option("Where they have rights, instead of before; may be repeated. * is all, '' is default.")
 @click.option("--sso/--no-sso", default=None,
               help="Whether whom the provider of sign-ins calls so is this person.")  # fmt: skip
 @click.option("--password", "wants_password", is_flag=True, help="Ask for a new password.")
 @click.option("--password-file", type=click.File(), metavar="FILE",
               help="Take the new password from a file; - for what is piped in.")  # fmt: skip
-@masters_option()
+@masters_option(with_namespace=False)
 def set_user(
     *,
     name: str,
     role: str | None,
     groups: tuple[str, ...],
     may: tuple[str, ...],
+    namespaces: tuple[str, ...],
     sso: bool | None,
     wants_password: bool,
     password_file: TextIO | None,
@@ -110,7 +117,13 @@ def set_user(
     async def work(client: AsyncClient) -> None:
         narrowed = [one for one in may if one] if may else None
         await client.set_user(
-            name, role=role, password=password, groups=groups or None, may=narrowed, sso=sso
+            name,
+            role=role,
+            password=password,
+            groups=groups or None,
+            may=narrowed,
+            sso=sso,
+            namespaces=namespaces or None,
         )
 
     ask.run(masters, work)
@@ -119,7 +132,7 @@ def set_user(
 
 @users.command("sign-out")
 @click.argument("name")
-@masters_option()
+@masters_option(with_namespace=False)
 def sign_out(*, name: str, masters: ask.Masters) -> None:
     """Sign a person out of the dashboard, in every browser. They can sign in again."""
 
@@ -132,7 +145,7 @@ def sign_out(*, name: str, masters: ask.Masters) -> None:
 
 @users.command("remove")
 @click.argument("name")
-@masters_option()
+@masters_option(with_namespace=False)
 def remove_user(*, name: str, masters: ask.Masters) -> None:
     """Remove a person, with all tokens."""
 
@@ -144,7 +157,7 @@ def remove_user(*, name: str, masters: ask.Masters) -> None:
 
 
 @click.group(invoke_without_command=True)
-@masters_option()
+@masters_option(with_namespace=False)
 @json_option()
 @click.pass_context
 def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
@@ -168,7 +181,12 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
         (
             one.id,
             f"{one.owner} as {one.role or 'themselves'}",
-            "; ".join(filter(None, (one.about, ", ".join(one.may)))),
+            "; ".join(
+                filter(
+                    None,
+                    (one.about, ", ".join(one.may), *(f"in {name}" for name in one.namespaces)),
+                )
+            ),
             output.left(one.expires_ms),
         )
         for one in found.access
@@ -190,7 +208,8 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @click.option("--role", type=click.Choice(ROLES), help="Less than the user may do.")
 @click.option("--about", default="", help="Which program it is for.")
 @_may_option("Only that, as submit:etl-*, submit:team=data or keys:etl/*; may be repeated.")
-@masters_option()
+@_in_option("Only there; may be repeated.")
+@masters_option(with_namespace=False)
 def create(
     *,
     what: str,
@@ -199,23 +218,30 @@ def create(
     role: str | None,
     about: str,
     may: tuple[str, ...],
+    namespaces: tuple[str, ...],
     masters: ask.Masters,
 ) -> None:
     """Make a token, and print it: for a machine that joins, or for a program of a user.
 
-    With --may the program may have a name of its own: a user is made for it.
+    With --may or --in the program may have a name of its own: a user is made for it.
     """
 
     async def work(client: AsyncClient) -> str:
         if what in ("master", "worker", "admin"):
-            if may:
-                raise click.UsageError("--may is for programs, not for machines that join")
+            if may or namespaces:
+                flag = "--may" if may else "--in"
+                raise click.UsageError(f"{flag} is for programs, not for machines that join")
             return await client.create_join_token(what, uses=uses, valid_s=valid_s or _DAY_S)
-        if may and all(one.name != what for one in (await client.trust()).users):
-            await client.set_user(what, role="submitter")
+        if (may or namespaces) and all(one.name != what for one in (await client.trust()).users):
+            await client.set_user(what, role="submitter", namespaces=namespaces or None)
             output.say(f"{what} is a new user", err=True)
         return await client.create_access_token(
-            what, role=role or "", valid_s=valid_s or 90 * _DAY_S, about=about, may=may
+            what,
+            role=role or "",
+            valid_s=valid_s or 90 * _DAY_S,
+            about=about,
+            may=may,
+            namespaces=namespaces,
         )
 
     output.say(ask.run(masters, work))
@@ -223,7 +249,7 @@ def create(
 
 @tokens.command("revoke")
 @click.argument("token_id", metavar="ID")
-@masters_option()
+@masters_option(with_namespace=False)
 def revoke(*, token_id: str, masters: ask.Masters) -> None:
     """Take a token back. Machines that joined with it stay; `titan workers` shuts them out."""
 

@@ -15,6 +15,7 @@ from titan.cli import ask, output
 from titan.cli.options import json_option, masters_option, own_files_options
 from titan.config import split_addresses
 from titan.errors import UserError
+from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.transport.discovery import first_masters
 
 if TYPE_CHECKING:
@@ -165,6 +166,9 @@ def whoami(*, masters: ask.Masters, as_json: bool) -> None:
         )
     else:
         groups = f", decides as {', '.join(found.groups)}" if found.groups else ""
-        output.say(f"{found.name}, {found.role} (proved by {found.how}){groups}")
+        role = found.role or "no rights"
+        if not found.role or found.namespace != DEFAULT_NAMESPACE:
+            role += f" in the namespace {found.namespace}"
+        output.say(f"{found.name}, {role} (proved by {found.how}){groups}")
         for scopes in found.may:
             output.say(f"narrowed to {', '.join(scopes)}")

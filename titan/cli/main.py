@@ -104,6 +104,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("upload", "artifacts", "Store a file or a project folder."),
     ),
     "Who is let in": (
+        Entry("namespaces", "namespaces", "Show the namespaces that keep teams apart."),
         Entry("users", "access", "Say who may do what in a safe cluster."),
         Entry("tokens", "access", "Let machines join and programs sign in."),
         Entry("ca", "ca", "Show who signs certificates, and replace it."),

@@ -327,7 +327,7 @@ class Master:
         )
 
     def _look_at_fleet(self, asked: AskFleet) -> FleetStatus:
-        found = self._leadership.fleet(whole=asked.whole, run=asked.run)
+        found = self._leadership.fleet(whole=asked.whole, run=asked.run, namespace=asked.namespace)
         if found.overview is None:
             return found
         beats = tuple(self._pulse.beats)[-OVERVIEW_BEATS:]

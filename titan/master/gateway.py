@@ -22,6 +22,7 @@ from titan.api.fleet import FleetStatus
 from titan.api.gates import DecideGate
 from titan.api.jobs import GetJob
 from titan.api.mutations import MutateRun
+from titan.api.namespaces import OF_CLUSTER, ListNamespaces
 from titan.api.notes import AddNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import SavePipeline, SubmitSaved
@@ -38,7 +39,7 @@ from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import WHO_CHARS_MAX
-from titan.master import job_identity, rights
+from titan.master import job_identity, namespaces, rights
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.ledger import BlobLedger
 from titan.master.key_exchange import KeyExchange
@@ -53,6 +54,7 @@ from titan.master.state.replica import Replica
 from titan.master.watch.runs import RunWatches
 from titan.sched.explain_types import Why
 from titan.security.permissions import (
+    ANYWHERE,
     COMMANDS,
     EVERYBODY,
     MESSAGES,
@@ -64,6 +66,8 @@ from titan.security.permissions import (
     need,
 )
 from titan.spec import traceparent
+from titan.spec.namespaces import MARK
+from titan.spec.namespaces import SINCE as NAMESPACES_SINCE
 from titan.spec.triggers import looks_for_files
 from titan.spec.versions import known_to
 from titan.wire.channel import Stream
@@ -105,6 +109,7 @@ from titan.wire.messages import (
     Write,
     YouAre,
 )
+from titan.wire.messages.base import Scoped
 from titan.wire.promise import Promise
 
 if TYPE_CHECKING:
@@ -123,6 +128,7 @@ _CLAIMS: Final[dict[type[ClientCommand], str]] = {  # where commands say for peo
     **dict.fromkeys((SubmitRun, SubmitSaved, SavePipeline, DeployServices), "owner"),
     **dict.fromkeys((SetSchedule, TriggerSchedule, SetTriggers), "owner"),
 }
+_MARK: Final = MARK.encode()
 _BARRIER: Final = Read(query=_encode(ListWorkers()))
 
 
@@ -177,9 +183,13 @@ class Gateway:
             command = decode_client_command(message.command)
         except msgspec.DecodeError as error:
             raise UserError(f"not a command that clients may give: {error}") from None
+        if by.worker and not forwarded:
+            return self._write_of_worker(message, command, by)
+        if not forwarded and (
+            by is not EVERYBODY or message.namespace or self._replica.state.namespaces
+        ):
+            message, by = self._admit_write(message, command, by)
         if by is not EVERYBODY and not forwarded:
-            if by.worker:
-                return self._write_of_worker(message, command, by)
             message, command = _signed(message, command, by)
             if by.job is not None or by.scopes:
                 return self._write_checked(message, command, by)
@@ -187,13 +197,36 @@ class Gateway:
             message = msgspec.structs.replace(message, token="")
         return self._write(message, command, forwarded=forwarded)
 
+    def _admit_write(
+        self, message: Write, command: ClientCommand, by: Principal
+    ) -> tuple[Write, Principal]:
+        """The write in its namespace, and the caller with its rights there."""
+        if command.__struct_config__.tag in OF_CLUSTER:
+            return msgspec.structs.replace(message, namespace=""), by
+        if isinstance(command, SetTriggers) and looks_for_files(command.triggers.values()):
+            need(
+                by, OPERATE, what="let masters look for files, which they do with their own rights"
+            )
+        return namespaces.admit(self._replica.state, message, by, about=command)
+
+    def admit(self, message: Message, by: Principal) -> Message:
+        """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
+        name = type(message).__name__
+        if name in ANYWHERE:
+            by = by.anywhere() if by.namespaces else by
+        elif isinstance(message, Scoped):
+            message, by = namespaces.admit(self._replica.state, message, by, about=message)
+        if by is not EVERYBODY:
+            need(by, MESSAGES.get(name, NOBODY), what=f"ask for {name}")
+        return message
+
     async def _write_checked(
         self, message: Write, command: ClientCommand, by: Principal
     ) -> Message:
         """The same for those whose rights depend on what the command is about."""
         if any(run not in self._replica.state.runs for run in rights.runs_of(command, by)):
             await self.catch_up(forwarded=False)
-        rights.check(self._replica.state, command, by)
+        rights.check(seen_from(self._replica.state, by.namespace), command, by)
         return await self._write(message, command, forwarded=False)
 
     async def _write_of_worker(
@@ -233,6 +266,7 @@ class Gateway:
         )
 
     def _propose(self, message: Write, command: ClientCommand) -> Answer:
+        is_plain = message.client and not message.namespace and _MARK not in message.command
         answer = self._proposer.submit_encoded(
             message.command,
             client=message.client,
@@ -242,10 +276,20 @@ class Gateway:
             who="" if message.attempt else message.who[:WHO_CHARS_MAX] or UNDECLARED,
             token=message.token if self._replica.state.version >= job_identity.SINCE else "",
             trace=self._trace_of(message, command) if message.trace else "",
-            namespace=message.namespace,
+            namespace="" if is_plain else self._namespace_of(message),
         )
         self._foresee(command)
         return answer
+
+    def _namespace_of(self, message: Write) -> str:
+        """What the proposal says. The state machine does not look at one that says nothing and has no
+        client, or comes while there are no namespaces: a qualified name must not get past it that way."""
+        state = self._replica.state
+        if state.version < NAMESPACES_SINCE:
+            return ""  # no master has admitted another than the default one
+        return message.namespace or (
+            "" if message.attempt and state.namespaces else DEFAULT_NAMESPACE
+        )
 
     def _trace_of(self, message: Write, command: ClientCommand) -> str:
         """The trace that a run continues, if the command starts one."""
@@ -263,6 +307,12 @@ class Gateway:
             query = decode_query(message.query)
         except msgspec.DecodeError as error:
             raise UserError(f"not a question this master knows: {error}") from None
+        if isinstance(query, ListNamespaces):  # the one answer that depends on who asks
+            await self.catch_up(forwarded=forwarded)
+            state = self._replica.state
+            return ReadDone(index=state.index, value=_encode(namespaces.open_to(state, by)))
+        if not forwarded:
+            message, by = namespaces.admit(self._replica.state, message, by, about=query)
         if by is not EVERYBODY:
             tag = str(type(query).__struct_config__.tag)
             need(by, QUERIES.get(tag, NOBODY), what=f"ask for {tag}")
@@ -277,7 +327,7 @@ class Gateway:
         return self._answer(query, namespace, age_ms=0)
 
     def _answer(self, query: Query, namespace: str, *, age_ms: int) -> ReadDone:
-        state = seen_from(self._replica.state, namespace or DEFAULT_NAMESPACE)
+        state = seen_from(self._replica.state, namespace)
         return ReadDone(index=state.index, value=_encode(read(state, query)), age_ms=age_ms)
 
     async def explain(self, message: ExplainJob, *, forwarded: bool) -> Message:
@@ -288,7 +338,7 @@ class Gateway:
 
     async def _explain_here(self, message: ExplainJob) -> Message:
         await self._raft.read_index(timeout_s=READ_TIMEOUT_S)
-        state = self._replica.state
+        state = seen_from(self._replica.state, message.namespace)
         view = read(state, GetJob(job=message.job, run=message.run))
         return JobExplained(index=state.index, why=_encode(self._why(view.run, view.id)))
 
@@ -425,7 +475,8 @@ class ClientHandler(Refusing):
                 return self._gateway.write(message, forwarded=self._forwarded, by=self._principal)
             case Read():
                 return self._gateway.read(message, forwarded=self._forwarded, by=self._principal)
-        self._check(message)
+        if not self._forwarded:
+            message = self._gateway.admit(message, self._principal)
         match message:
             case BlobMissing() | BlobOffset() | BlobStored():
                 return self._gateway.ask_of_blobs(message, forwarded=self._forwarded)
@@ -446,7 +497,9 @@ class ClientHandler(Refusing):
                     msgspec.structs.replace(message, who=by)
                 )
             case WhoAmI():
-                return _you_are(self._principal)
+                return _you_are(
+                    self._principal.within(message.namespace or self._principal.namespace)
+                )
             case ExplainJob():
                 return self._gateway.explain(message, forwarded=self._forwarded)
             case AskFleet():
@@ -469,21 +522,15 @@ class ClientHandler(Refusing):
         self, connection: Connection, message: Message, channel: Stream
     ) -> Message:
         """Serve a channel."""
-        self._check(message)
+        if not self._forwarded:
+            message = self._gateway.admit(message, self._principal)
         return await self._gateway.channel(message, channel, forwarded=self._forwarded)
-
-    def _check(self, message: Message) -> None:
-        if self._principal is not EVERYBODY:
-            name = type(message).__name__
-            need(self._principal, MESSAGES.get(name, NOBODY), what=f"ask for {name}")
 
 
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:
     """The write in the name of who was proved to ask, whatever it says itself."""
     tag = str(type(command).__struct_config__.tag)
     need(by, COMMANDS.get(tag, NOBODY), what=f"give the command {tag}")
-    if isinstance(command, SetTriggers) and looks_for_files(command.triggers.values()):
-        need(by, OPERATE, what="let masters look for files, which they do with their own rights")
     if by.job is not None:
         return _signed_by_job(message, command, by, by.job)
     if message.attempt:

@@ -99,5 +99,10 @@ def identity_of(state: State, attempt: Attempt) -> Principal:
     owner = Principal(run.owner or f"the job {attempt.job}", frozenset(), how)
     if user is not None and (token is not None or not run.token):  # what was revoked starts nothing
         owner = of_user(run.owner, user, token, token_id=run.token, how=how)
-    scope = JobScope(attempt.id, attempt.run, may_submit=SUBMIT in owner.rights)
-    return owner._replace(rights=ROLES["submitter"], groups=(), job=scope)
+    scope = JobScope(
+        attempt.id, attempt.run, may_submit=SUBMIT in owner.within(run.namespace).rights
+    )
+    # Whoever may change a run may put code into it: so a job has none of its owner's rights elsewhere.
+    return owner._replace(
+        rights=ROLES["submitter"], groups=(), job=scope, namespace=run.namespace, namespaces={}
+    )

@@ -2,7 +2,8 @@
 
 What a role may do at all says the table in `titan/security/permissions.py`; this looks at the runs,
 pipelines and keys that a command is about. It answers by this master's own state, so `runs_of` tells first
-which runs have to be known. Each thing is told by kind, name and labels; namespaces belong there, too.
+which runs have to be known. Each thing is told by kind, name and labels.
+The state is the one that the namespace of the command sees.
 """
 
 from __future__ import annotations
@@ -31,11 +32,12 @@ from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers
 from titan.errors import AccessDenied
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.security import AccessToken, User
-from titan.ids import RunId
+from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import CALLERS_MAX
 from titan.security.permissions import JOBS, OWN, OWN_RUN, ROLES, START, JobScope, Principal
 from titan.spec.model import JobSpec
-from titan.spec.scopes import KEYS, SUBMIT, covers
+from titan.spec.namespaces import ALL
+from titan.spec.scopes import KEYS, SUBMIT, covers, scopes_in
 
 _NOBODY_ELSE: Final = "a job writes to its own run and to those that it has submitted"
 _NO_LABELS: Final[Mapping[str, str]] = MappingProxyType({})
@@ -45,12 +47,26 @@ def of_user(
     name: str, user: User, token: AccessToken | None = None, *, token_id: str = "", how: str
 ) -> Principal:
     """A person with what they may do now, and by a token no more than that."""
-    role = user.role if token is None else token.role or user.role
     scopes = tuple(each for each in (user.may, () if token is None else token.may) if each)
-    rights = ROLES[user.role] & ROLES[role]
-    if scopes:
-        rights &= ROLES["submitter"]
-    return Principal(name, rights, how, user.groups, scopes=scopes, token=token_id)
+    most = ROLES["submitter" if scopes else "admin"]
+    own = {ALL: ""} if user.role == "admin" else user.namespaces or {DEFAULT_NAMESPACE: ""}
+    narrowed = {} if token is None else token.namespaces
+    if token is not None and token.role:
+        most &= ROLES[token.role]
+    rights = {}
+    for namespace in (DEFAULT_NAMESPACE, *own, *narrowed):
+        rights[namespace] = most & _rights_in(namespace, own, unsaid=user.role)
+        if narrowed:
+            rights[namespace] &= _rights_in(namespace, narrowed, unsaid="operator")
+    of_cluster = rights[DEFAULT_NAMESPACE]
+    return Principal(
+        name, of_cluster, how, user.groups, scopes=scopes, token=token_id, namespaces=rights
+    )
+
+
+def _rights_in(namespace: str, roles: Mapping[str, str], *, unsaid: str) -> frozenset[str]:
+    role = roles.get(namespace, roles.get(ALL))
+    return frozenset() if role is None else ROLES[role or unsaid]
 
 
 # --- checking -------------------------------------------------------------------------------------
@@ -136,7 +152,7 @@ def _check_scopes(state: State, command: Command, by: Principal) -> None:
     if things is None:
         raise AccessDenied(f"{by.name} may work on some pipelines only, and not {_tag(command)}")
     for thing in things:
-        if not covers(by.scopes, *thing):
+        if not covers(scopes_in(by.scopes, state.namespace), *thing):
             allowed = ", ".join(str(one) for each in by.scopes for one in each)
             what = "write to" if thing.kind == KEYS else "start, change or end"
             raise AccessDenied(

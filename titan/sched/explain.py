@@ -96,7 +96,7 @@ def why(
             ahead=rehearsals.ahead,
             now_ms=now_ms,
         )
-        change = _first_that_works(rehearsals, tries)
+        change = _without_strangers(state, run, _first_that_works(rehearsals, tries))
         binding = msgspec.structs.replace(
             binding, text=binding.text + _possible_circle(state, run, job, binding), change=change
         )
@@ -124,6 +124,16 @@ def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, st
         planner, lane.need, pinned=pinned_load(planner.fleet, lane), ahead=1
     )
     return found.code, found.text
+
+
+def _without_strangers(state: State, run: Run, change: Remedy) -> Remedy:
+    """The remedy without the names of jobs, when some are of another namespace."""
+    holders = filter(None, map(state.attempts.get, change.attempts))
+    if all(state.runs[one.run].namespace == run.namespace for one in holders):
+        return change
+    text = f"room on worker {change.worker}, where jobs of another namespace run"
+    text += f", and a priority of {change.priority}" if change.priority else ""
+    return msgspec.structs.replace(change, text=text, jobs=())
 
 
 def _first_that_works(rehearsals: WhatIf, tries: Iterable[Remedy]) -> Remedy:
@@ -295,7 +305,7 @@ def _not_ready(state: State, run: Run, job: Job, *, now_ms: int) -> _Binding:
 
 def _unpaid(state: State, run: Run) -> _Binding:
     """No budget has paid for the job."""
-    names = [one.id for one in debits.covering(state, run) if debits.why_empty(state, one)]
+    names = [one.name for one in debits.covering(state, run) if debits.why_empty(state, one)]
     change = Remedy(kind="budget", text=f"raise budget {', '.join(names)}") if names else _NOTHING
     return _Binding("budget", debits.why_unpaid(state, run), change)
 

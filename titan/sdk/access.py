@@ -19,6 +19,7 @@ from titan.api.security import (
 )
 from titan.errors import Conflict, UserError
 from titan.sdk.transport.session import ClientCore
+from titan.spec.namespaces import read_roles
 from titan.spec.scopes import Scope, read_scopes
 from titan.wire.messages import Ok, ReplaceAuthority
 
@@ -78,10 +79,12 @@ class AccessApi(ClientCore):
         valid_s: float = 7_776_000,
         about: str = "",
         may: Iterable[str] = (),
+        namespaces: Iterable[str] = (),
     ) -> str:
         """A token for a program of `owner`, with the owner's role or a smaller one. Shown once.
 
         `may` narrows it to some pipelines and keys: "submit:etl-*", "submit:team=data", "keys:etl/*".
+        `namespaces` narrows it to some of the owner's: "research", "prod=viewer".
         """
         from titan.security.tokens import ACCESS, Token
 
@@ -95,6 +98,7 @@ class AccessApi(ClientCore):
                 role=role,
                 about=about,
                 may=_scopes(may),
+                namespaces=read_roles(namespaces),
             )
         )
         return str(token)
@@ -114,11 +118,13 @@ class AccessApi(ClientCore):
         groups: Sequence[str] | None = None,
         may: Iterable[str] | None = None,
         sso: bool | None = None,
+        namespaces: Iterable[str] | None = None,
     ) -> None:
         """Add a person, or change what is given. Roles: viewer, submitter, operator, admin.
 
         `may` narrows a submitter as it does a token; () lifts that. `sso`: whether whom the provider of
-        sign-ins calls so is this person.
+        sign-ins calls so is this person. `namespaces`: where they have rights, as "research",
+        "prod=viewer" or "*=viewer"; () is the default one alone.
         """
         kept = None
         if password is not None:
@@ -132,6 +138,7 @@ class AccessApi(ClientCore):
                 password=kept,
                 groups=None if groups is None else tuple(groups),
                 may=None if may is None else _scopes(may),
+                namespaces=None if namespaces is None else read_roles(namespaces),
                 subject=None if sso is None else "*" if sso else "",
             )
         )

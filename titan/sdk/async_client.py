@@ -12,6 +12,7 @@ from titan.sdk.calls import CallsApi
 from titan.sdk.channels import ChannelsApi
 from titan.sdk.locks import LocksApi
 from titan.sdk.mutations import MutationsApi
+from titan.sdk.namespaces import NamespacesApi
 from titan.sdk.notes import NotesApi
 from titan.sdk.pauses import PausesApi
 from titan.sdk.reading import ReadingClient
@@ -41,6 +42,7 @@ class AsyncClient(
     PausesApi,
     NotesApi,
     TeamsApi,
+    NamespacesApi,
 ):
     """A client of a Titan cluster, for one event loop.
 

@@ -25,6 +25,7 @@ class SignInApi(ClientCore):
             groups=found.groups,
             is_safe=found.is_safe,
             may=found.may,
+            namespace=self.namespace,
         )
 
     async def sign_in(self) -> SignInView:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from titan.api.gates import GateView
     from titan.api.jobs import JobView
     from titan.api.mutations import AnyEdit, DeadView, RevisionView
+    from titan.api.namespaces import NamespaceView
     from titan.api.notes import NoteView
     from titan.api.pauses import PauseView
     from titan.api.pipelines import PipelineView
@@ -1413,14 +1414,16 @@ class TitanClient(ClientBase):
         valid_s: float = 7776000,
         about: str = "",
         may: Iterable[str] = (),
+        namespaces: Iterable[str] = (),
     ) -> str:
         """A token for a program of `owner`, with the owner's role or a smaller one. Shown once.
 
         `may` narrows it to some pipelines and keys: "submit:etl-*", "submit:team=data", "keys:etl/*".
+        `namespaces` narrows it to some of the owner's: "research", "prod=viewer".
         """
         return self._call(
             self._there().create_access_token(
-                owner, role=role, valid_s=valid_s, about=about, may=may
+                owner, role=role, valid_s=valid_s, about=about, may=may, namespaces=namespaces
             )
         )
 
@@ -1437,15 +1440,23 @@ class TitanClient(ClientBase):
         groups: Sequence[str] | None = None,
         may: Iterable[str] | None = None,
         sso: bool | None = None,
+        namespaces: Iterable[str] | None = None,
     ) -> None:
         """Add a person, or change what is given. Roles: viewer, submitter, operator, admin.
 
         `may` narrows a submitter as it does a token; () lifts that. `sso`: whether whom the provider of
-        sign-ins calls so is this person.
+        sign-ins calls so is this person. `namespaces`: where they have rights, as "research",
+        "prod=viewer" or "*=viewer"; () is the default one alone.
         """
         self._call(
             self._there().set_user(
-                name, role=role, password=password, groups=groups, may=may, sso=sso
+                name,
+                role=role,
+                password=password,
+                groups=groups,
+                may=may,
+                sso=sso,
+                namespaces=namespaces,
             )
         )
 
@@ -1656,6 +1667,16 @@ class TitanClient(ClientBase):
     def list_limits(self) -> LimitsView:
         """The concurrency keys and rates in use in this namespace, with who holds and who waits."""
         return self._call(self._there().list_limits())
+
+    # --- namespaces.py ----------------------------------------------------------------------------
+
+    def list_namespaces(self) -> list[NamespaceView]:
+        """Those in which the caller has rights, with what each holds."""
+        return self._call(self._there().list_namespaces())
+
+    def remove_namespace(self, name: str) -> None:
+        """Forget an empty namespace and its audit. Raises `NotFound`, `Conflict` for one in use."""
+        self._call(self._there().remove_namespace(name))
 
     # --- transport/session.py ---------------------------------------------------------------------
 

@@ -7,10 +7,13 @@ those before it. What has no row is refused, and a test goes red. `docs/security
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from titan.errors import AccessDenied
-from titan.ids import AttemptId, RunId, WorkerId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId, WorkerId
+from titan.spec.namespaces import ALL
 from titan.spec.scopes import Scopes
 
 VIEW: Final = "view"
@@ -89,6 +92,7 @@ TABLE: Final = (
             *("GET /schema/pipeline", "POST /pipelines/check", "GET /cron"),
             *("GET /schedules", "GET /schedules/{name}", "GET /services", "GET /services/{name}"),
             "GET /pauses",
+            "GET /namespaces",
             *("GET /triggers", "GET /triggers/{name}", "POST /triggers/{name}/test"),
         ),
         pages=(
@@ -212,6 +216,7 @@ TABLE: Final = (
             *("budget.set", "retention.set", "pause.set", "namespace.remove"),
         ),
         routes=(
+            "DELETE /namespaces/{name}",
             *("PUT /budgets/{id}", "POST /workers/{worker}/mode"),
             *("POST /pools/{pool}/launches", "POST /cluster/pause", "POST /cluster/resume"),
             *("POST /pipelines/{name}/pause", "POST /pipelines/{name}/resume"),
@@ -285,6 +290,11 @@ ROUTES: Final = {
 }
 PAGES: Final = {name: row.right for row in TABLE for name in row.pages}
 JOBS: Final = {name: row.job for row in TABLE if row.job for name in row.commands}
+# Rights in any one namespace are enough for these: they tell of none. A file is known by its digest alone.
+ANYWHERE: Final = (
+    *("GetCluster", "WhoAmI", "GetBlob", "BlobMissing", "BlobOffset", "PutBlob"),
+    *("GET /api/v1/session", "POST /api/v1/session/pass", "GET /api/v1/namespaces"),
+)
 
 
 class JobScope(NamedTuple):
@@ -306,6 +316,21 @@ class Principal(NamedTuple):
     job: JobScope | None = None  # `name` is then who has submitted its run
     scopes: Scopes = ()  # narrows `submit`
     token: str = ""  # the id of the access token that was shown
+    namespace: str = (
+        DEFAULT_NAMESPACE  # where `rights` hold; those of the default one are the cluster's
+    )
+    namespaces: Mapping[str, frozenset[str]] = MappingProxyType({})  # its rights by namespace
+
+    def within(self, namespace: str) -> Principal:
+        """The same with the rights that it has in a namespace. An admin has the same in all."""
+        if namespace == self.namespace or ADMIN in self.rights:
+            return self
+        rights = self.namespaces.get(namespace, self.namespaces.get(ALL, frozenset()))
+        return self._replace(rights=rights, namespace=namespace)
+
+    def anywhere(self) -> Principal:
+        """The same with every right that it has in some namespace."""
+        return self._replace(rights=self.rights.union(*self.namespaces.values()))
 
     @property
     def narrowed(self) -> tuple[tuple[str, ...], ...]:
@@ -326,10 +351,17 @@ EVERYBODY: Final = Principal("", ROLES["admin"], "claim")  # of a cluster that i
 MASTER: Final = Principal("master", frozenset({*ROLES["admin"], NOBODY}), "certificate")
 
 
+def role_of(rights: frozenset[str]) -> str:
+    """The smallest role that has all these rights; "" for none."""
+    return next((name for name, given in ROLES.items() if rights and rights <= given), "")
+
+
 def need(principal: Principal, right: str, *, what: str) -> None:
     """Raise `AccessDenied` unless the principal has the right."""
     if right not in principal.rights:
         role = next((name for name, rights in ROLES.items() if right in rights), "")
+        if right != ADMIN and principal.namespaces.keys() - {DEFAULT_NAMESPACE}:
+            role = role and f"{role} in the namespace {principal.namespace}"
         raise AccessDenied(
             f"{principal.name or 'you'} may not {what}",
             hint=f"that is for the role {role}: an admin gives it by `titan users set`"

@@ -8,15 +8,20 @@ never leave the masters: see `titan/fsm/namespaces/`.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import NAMESPACES_MAX
 
 SINCE: Final = 6  # the version of the cluster from which on every master knows namespaces
 VARIABLE: Final = "TITAN_NAMESPACE"
+ALL: Final = "*"  # in rights: every namespace that is not named
+PARAMETER: Final = "namespace"  # of the query string of every route and page
 MARK: Final = "\ufdd0"  # a noncharacter: Unicode keeps these for the internal use of programs
 
+_ROLES: Final = ("viewer", "submitter", "operator")  # an admin is one of the whole cluster
 _NAME: Final = r"[a-z0-9][a-z0-9_-]{0,62}"
 
 
@@ -44,6 +49,11 @@ def qualified(namespace: str, name: str) -> str:
     return f"{MARK}{namespace}/{name}"
 
 
+def prefix_of(namespace: str) -> str:
+    """What the qualified names of a namespace begin with."""
+    return "" if namespace == DEFAULT_NAMESPACE else f"{MARK}{namespace}/"
+
+
 def namespace_of(key: str) -> str:
     """The namespace of a qualified name."""
     return key[1:].partition("/")[0] if key[:1] == MARK else DEFAULT_NAMESPACE
@@ -61,16 +71,45 @@ def spelt(key: str) -> str:
 
 def plain_text(text: str, namespace: str) -> str:
     """A text in which names of the namespace are plain."""
-    return text.replace(f"{MARK}{namespace}/", "")
+    return text.replace(prefix_of(namespace), "")
 
 
 def in_address(address: str, namespace: str) -> str:
     """The address of a route or a page, in the namespace."""
     if namespace == DEFAULT_NAMESPACE:
         return address
-    return f"{address}{'&' if '?' in address else '?'}namespace={namespace}"
+    return f"{address}{'&' if '?' in address else '?'}{PARAMETER}={namespace}"
 
 
 def as_option(namespace: str) -> str:
     """What a command in a hint needs behind it to work in the namespace."""
     return "" if namespace == DEFAULT_NAMESPACE else f" --namespace {namespace}"
+
+
+def read_roles(texts: Iterable[str]) -> dict[str, str]:
+    """`research`, `prod=viewer`, `*=viewer` by namespace; "" is the person's own. Raises `UserError`."""
+    roles = {}
+    for part in (texts if isinstance(texts, str) else ",".join(texts)).split(","):
+        if part.strip():
+            name, _, role = part.partition("=")
+            roles[name.strip()] = role.strip()
+    if problem := why_not_roles(roles):
+        raise UserError(problem)
+    return roles
+
+
+def why_not_roles(roles: Mapping[str, str]) -> str:
+    """What is wrong with roles by namespace; "" when nothing is."""
+    if len(roles) > NAMESPACES_MAX:
+        return f"rights name at most {NAMESPACES_MAX} namespaces"
+    for name, role in roles.items():
+        if name != ALL and (problem := why_not_namespace(name)):
+            return problem
+        if role and role not in _ROLES:
+            return f"a role in a namespace is one of {', '.join(_ROLES)}, not {role[:50]!r}"
+    return ""
+
+
+def written_roles(roles: Mapping[str, str]) -> tuple[str, ...]:
+    """As `read_roles` reads them."""
+    return tuple([f"{name}={role}" if role else name for name, role in roles.items()])

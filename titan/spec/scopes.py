@@ -1,8 +1,8 @@
 """Rights narrowed to some pipelines and keys: `submit:etl-*`, `submit:team=data`, `keys:etl/*`.
 
 Behind the colon stands what it is about: a pattern for the name of the pipeline or run, patterns for
-labels as `key=value`, or both with commas between them; then all must hold. A pattern of a name has no "/":
-what stands before one is kept for namespaces.
+labels as `key=value`, or both with commas between them; then all must hold. A right holds in every
+namespace in which one has a role, or in the one that stands before it: `research/submit:etl-*`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ import msgspec
 
 from titan.limits import NAME_CHARS_MAX, SCOPES_MAX
 from titan.spec.labels import why_not_key
+from titan.spec.namespaces import why_not_namespace
+from titan.spec.versions import Since6
 
 SUBMIT: Final = "submit"
 KEYS: Final = "keys"
@@ -31,11 +33,13 @@ class Scope(msgspec.Struct, frozen=True):
     kind: str
     name: str = "*"
     labels: dict[str, str] = {}
+    namespace: Since6[str] = ""
 
     def __str__(self) -> str:
         named = [self.name] if self.name != "*" or not self.labels else []
         parts = [*named, *(f"{key}={value}" for key, value in self.labels.items())]
-        return f"{self.kind}:{','.join(parts)}"
+        where = f"{self.namespace}/" if self.namespace else ""
+        return f"{where}{self.kind}:{','.join(parts)}"
 
     def covers(self, kind: str, name: str, labels: Mapping[str, str]) -> bool:
         """Whether the right is about something of this name with these labels."""
@@ -57,6 +61,11 @@ def covers(scopes: Scopes, kind: str, name: str, labels: Mapping[str, str] = _NO
     return all(any(one.covers(kind, name, labels) for one in each) for each in scopes)
 
 
+def scopes_in(scopes: Scopes, namespace: str) -> Scopes:
+    """Those that hold in the namespace."""
+    return tuple(tuple(one for one in each if one.namespace in ("", namespace)) for each in scopes)
+
+
 def read_scopes(texts: Iterable[str]) -> tuple[Scope, ...]:
     """The scopes as people write them. Raises `ValueError`."""
     return tuple([_read(text) for text in texts])
@@ -64,12 +73,13 @@ def read_scopes(texts: Iterable[str]) -> tuple[Scope, ...]:
 
 def _read(text: str) -> Scope:
     kind, _, rest = text.strip().partition(":")
+    namespace, _, kind = kind.rpartition("/")
     if kind not in _KINDS or not rest:
         raise ValueError(
             f"{text!r} is no right: write submit:etl-*, submit:team=data or keys:etl/*"
         )
     if kind == KEYS:
-        return Scope(kind, rest)
+        return Scope(kind, rest, namespace=namespace)
     names, labels = [], {}
     for part in rest.split(","):
         key, is_label, value = part.strip().partition("=")
@@ -77,7 +87,7 @@ def _read(text: str) -> Scope:
             labels[key] = value
         else:
             names.append(key)
-    scope = Scope(kind, names[0] if names else "*", labels)
+    scope = Scope(kind, names[0] if names else "*", labels, namespace)
     if problem := why_not_scopes([scope]) or ("one pattern for the name" if len(names) > 1 else ""):
         raise ValueError(f"{text!r}: {problem}")
     return scope
@@ -93,6 +103,8 @@ def why_not_scopes(scopes: Iterable[Scope]) -> str:
             return f"a right is one of {', '.join(_KINDS)}"
         if not all(0 < len(text) <= NAME_CHARS_MAX for text in (one.name, *one.labels.values())):
             return f"a pattern has 1 to {NAME_CHARS_MAX} characters"
+        if one.namespace and (problem := why_not_namespace(one.namespace)):
+            return problem
         if one.kind == SUBMIT and "/" in one.name:
             return "a pattern for the name of a pipeline has no '/'"
         if problem := next(filter(None, map(why_not_key, one.labels)), ""):

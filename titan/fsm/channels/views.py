@@ -9,7 +9,7 @@ from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import State
 from titan.limits import LIST_PAGE_MAX
 from titan.spec.channels import shown
-from titan.spec.namespaces import plain
+from titan.spec.namespaces import namespace_of, plain
 
 
 def list_channels(state: State, _: ListChannels) -> list[ChannelView]:
@@ -51,6 +51,7 @@ def list_notices(state: State, query: ListNotices) -> list[NoticeView]:
 def notice_view(state: State, notice: Notice) -> NoticeView:
     """One message as people see it."""
     about = notice.subject
+    run = state.runs.get(about.run)
     return NoticeView(
         number=notice.number,
         id=f"{state.cluster_id}-{notice.index}-{notice.number}",
@@ -66,4 +67,5 @@ def notice_view(state: State, notice: Notice) -> NoticeView:
         settled_ms=notice.settled_ms,
         answer=notice.answer,
         problem=notice.problem,
+        namespace=namespace_of(notice.channel) if run is None else run.namespace,
     )

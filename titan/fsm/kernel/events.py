@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 
 
 class Event(msgspec.Struct, frozen=True, tag_field="!"):
@@ -79,10 +79,11 @@ class NotesChanged(Event, frozen=True, tag="notes.changed"):
     run: RunId
 
 
-class RunForgotten(Event, frozen=True, tag="run.forgotten"):
+class RunForgotten(Event, frozen=True, omit_defaults=True, tag="run.forgotten"):
     """A run that ended long ago is no longer in the state."""
 
     run: RunId
+    namespace: str = DEFAULT_NAMESPACE
 
 
 class AttemptAssigned(Event, frozen=True, tag="attempt.assigned"):

@@ -11,6 +11,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.namespaces.reading import BY_NAME
 from titan.fsm.pauses.standing import namespace_of_pause
 from titan.fsm.state.model import State
+from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
 from titan.spec.namespaces import namespace_of
@@ -21,7 +22,7 @@ _RECORDS: Final = ("agents", "orders")  # they tell of other things
 
 def holdings(state: State) -> dict[str, dict[str, int]]:
     """Namespace → noun → how many, no zeroes."""
-    runs = (*state.runs.values(), *(stage.run for stage in state.stages.values()))
+    runs = (*read_only(state.runs).values(), *(stage.run for stage in state.stages.values()))
     counts = {"runs": Counter(run.namespace for run in runs)}
     for table in BY_NAME:
         if table not in _RECORDS:

@@ -15,7 +15,8 @@ import msgspec
 
 from titan.fsm.pauses.standing import holds_in
 from titan.fsm.state.model import State
-from titan.spec.namespaces import MARK, namespace_of, plain, qualified
+from titan.ids import DEFAULT_NAMESPACE
+from titan.spec.namespaces import MARK, namespace_of, plain, prefix_of
 
 # Tables whose keys are qualified names, with the fields of their rows that are qualified as well.
 BY_NAME: Final[dict[str, tuple[str, ...]]] = {
@@ -57,7 +58,8 @@ HIDDEN: Final = (
 
 
 def seen_from(state: State, namespace: str) -> State:
-    """What the namespace sees of the whole state. Read it, never keep it."""
+    """What the namespace sees of the whole state; "" is the default one. Read it, never keep it."""
+    namespace = namespace or DEFAULT_NAMESPACE
     if namespace == state.namespace and not state.namespaces:
         return state
     tables: dict[str, Any] = {name: kind() for name, kind in _unshared()}
@@ -134,7 +136,7 @@ class _Named(_Table):
         self._rows = rows
         self._namespace = namespace
         self._fields = fields
-        self._prefix = qualified(namespace, "-")[:-1]  # "" in the default namespace
+        self._prefix = prefix_of(namespace)
 
     def __getitem__(self, name: str) -> Any:
         key = name if name[:1] == MARK else self._prefix + name

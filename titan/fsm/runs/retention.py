@@ -157,7 +157,7 @@ def _forget_one(turn: Turn, run: Run) -> int:
         if not family:
             del state.families[run.root]
     _release(turn, run)
-    turn.events.append(RunForgotten(run.id))
+    turn.events.append(RunForgotten(run.id, run.namespace))
     return len(run.jobs)
 
 

@@ -41,6 +41,7 @@ from titan.limits import (
     SESSIONS_ENDED_MAX,
     USERS_MAX,
 )
+from titan.spec.namespaces import why_not_roles
 from titan.spec.scopes import why_not_scopes
 
 ROLES = ("master", "worker", "admin")
@@ -171,7 +172,7 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
         return Rejected("last_admin", f"{cmd.name} is the only admin")
     given = {
         name: value
-        for name in ("role", "password", "groups", "may", "subject")
+        for name in ("role", "password", "groups", "may", "subject", "namespaces")
         if (value := getattr(cmd, name)) is not None
     }
     if cmd.role is not None and known is not None and known.is_provided:
@@ -183,6 +184,8 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
         return Rejected(
             "invalid", f"only a submitter can be narrowed, and {cmd.name} is an {made.role}"
         )
+    if made.namespaces and made.role == "admin":
+        return Rejected("invalid", "an admin has rights in all namespaces: name none, by --in ''")
     users[cmd.name] = made
     return _changed(state, at)
 
@@ -200,7 +203,7 @@ def _why_not_user(cmd: SetUser, *, is_known: bool, count: int) -> Rejected | Non
         return Rejected("invalid", f"a role is one of {', '.join(USER_ROLES)}, not {cmd.role!r}")
     if not is_known and count >= USERS_MAX:
         return Rejected("limit", f"a cluster knows at most {USERS_MAX} people")
-    if problem := why_not_scopes(cmd.may or ()):
+    if problem := why_not_scopes(cmd.may or ()) or why_not_roles(cmd.namespaces or {}):
         return Rejected("invalid", problem)
     groups = cmd.groups or ()
     if len(groups) > APPROVERS_MAX:
@@ -245,7 +248,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
         return Rejected("not_found", f"there is no user {cmd.owner}")
     if cmd.valid_ms <= 0 or (cmd.role and cmd.role not in USER_ROLES):
         return Rejected("invalid", "a token is valid for some time, and for a role there is")
-    if problem := why_not_scopes(cmd.may):
+    if problem := why_not_scopes(cmd.may) or why_not_roles(cmd.namespaces):
         return Rejected("invalid", problem)
     if refusal := _why_too_long(cmd.id, cmd.about):
         return refusal
@@ -260,6 +263,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
         expires_ms=at.now_ms + cmd.valid_ms,
         about=cmd.about,
         may=cmd.may,
+        namespaces=cmd.namespaces,
     )
     return Turn(state, at).done()
 

@@ -11,6 +11,7 @@ from titan.api.security import (
     UserView,
 )
 from titan.fsm.state.model import State
+from titan.spec.namespaces import written_roles
 
 
 def get_trust(state: State, _: GetTrust) -> TrustView:
@@ -48,6 +49,7 @@ def get_trust(state: State, _: GetTrust) -> TrustView:
                 has_password=bool(one.password),
                 added_ms=one.added_ms,
                 may=tuple(map(str, one.may)),
+                namespaces=written_roles(one.namespaces),
                 has_sso=bool(one.subject),
             )
             for name, one in sorted(trust.users.items())
@@ -60,6 +62,7 @@ def get_trust(state: State, _: GetTrust) -> TrustView:
                 expires_ms=one.expires_ms,
                 about=one.about,
                 may=tuple(map(str, one.may)),
+                namespaces=written_roles(one.namespaces),
             )
             for name, one in trust.access.items()
             if state.now_ms < one.expires_ms

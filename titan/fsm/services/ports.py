@@ -18,7 +18,7 @@ from titan.ids import AttemptId, JobId
 def holder(state: State, machine: str, port: int) -> Attempt | None:
     """Whose port it is now."""
     number = state.ports.get(machine, {}).get(port)
-    return None if number is None else state.attempts[number]
+    return None if number is None else state.attempts.get(number)
 
 
 def choose(state: State, worker: Worker, service: Service) -> int | Rejected:
@@ -66,15 +66,22 @@ def _held(state: State, worker: Worker, port: int) -> str:
     return f"port {port} of worker {worker.id} is held by {who} (attempt {attempt.id})"
 
 
-def refusal_everywhere(state: State, service: Service, demand: Demand, *, name: JobId) -> str:
+def refusal_everywhere(
+    state: State, service: Service, demand: Demand, *, name: JobId, namespace: str
+) -> str:
     """Why a fixed port is to be had nowhere, naming a holder; "" when some worker may have it, or when
     the holder is another version of the service itself, which will go."""
     why = ""
     for worker in state.workers.values():
         if not _may_take(worker, demand):
             continue
+        if service.port not in state.ports.get(worker.machine, ()):
+            return ""
         attempt = holder(state, worker.machine, service.port)
-        if attempt is None or attempt.job == name:
+        if attempt is None or state.runs[attempt.run].namespace != namespace:
+            why = why or f"port {service.port} of worker {worker.id} is held in another namespace"
+            continue
+        if attempt.job == name:
             return ""
         if pending.operation_at(state, state.runs[attempt.run]) is not None:
             return ""  # it may be about to end

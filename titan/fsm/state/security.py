@@ -8,7 +8,7 @@ import msgspec
 
 from titan.api.sign_in import Provider
 from titan.spec.scopes import Scope
-from titan.spec.versions import Since4
+from titan.spec.versions import Since4, Since6
 
 ANYBODY: Final = "*"  # the next one whom the provider of sign-ins calls so is this person
 
@@ -59,6 +59,8 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     subject: Since4[str] = ""  # who this is at the provider of sign-ins
     is_provided: Since4[bool] = False  # its claims give the role, each time anew
     added_at: Since4[int] = 0  # the log's index: certificates of an earlier one of that name end
+    # Where they have rights, and in which role: "" is `role`. Empty: the default one, for an admin all.
+    namespaces: Since6[dict[str, str]] = {}
 
 
 class AccessToken(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,6 +73,7 @@ class AccessToken(msgspec.Struct, frozen=True, kw_only=True):
     expires_ms: int
     about: str = ""  # for people: which program
     may: Since4[tuple[Scope, ...]] = ()  # less than the owner may
+    namespaces: Since6[dict[str, str]] = {}  # only these, each with this role at most
 
 
 class Trust(msgspec.Struct, kw_only=True):

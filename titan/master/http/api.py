@@ -15,18 +15,21 @@ import hashlib
 import time
 from collections.abc import Callable, Mapping
 from copy import copy
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 from aiohttp import web
 
 from titan.api.base import ClientCommand, Query
 from titan.api.commands import encode_command
+from titan.api.namespaces import NamespaceView
 from titan.consensus.api import Raft
 from titan.errors import TimedOut, TitanError, UserError
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
 from titan.fsm.views import read
-from titan.ids import JobId, RunId, strip_v1_prefix
+from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
+from titan.master import namespaces
 from titan.master.gateway import Gateway
 from titan.master.http.identities import Identities
 from titan.master.metrics.throughput import Pulse
@@ -34,7 +37,9 @@ from titan.master.public_url import NOWHERE
 from titan.master.state.replica import Replica
 from titan.master.watch.feed import Feed
 from titan.security.permissions import EVERYBODY, Principal
+from titan.spec.namespaces import qualified
 from titan.wire.messages import ClusterInfo, Message, PutSecret, RotateSecrets, Write, WriteDone
+from titan.wire.messages.base import Scoped
 from titan.wire.refusals import refusal
 from titan.wire.session import ClientSession
 
@@ -44,6 +49,7 @@ NAMED_SINCE: Final = (
     3  # the version of the cluster in which all masters number keyed requests alike
 )
 _UNNAMED: Final = 1  # the number that older masters give the only request of a key
+_Request = TypeVar("_Request", bound=Message)
 
 
 class KeyReused(UserError):
@@ -81,11 +87,35 @@ class Api:
         self._session = ClientSession()
         self._who = ""  # who asks, for the audit
         self._by = EVERYBODY  # the same, as it was proved
+        self.namespace = DEFAULT_NAMESPACE  # where the request is served
         self._trace = ""  # the `traceparent` of the request
         self.identities = identities
         self._what = 0  # which request this is, when it has an idempotency key
         self._begun_s = time.monotonic()
         self._masters: dict[str, str] = {}  # address → HTTP address as last heard, "" if never
+
+    def inside(self, namespace: str, *, by: Principal) -> Api:
+        """The same for one request: it reads and writes in this namespace alone."""
+        mine = copy(self)
+        mine.namespace, mine._by = namespace, by
+        return mine
+
+    def enter(self, *, run: str) -> Principal:
+        """Who asks, with the rights in the namespace. Raises as `namespaces.enter`."""
+        return namespaces.enter(self._replica.state, self._by, self.namespace, run=run)
+
+    def admitted(self, message: _Request) -> _Request:
+        """A request for the gateway, in the namespace. Raises unless the caller may ask so."""
+        return cast("_Request", self.gateway.admit(self._scoped(message), self._by))
+
+    def _scoped(self, message: _Request) -> _Request:
+        if self.namespace == DEFAULT_NAMESPACE or not isinstance(message, Scoped):
+            return message
+        return msgspec.structs.replace(message, namespace=self.namespace)
+
+    def namespaces(self) -> list[NamespaceView]:
+        """Those in which the caller has rights."""
+        return namespaces.open_to(self._replica.state, self._by)
 
     def asked_by(self, who: str, *, what: int, by: Principal = EVERYBODY, trace: str = "") -> Api:
         """The same for one request: its writes say who ordered them, which one it is, and its trace."""
@@ -100,8 +130,8 @@ class Api:
 
     @property
     def state(self) -> State:
-        """This master's state now. Read it, never keep it."""
-        return self._replica.state
+        """This master's state now, as the namespace sees it. Read it, never keep it."""
+        return seen_from(self._replica.state, self.namespace)
 
     @property
     def age_ms(self) -> int:
@@ -147,7 +177,7 @@ class Api:
 
     def read(self, query: Query) -> Any:
         """The view that the query names, from this master's own state. Raises `NotFound`."""
-        return read(self._replica.state, query)
+        return read(self.state, query)
 
     async def catch_up(self) -> None:
         """Until this master has applied all that was committed before."""
@@ -157,7 +187,7 @@ class Api:
     async def write(self, command: ClientCommand, *, key: str = "") -> Done:
         """Commit a command, here or at the leader. Raises the `TitanError` that fits a refusal."""
         if key:
-            client = client_of(key, of=self._by.name)
+            client = client_of(qualified(self.namespace, key), of=self._by.name)
             request = await self._number(client)
             return await self._send(command, client=client, request=request, floor=1)
         async with self._session.request() as request:
@@ -168,7 +198,7 @@ class Api:
     async def change_secrets(self, message: PutSecret | RotateSecrets) -> Done:
         """Have the leader do it. Raises as `write`."""
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            done = await self.gateway.change_secrets(message, forwarded=False)
+            done = await self.gateway.change_secrets(self.admitted(message), forwarded=False)
         return await self._seen(done)
 
     async def _number(self, client: str) -> int:
@@ -197,7 +227,7 @@ class Api:
             trace=self._trace,
         )
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            done = await self.gateway.write(message, forwarded=False, by=self._by)
+            done = await self.gateway.write(self._scoped(message), forwarded=False, by=self._by)
         return await self._seen(done)
 
     async def _seen(self, done: Message) -> Done:

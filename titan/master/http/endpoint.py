@@ -17,6 +17,7 @@ from titan.errors import LimitExceeded, UserError
 from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S
 from titan.master.http import json_body
 from titan.master.http.api import Api
+from titan.spec.namespaces import PARAMETER
 
 T = TypeVar("T")
 _ASIDE_BYTES: Final = (
@@ -100,7 +101,11 @@ def _given(request: web.Request, query: type[msgspec.Struct]) -> dict[str, Any]:
     for name in asked:
         if name not in several and len(asked.getall(name)) > 1:
             raise UserError(f"query string: {name[:100]!r} is there twice")
-    return {name: asked.getall(name) if name in several else asked[name] for name in asked}
+    return {
+        name: asked.getall(name) if name in several else asked[name]
+        for name in asked
+        if name != PARAMETER
+    }
 
 
 def _convert(value: Any, kind: Any, *, where: str) -> Any:

@@ -3,6 +3,7 @@ remembers. They are hints (flow 5) and come from memory: after a restart the lis
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -20,7 +21,6 @@ from titan.fsm.kernel.events import (
 from titan.limits import FACTS_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.watch.feed import Feed
 
 _INNER: Final = (JobReady, JobsReady, JobWithdrawn, SpansSent, TimerSet)  # for masters alone
 _JOBS_NAMED_MAX: Final = 20
@@ -44,12 +44,12 @@ class FactsQuery(msgspec.Struct, frozen=True, kw_only=True):
     consistent: bool = False
 
 
-def facts_at(index: int, events: tuple[AnyEvent, ...] | list[AnyEvent]) -> list[Fact]:
+def facts_at(index: int, events: Sequence[AnyEvent | None]) -> list[Fact]:
     """The facts of one entry, without those that only the planner needs."""
     return [
         Fact(f"{index}-{position}", index, *_told(event))
         for position, event in enumerate(events)
-        if not isinstance(event, _INNER)
+        if event is not None and not isinstance(event, _INNER)
     ]
 
 
@@ -63,14 +63,14 @@ def _told(event: AnyEvent) -> tuple[str, dict[str, Any]]:
 
 
 def newest(
-    feed: Feed, *, limit: int, after: int = -1, before: tuple[int, int] | None = None
+    api: Api, *, limit: int, after: int = -1, before: tuple[int, int] | None = None
 ) -> list[Fact]:
     """The newest facts of entries above `after` and older than the one at `before`, newest first."""
     found = (
         fact
-        for index, events in feed.newest_first()
+        for index, events in api.feed.newest_first()
         if index > after and (before is None or index <= before[0])
-        for fact in reversed(facts_at(index, list(events)))
+        for fact in reversed(facts_at(index, api.feed.heard(events, api.namespace)))
         if before is None or _place(fact.id) < before
     )
     return list(islice(found, limit))
@@ -80,7 +80,7 @@ async def list_facts(api: Api, call: Call) -> Page[Fact]:
     """Newest first."""
     query: FactsQuery = call.query
     limit = max(1, min(query.limit, FACTS_PAGE_MAX))
-    items = newest(api.feed, limit=limit, before=_place(query.before) if query.before else None)
+    items = newest(api, limit=limit, before=_place(query.before) if query.before else None)
     return Page(items, items[-1].id if len(items) == limit else None)
 
 

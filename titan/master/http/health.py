@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
@@ -16,9 +17,11 @@ from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
 from titan.master.state.replica import Replica
 from titan.master.traces.exporter import Traces
+from titan.security.permissions import VIEW, Principal, need
 from titan.spec.triggers import FAILED, SKIPPED, STARTED
 
 Serve = Callable[[web.Request], Awaitable[web.Response]]
+_OF_NAMESPACE = re.compile(r'^\w+\{namespace="([^"]+)".*\n', re.MULTILINE)  # its first label
 
 
 def rows_by_noun(state: State) -> dict[str, int]:
@@ -65,8 +68,9 @@ class Operations:
         """The three of them, by path. Metrics tell of the cluster: a safe one wants to know who asks."""
 
         async def metrics(request: web.Request) -> web.Response:
-            identities.of(request)
-            return await self._metrics(request)
+            by = identities.of(request)
+            need(by, VIEW, what="read the metrics of the cluster")
+            return await self._metrics(by)
 
         return [
             ("/healthz", self._healthz),
@@ -83,7 +87,7 @@ class Operations:
             return web.Response(text="ready\n")
         return web.Response(status=503, text="no leader\n")
 
-    async def _metrics(self, request: web.Request) -> web.Response:
+    async def _metrics(self, by: Principal) -> web.Response:
         status, state = self._raft.status, self._replica.state
         rows = {
             "titan_raft_term": status.term,
@@ -125,4 +129,5 @@ class Operations:
             for outcome, count in events_by_outcome(state).items()
         )
         text += "".join((*self._jobs.text(), *backups.text(state.backups.values())))
+        text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
         return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})

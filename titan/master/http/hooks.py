@@ -119,7 +119,10 @@ async def _secret(api: Api, trigger: Trigger) -> str:
     assert api.gateway.secrets is not None
     try:
         return await api.gateway.secrets.value(
-            trigger.spec.secret, user=trigger.pipeline, pipeline=trigger.pipeline
+            trigger.spec.secret,
+            user=trigger.pipeline,
+            pipeline=trigger.pipeline,
+            namespace=api.namespace,
         )
     except NotFound as error:  # not for the sender to know, nor to mend
         raise AccessDenied("the secret of this trigger is missing", hint=error.hint) from None

@@ -18,12 +18,14 @@ from aiohttp import web
 from titan.errors import NotSignedIn, Unavailable, UserError
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, User
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAME_CHARS_MAX, SIGN_IN_HASHES_MAX
 from titan.master.http.tries import Tries
 from titan.master.rights import of_user
 from titan.security import passwords
 from titan.security.permissions import EVERYBODY, Principal
 from titan.security.tokens import ACCESS, Token, matches
+from titan.spec.namespaces import PARAMETER, checked_namespace
 
 if TYPE_CHECKING:
     from titan.security.seals import Seals
@@ -89,10 +91,9 @@ class Identities:
     def counts(self, request: web.Request) -> bool:
         """Whether whoever was let in still is: streams outlive tokens."""
         try:
-            self.of(request)
+            return bool(self.of(request).within(namespace_asked(request)).rights)
         except NotSignedIn:
             return False
-        return True
 
     @staticmethod
     def text(request: web.Request) -> str:
@@ -224,6 +225,11 @@ class Identities:
             raise refusal or NotSignedIn(_WRONG)
         self._tries.passed(name=name, address=address)
         return name
+
+
+def namespace_asked(request: web.Request) -> str:
+    """Where a request wants to be served. Raises `UserError`."""
+    return checked_namespace(request.query.get(PARAMETER) or DEFAULT_NAMESPACE)
 
 
 def _now_ms() -> int:

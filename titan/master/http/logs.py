@@ -70,7 +70,7 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
         marks=query.marks,
     )
     response = Sending(api, call.request, HEADERS)
-    end = await api.gateway.channel(message, response, forwarded=False)
+    end = await api.gateway.channel(api.admitted(message), response, forwarded=False)
     if not isinstance(end, LogEnd):
         raise TitanError("the log did not end as it should")
     return await response.close()

@@ -12,6 +12,7 @@ import msgspec
 from titan import __version__
 from titan.master.http.endpoint import Endpoint
 from titan.master.http.guard import CHANGE_HEADER, WHO_HEADER, Refusal
+from titan.spec.namespaces import PARAMETER
 
 _REF: Final = "#/components/schemas/{name}"
 _RAW: Final = {"type": "string"}  # what is no JSON
@@ -53,7 +54,7 @@ def _operation(endpoint: Endpoint, schema_of: dict[str, Any]) -> dict[str, Any]:
         "operationId": _operation_id(endpoint),
         "summary": endpoint.about,
         "tags": [endpoint.path.split("/")[3]],
-        "parameters": [*_path_parameters(endpoint), *_query_parameters(endpoint)],
+        "parameters": [*_path_parameters(endpoint), *_query_parameters(endpoint), _NAMESPACE],
         "responses": {
             str(endpoint.status): {
                 "description": "done",
@@ -99,6 +100,12 @@ def _query_parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
     ]
 
 
+_NAMESPACE: Final = {
+    "name": PARAMETER,
+    "in": "query",
+    "required": False,
+    "schema": {"type": "string", "default": "default"},
+}
 _CHANGE_PARAMETERS: Final[list[dict[str, Any]]] = [
     {
         "name": CHANGE_HEADER,

@@ -21,6 +21,7 @@ from titan.master.http.downloads import HeadersSent
 from titan.master.http.endpoint import Call, Endpoint, take
 from titan.master.http.guard import Guard, json_response, who_asks
 from titan.master.http.health import Operations
+from titan.master.http.identities import namespace_asked
 from titan.master.http.openapi import document
 from titan.master.http.routes import ENDPOINTS
 from titan.master.http.trusted_proxies import NOBODY, TrustedProxies
@@ -143,15 +144,17 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     async def serve(request: web.Request) -> web.StreamResponse:
-        by = _who_may(api, endpoint, request)
+        by = EVERYBODY if endpoint.is_open else api.identities.of(request)
+        mine = api.inside(namespace_asked(request), by=by)
+        if not endpoint.is_open:
+            _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()
-        mine = api
         if endpoint.changes:
             what = _fingerprint(endpoint, call) if call.idempotency_key else 0
             trace = request.headers.get(traceparent.VARIABLE, "")
-            mine = api.asked_by(who_asks(request), what=what, by=by, trace=trace)
+            mine = mine.asked_by(who_asks(request), what=what, by=by, trace=trace)
         try:
             answer = await endpoint.serve(mine, call)
         except HeadersSent as sent:
@@ -163,14 +166,11 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     return web.route(endpoint.method, below + _any_name(endpoint.path), serve)
 
 
-def _who_may(api: Api, endpoint: Endpoint, request: web.Request) -> Principal:
-    """Who asks. Raises `NotSignedIn`, and `AccessDenied` when they may not."""
-    if endpoint.is_open:
-        return EVERYBODY
-    by = api.identities.of(request)
-    right = ROUTES.get(f"{endpoint.method} {endpoint.path}", permissions.NOBODY)
-    need(by, right, what=endpoint.about.lower())
-    return by
+def _check_right(api: Api, endpoint: Endpoint, by: Principal, *, run: str) -> None:
+    """Raise `AccessDenied` unless the caller may ask so in the namespace, `NotFound` for another's run."""
+    route = f"{endpoint.method} {endpoint.path}"
+    inside = by.anywhere() if route in permissions.ANYWHERE else api.enter(run=run)
+    need(inside, ROUTES.get(route, permissions.NOBODY), what=endpoint.about.lower())
 
 
 def _fingerprint(endpoint: Endpoint, call: Call) -> int:

@@ -114,7 +114,8 @@ def _me(api: Api, who: Principal) -> Me:
     return me(
         name=who.name,
         how=who.how,
-        rights=who.rights,
+        rights=who.within(api.namespace).rights,
+        namespace=api.namespace,
         groups=who.groups,
         is_safe=api.identities.is_safe,
         may=who.narrowed,

@@ -28,6 +28,8 @@ from titan.api.triggers import GetTrigger, ListTriggers
 from titan.api.upcoming import scheduled
 from titan.api.workers import ListWorkers
 from titan.errors import NotFound, UserError
+from titan.fsm.state.model import State
+from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.limits import FACTS_PER_PUSH_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
@@ -86,6 +88,7 @@ async def stream(api: Api, call: Call) -> web.StreamResponse:
         keys=query.keys,
         schedules=query.schedules,
         facts=query.facts,
+        namespace=api.namespace,
     )
     since = _since(call)
     follower = api.feed.follow(interest)
@@ -196,7 +199,7 @@ class _Stream:
         await self._send("now", {"index": index}, index=index)
 
     async def _send_run(self, run: RunId) -> None:
-        view = _one(self._api, GetRun(run=run))
+        view = _one(self._api.state, GetRun(run=run))
         if view is None:
             await self._send("gone", [["run", run]])
             return
@@ -240,7 +243,7 @@ class _Stream:
     async def _send_facts(self, index: int) -> None:
         """Those that the page has not been told. More than a push holds are told by the newest of them."""
         if self._follower.interest.facts:
-            found = newest(self._api.feed, limit=FACTS_PER_PUSH_MAX, after=self._told_at)
+            found = newest(self._api, limit=FACTS_PER_PUSH_MAX, after=self._told_at)
             self._told_at = max(index, found[0].index) if found else index
             if found:
                 await self._send("facts", found)
@@ -260,21 +263,21 @@ def _pages(changes: Iterable[Id]) -> Iterator[list[Id]]:
 def _views(api: Api, ids: Iterable[Id]) -> dict[str, list[Any]]:
     """The views of what changed, by kind of message; what is no longer there is `gone`."""
     found: dict[str, list[Any]] = {}
-    workers = None
+    state, workers = api.state, None
     for what in ids:
         kind, name = what[0], what[1]
         view: Any = None
         if kind == "run":
-            view = _one(api, GetRun(run=RunId(name)))
+            view = _one(state, GetRun(run=RunId(name)))
         elif kind == "job":
-            view = _one(api, GetJob(run=name, job=JobId(what[2])))
+            view = _one(state, GetJob(run=name, job=JobId(what[2])))
         elif kind == "key":
-            view = api.read(KvGet(key=name))
+            view = read(state, KvGet(key=name))
         elif kind == "schedule":
-            found_one = _one(api, GetSchedule(name=name))
+            found_one = _one(state, GetSchedule(name=name))
             view = None if found_one is None else scheduled(found_one, count=1, now_ms=_now_ms())
         elif kind == "trigger":
-            view = _one(api, GetTrigger(name=name))
+            view = _one(state, GetTrigger(name=name))
         else:
             if workers is None:
                 workers = {each.id: each for each in api.read(ListWorkers())}
@@ -290,9 +293,9 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _one(api: Api, query: Query) -> Any:
+def _one(state: State, query: Query) -> Any:
     try:
-        return api.read(query)
+        return read(state, query)
     except NotFound:
         return None
 

@@ -70,7 +70,7 @@ async def fleet(api: Api, call: Call) -> FleetStatus:
     """The leader is asked, so there is no answer while nobody leads."""
     query: FleetQuery = call.query
     ask = AskFleet(whole=query.whole or bool(query.run), run=RunId(query.run))
-    return await api.gateway.fleet(ask, forwarded=False)
+    return await api.gateway.fleet(api.admitted(ask), forwarded=False)
 
 
 async def pulse(api: Api, call: Call) -> PulseView:

@@ -31,6 +31,7 @@ from titan.limits import (
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.state.replica import Replica
 from titan.master.state.stores import reached
+from titan.spec.namespaces import spelt
 from titan.spec.triggers import FILES, Event, judge
 
 log = logging.getLogger(__name__)
@@ -172,7 +173,7 @@ class Arrivals:
         except TitanError as error:
             problem = f"{error}; {error.hint}" if error.hint else str(error)
         except Exception as error:  # a defect must not stop the master, nor what else is looked for
-            log.exception("looking for files of %s: a defect", trigger.name)
+            log.exception("looking for files of %s: a defect", spelt(trigger.name))
             problem = f"internal error: {type(error).__name__}"
         finally:
             watch.next_s = asyncio.get_running_loop().time() + pause_s
@@ -213,7 +214,7 @@ class Arrivals:
         try:
             await self._leadership.need().propose(command)
         except TitanError as error:
-            log.info("%s: noted later: %s", trigger.name, error)
+            log.info("%s: noted later: %s", spelt(trigger.name), error)
 
 
 def _command(trigger: Trigger, file: File) -> TakeEvent:

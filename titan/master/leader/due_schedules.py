@@ -28,6 +28,7 @@ from titan.limits import (
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.state.replica import Replica
 from titan.spec.cron import Calendar
+from titan.spec.namespaces import spelt
 
 log = logging.getLogger(__name__)
 
@@ -173,7 +174,7 @@ class DueSchedules:
             try:
                 self._calendars[key] = Calendar(key[0], timezone=key[1])
             except ValueError as error:
-                log.warning("schedule %s does not fire here: %s", schedule.name, error)
+                log.warning("schedule %s does not fire here: %s", spelt(schedule.name), error)
                 self._calendars[key] = None
         return self._calendars[key]
 

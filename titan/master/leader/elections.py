@@ -123,9 +123,9 @@ class CurrentLeadership:
         """Why a job waits, as the planner of the current leadership sees it."""
         return self.need().why(run, job)
 
-    def fleet(self, *, whole: bool, run: RunId) -> FleetStatus:
+    def fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
         """How the workers fare and what waits, as the current leadership sees it."""
-        return self.need().look_at_fleet(whole=whole, run=run)
+        return self.need().look_at_fleet(whole=whole, run=run, namespace=namespace)
 
     def need(self) -> Leadership:
         """The current leadership; raises `NotLeader` when there is none."""

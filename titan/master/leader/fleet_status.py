@@ -13,6 +13,7 @@ import msgspec
 
 from titan.api.fleet import CardView, FleetStatus, Overview, WorkerHealth
 from titan.fsm import overview, views
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
 from titan.ids import RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
@@ -33,7 +34,7 @@ class FleetWatch:
         self._heard: dict[WorkerId, WorkerHealth] = {}
         self._cards: dict[WorkerId, tuple[CardUse, ...]] = {}  # of those that have some
         self._last: FleetStatus | None = None
-        self._last_overview: tuple[int, Overview] | None = None  # with its time
+        self._last_overview: tuple[int, Overview, str] | None = None  # when, and for whom
 
     def heard(self, worker: WorkerId, message: Heartbeat) -> None:
         """A heartbeat came."""
@@ -63,17 +64,25 @@ class FleetWatch:
         """Somebody has changed what the last answer says, and will look."""
         self._last = None
 
-    def look(self, state: State, planner: Planner) -> FleetStatus:
-        """The fleet now, or as it was a moment ago."""
+    def look(self, state: State, planner: Planner, *, namespace: str = "") -> FleetStatus:
+        """The fleet now, or as it was a moment ago. It names jobs of the namespace alone."""
+        found, seen = self._look(state, planner), seen_from(state, namespace)
+        return found if seen is state else msgspec.structs.replace(found, workers=self._told(seen))
+
+    def _told(self, state: State) -> tuple[WorkerHealth, ...]:
+        return tuple(
+            self._with_jobs(state, one) for one in sorted(self._heard) if one in state.workers
+        )
+
+    def _look(self, state: State, planner: Planner) -> FleetStatus:
         now_ms = self._now_ms()
         last = self._last
         if last is not None and 0 <= now_ms - last.now_ms < FRESH_MS:
             return last
-        told = [self._with_jobs(state, one) for one in sorted(self._heard) if one in state.workers]
         self._last = FleetStatus(
             leader=self._address,
             now_ms=now_ms,
-            workers=tuple(told),
+            workers=self._told(state),
             queues=queues(state, planner),
             teams=teams(state, planner),
         )
@@ -98,13 +107,17 @@ class FleetWatch:
         )
         return msgspec.structs.replace(health, cards=cards)
 
-    def look_closer(self, state: State, planner: Planner, *, run: RunId) -> FleetStatus:
+    def look_closer(
+        self, state: State, planner: Planner, *, run: RunId, namespace: str = ""
+    ) -> FleetStatus:
         """The same with the runs and workers, and with the jobs of one run unless that is ""."""
+        fleet = self.look(state, planner, namespace=namespace)
+        state = seen_from(state, namespace)
         now_ms, last = self._now_ms(), self._last_overview
-        if last is None or not 0 <= now_ms - last[0] < FRESH_MS:
-            last = self._last_overview = (now_ms, overview.overview(state))
+        if last is None or last[2] != namespace or not 0 <= now_ms - last[0] < FRESH_MS:
+            last = self._last_overview = (now_ms, overview.overview(state), namespace)
         whole = last[1]
         if run in state.runs:
             about = views.run_view(state, state.runs[run])
             whole = msgspec.structs.replace(whole, run=about, jobs=overview.jobs_of(state, run))
-        return msgspec.structs.replace(self.look(state, planner), overview=whole)
+        return msgspec.structs.replace(fleet, overview=whole)

@@ -309,13 +309,13 @@ class Leadership:
             standings=self.autoscaler.standings,
         )
 
-    def look_at_fleet(self, *, whole: bool, run: RunId) -> FleetStatus:
+    def look_at_fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
         """How the workers fare and what waits; with `whole` also runs, workers and the jobs of `run`."""
         if self.planner is None:
             raise NotLeader
         if whole:
-            return self.fleet.look_closer(self.state, self.planner, run=run)
-        return self.fleet.look(self.state, self.planner)
+            return self.fleet.look_closer(self.state, self.planner, run=run, namespace=namespace)
+        return self.fleet.look(self.state, self.planner, namespace=namespace)
 
     def _scale(self) -> None:
         assert self.planner is not None

@@ -13,6 +13,7 @@ from typing import Final
 from titan.errors import NotFound, TitanError, Unavailable
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AnyEvent, AttemptAssigned, JobChanged, JobsChanged
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import Job
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.master.leader.elections import CurrentLeadership
@@ -58,7 +59,7 @@ class LogReader:
             attempt = _newest(self._job(message))
 
     def _job(self, message: ReadLog) -> Job:
-        job = self._replica.state.job(message.run, message.job)
+        job = seen_from(self._replica.state, message.namespace).job(message.run, message.job)
         if job is None:
             raise NotFound(f"there is no job {message.job} in run {message.run}")
         return job

@@ -22,12 +22,13 @@ from titan.fsm.kernel.events import (
 )
 from titan.fsm.state.model import State
 from titan.fsm.waits.awaited import suspension_of
-from titan.ids import RunId
+from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import METRIC_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
 from titan.master.metrics.teams import team_figures
 from titan.master.metrics.throughput import Pulse, waited_ms
 from titan.master.state.replica import Replica
+from titan.spec.namespaces import namespace_of, plain, qualified
 
 _OLD_MS: Final = 60_000  # entries that a master makes up for after a rest were counted by others
 _RUN_ENDS: Final = (str(RunState.COMPLETED), str(RunState.FAILED))
@@ -100,7 +101,9 @@ class JobFigures:
 
     def _pipeline(self, state: State, name: RunId) -> str:
         run = state.runs.get(name)
-        return self._pipelines.known("" if run is None else run.pipeline or run.name)
+        return self._pipelines.known(
+            "" if run is None else qualified(run.namespace, run.pipeline or run.name)
+        )
 
     def _used(self, state: State, event: AttemptFinished) -> None:
         pipeline = self._pipeline(state, event.run)
@@ -166,7 +169,7 @@ class JobFigures:
         """What attempts took of their workers, where these have measured it."""
         name = "titan_cpu_seconds_total"
         lines = [
-            line(name, round(cpu_us / 1_000_000, 3), {"pipeline": pipeline})
+            line(name, round(cpu_us / 1_000_000, 3), _labels(pipeline))
             for pipeline, cpu_us in sorted(self._cpu_us.items())
         ]
         yield family(name, "counter", "Processor time of attempts.", lines)
@@ -174,7 +177,7 @@ class JobFigures:
         lines = [
             each
             for pipeline, memory in sorted(self._memory.items())
-            for each in memory.lines(name, {"pipeline": pipeline})
+            for each in memory.lines(name, _labels(pipeline))
         ]
         yield family(name, "histogram", "The most memory that each attempt had.", lines)
         for name, about, amounts in (
@@ -182,15 +185,20 @@ class JobFigures:
             ("titan_memory_used_mb_total", "The most that the same attempts had.", self._used_mb),
         ):
             lines = [
-                line(name, count, {"pipeline": pipeline})
-                for pipeline, count in sorted(amounts.items())
+                line(name, count, _labels(pipeline)) for pipeline, count in sorted(amounts.items())
             ]
             yield family(name, "counter", about, lines)
 
 
+def _labels(pipeline: str) -> dict[str, str]:
+    """Series of the default namespace have no label for it."""
+    namespace, name = namespace_of(pipeline), {"pipeline": plain(pipeline)}
+    return name if namespace == DEFAULT_NAMESPACE else {"namespace": namespace, **name}
+
+
 def _by_pipeline(name: str, about: str, counts: Counter[tuple[str, str]]) -> str:
     lines = [
-        line(name, count, {"pipeline": pipeline, "state": state})
+        line(name, count, {**_labels(pipeline), "state": state})
         for (pipeline, state), count in sorted(counts.items())
     ]
     return family(name, "counter", about, lines)

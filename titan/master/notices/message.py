@@ -14,9 +14,11 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from titan.api.channels import NoticeView
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import DIGEST_SHOWN_MAX
 from titan.spec import notify as kinds
 from titan.spec.cron import zone_of
+from titan.spec.namespaces import as_option, in_address
 
 DIGEST: Final = "digest"  # the kind of a message that has gathered others
 
@@ -39,6 +41,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
     link: str
     next: str
     messages: tuple[Message, ...] = ()  # of a digest: all that it has gathered
+    namespace: str = DEFAULT_NAMESPACE
 
     @property
     def body(self) -> str:
@@ -49,8 +52,9 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 def compose(notice: NoticeView, *, pages: str = "") -> Message:
     """`pages`: the address of the dashboard with a slash at its end, "" when nobody knows it."""
     title = (_ENDS if notice.over else _BEGINNINGS)[notice.kind](notice)
-    command = "" if notice.over else _COMMANDS[notice.kind](notice)
+    command = "" if notice.over else _COMMANDS[notice.kind](notice) + as_option(notice.namespace)
     link = "" if not pages else f"{pages}runs/{notice.run}" if notice.run else pages
+    link = link and in_address(link, notice.namespace)
     about = f"run {notice.run}" if notice.run else ""
     owner = f"owner {notice.owner}" if notice.owner else ""
     lines = (title, notice.what, ", ".join(filter(None, (about, owner))), link, command)
@@ -68,6 +72,7 @@ def compose(notice: NoticeView, *, pages: str = "") -> Message:
         job=notice.job,
         owner=notice.owner,
         link=link,
+        namespace=notice.namespace,
         next=command,
     )
 
@@ -81,7 +86,7 @@ def gathered(messages: Sequence[Message], *, timezone: str = "") -> Message:
     title = f"{len(messages)} messages: {'; '.join(f'{n} {kind}' for kind, n in counts.items())}"
     zone = zone_of(timezone or "UTC")
     shown = [_entry(one, zone) for one in messages[:DIGEST_SHOWN_MAX]]
-    command = f"titan channels messages {first.to}"
+    command = f"titan channels messages {first.to}{as_option(first.namespace)}"
     if len(messages) > len(shown):
         shown.append(f"and {len(messages) - len(shown)} more: {command}")
     return Message(
@@ -98,6 +103,7 @@ def gathered(messages: Sequence[Message], *, timezone: str = "") -> Message:
         job="",
         owner="",
         link="",
+        namespace=first.namespace,
         next=command,
         messages=tuple(messages),
     )

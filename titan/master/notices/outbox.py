@@ -29,6 +29,7 @@ from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
 from titan.spec import secrets as references
 from titan.spec.channels import MAIL, SLACK, WEB, scheme_of
+from titan.spec.namespaces import namespace_of, plain, spelt
 from titan.spec.notify import TEST
 from titan.spec.pace import release_ms
 
@@ -126,7 +127,7 @@ class Outbox:
         except (
             ValueError
         ) as error:  # this machine knows fewer time zones than the one that was asked
-            log.warning("%s is told at once: %s", notice.channel, error)
+            log.warning("%s is told at once: %s", spelt(notice.channel), error)
             return notice.at_ms
 
     def _begin(self, lane: str, led: Leadership, batch: _Batch) -> None:
@@ -154,10 +155,10 @@ class Outbox:
                 return
             problem = str(error)
         except Exception as error:  # a defect must not stop the master, nor what else is to be told
-            log.exception("notice %d to %s: a defect", number, notice.channel)
+            log.exception("notice %d to %s: a defect", number, spelt(notice.channel))
             problem = f"internal error: {type(error).__name__}"
         if problem:
-            log.warning("notice %d to %s is given up: %s", number, notice.channel, problem)
+            log.warning("notice %d to %s is given up: %s", number, spelt(notice.channel), problem)
         self._failures.pop(number, None)
         self._rests.pop(number, None)
         await self._settle(
@@ -173,7 +174,7 @@ class Outbox:
         self._failures[notice.number] = failures + 1
         pause_s = max(error.after_s, min(_PAUSE_FIRST_S * 2 ** min(failures, 20), _PAUSE_LAST_S))
         self._rests[notice.number] = asyncio.get_running_loop().time() + pause_s
-        log.info("notice %d to %s waits: %s", notice.number, notice.channel, error)
+        log.info("notice %d to %s waits: %s", notice.number, spelt(notice.channel), error)
 
     async def _settle(self, led: Leadership, command: SettleNotice) -> None:
         """Until the log has it, or another leads: it was sent, and is not to be sent again."""
@@ -213,7 +214,9 @@ class Outbox:
     async def _values(self, address: str, *, channel: str) -> dict[str, str]:
         try:
             return {
-                name: await self._secrets.value(name, user=channel)
+                name: await self._secrets.value(
+                    name, user=plain(channel), namespace=namespace_of(channel)
+                )
                 for name in references.names_in({"": address})
             }
         except TitanError as error:

@@ -22,7 +22,7 @@ from titan.fsm.kernel.events import (
     RunChanged,
 )
 from titan.fsm.state.model import Attempt, Job, Run, State
-from titan.ids import AttemptId, JobId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, JobId
 from titan.master.metrics.throughput import ready_ms
 from titan.spec import traceparent
 from titan.spec.traceparent import SpanContext
@@ -152,6 +152,7 @@ def _of_run(run: Run, above: SpanContext, link: str) -> Span:
         "error.type": "job_failed" if has_failed else "",
         "titan.run.state": str(run.state),
         "titan.run.owner": run.owner,
+        "titan.namespace": "" if run.namespace == DEFAULT_NAMESPACE else run.namespace,
         "titan.schedule": run.schedule,
         **{f"titan.run.label.{key}": text for key, text in run.labels.items()},
     }

@@ -39,6 +39,8 @@ from titan.fsm.kernel.events import (
     WorkerExpired,
     WorkerJoined,
 )
+from titan.fsm.namespaces.events import heard_in
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import FEED_ENTRIES_KEPT, FEED_IDS_KEPT, STREAMS_PER_MASTER_MAX
 from titan.master.state.replica import Replica
 
@@ -58,6 +60,7 @@ class Interest(NamedTuple):
     keys: str | None = None  # those with this prefix
     schedules: bool = False
     facts: bool = False  # every entry's events as they are
+    namespace: str = DEFAULT_NAMESPACE
 
     def covers(self, what: Id) -> bool:
         """Whether the change concerns the follower."""
@@ -120,6 +123,7 @@ class Feed:
         self._oldest = replica.state.index  # changes after this index are kept
         self._followers: dict[Follower, None] = {}
         self._is_closed = False
+        self._has_namespaces = False  # or had some: their events may still be kept
         replica.listen(self._on_applied)
 
     def follow(self, interest: Interest) -> Follower:
@@ -150,7 +154,8 @@ class Feed:
         found: dict[Id, None] = {}
         for at, events in self._kept:
             if at > index:
-                found.update((what, None) for what in changes_of(events) if interest.covers(what))
+                changes = self._changes(events, interest.namespace)
+                found.update((what, None) for what in changes if interest.covers(what))
                 if interest.facts:
                     found[FACT] = None
         return list(found)
@@ -169,16 +174,30 @@ class Feed:
         if isinstance(events[0], StateReplaced):
             self._start_anew(index)
             return
+        if self._replica.state.namespaces:
+            self._has_namespaces = True
         self._kept.append((index, events))
         self._ids_kept += _weight(events)
         while len(self._kept) > FEED_ENTRIES_KEPT or self._ids_kept > FEED_IDS_KEPT:
             at, dropped = self._kept.popleft()
             self._ids_kept -= _weight(dropped)
             self._oldest = at
-        if self._followers:
-            changes = [*changes_of(events), FACT]
-            for follower in self._followers:
-                follower.touch(changes)
+        changes: dict[str, list[Id]] = {}
+        for follower in self._followers:
+            namespace = follower.interest.namespace
+            if namespace not in changes:
+                changes[namespace] = [*self._changes(events, namespace), FACT]
+            follower.touch(changes[namespace])
+
+    def _changes(self, events: Sequence[AnyEvent], namespace: str) -> Iterator[Id]:
+        return changes_of(filter(None, self.heard(events, namespace)))
+
+    def heard(self, events: Sequence[AnyEvent], namespace: str) -> Sequence[AnyEvent | None]:
+        """The events as a namespace hears of them; None in the place of those of others."""
+        state = self._replica.state
+        if namespace == DEFAULT_NAMESPACE and not self._has_namespaces:
+            return events
+        return [heard_in(state, namespace, event) for event in events]
 
     def _start_anew(self, index: int) -> None:
         self._kept.clear()

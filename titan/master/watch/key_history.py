@@ -13,6 +13,7 @@ from titan.api.coordination import KvView
 from titan.fsm.state.model import KvItem, State
 from titan.fsm.views import kv_view
 from titan.limits import KEY_CHANGES_BYTES_MAX, KEY_CHANGES_KEPT
+from titan.spec.namespaces import plain
 
 _RECORD_BYTES = 256  # what a record costs besides its value
 
@@ -28,7 +29,7 @@ class KeyRecord(NamedTuple):
     def view(self, state: State) -> KvView | None:
         """The key as it was; a set as it is by now."""
         item = state.kv.get(self.key) if self.is_set else self.item
-        return None if item is None else kv_view(self.key, item)
+        return None if item is None else kv_view(plain(self.key), item)
 
     @property
     def size(self) -> int:

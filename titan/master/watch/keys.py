@@ -12,11 +12,14 @@ import msgspec
 
 from titan.api.coordination import KvList, KvView
 from titan.fsm.kernel.events import AnyEvent, KeyChanged, StateReplaced
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import LIST_PAGE_MAX
 from titan.master.state.replica import Replica
 from titan.master.watch.key_history import KeyHistory
 from titan.master.watch.watcher import Admission, Watcher
+from titan.spec.namespaces import namespace_of, plain, prefix_of
 from titan.wire.channel import Stream
 from titan.wire.messages import KeysMark, KeyUpdate, Message, WatchKeys, encode
 
@@ -55,7 +58,9 @@ class KeyWatches:
     async def serve(self, message: WatchKeys, channel: Stream) -> Message:
         """Serve a `WatchKeys` channel; ends only with the connection."""
         with self._admission.enter() as watcher:
-            self._prefixes[watcher] = message.prefix
+            self._prefixes[watcher] = (
+                prefix_of(message.namespace or DEFAULT_NAMESPACE) + message.prefix
+            )
             try:
                 await self._follow(message, channel, watcher)
             finally:
@@ -63,7 +68,7 @@ class KeyWatches:
         raise AssertionError("a watch of keys has no end")
 
     async def _follow(self, message: WatchKeys, channel: Stream, watcher: Watcher) -> None:
-        history = self._history
+        history, namespace = self._history, message.namespace or DEFAULT_NAMESPACE
         number = history.number_after(message.after) if message.after > 0 else None
         while True:
             changes = None if number is None else history.since(number)
@@ -73,9 +78,12 @@ class KeyWatches:
             behind = history.is_far_behind(number)
             index, number = self._replica.state.index, history.next
             for record in changes:
-                if record.key.startswith(message.prefix):
+                if (
+                    record.key.startswith(self._prefixes[watcher])
+                    and namespace_of(record.key) == namespace
+                ):
                     view = record.view(self._replica.state)
-                    await _send(channel, record.key, view, index=record.at_index)
+                    await _send(channel, plain(record.key), view, index=record.at_index)
             if behind and message.after >= 0:
                 await channel.send(encode(KeysMark(kind="at", index=index)))
             if number == history.next:
@@ -89,7 +97,7 @@ class KeyWatches:
         after = ""
         while True:
             query = KvList(prefix=message.prefix, limit=LIST_PAGE_MAX, after=after)
-            page = read(self._replica.state, query)
+            page = read(seen_from(self._replica.state, message.namespace), query)
             for view in page:
                 await _send(channel, view.key, view, index=self._replica.state.index)
             if len(page) < LIST_PAGE_MAX:

@@ -24,9 +24,12 @@ from titan.fsm.kernel.events import (
     MailChanged,
     StateReplaced,
 )
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
+from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
 from titan.master.watch.watcher import Admission, Watcher
+from titan.spec.namespaces import qualified
 from titan.wire.channel import Stream
 from titan.wire.messages import Follow, FollowUpdate, Message, encode
 
@@ -57,12 +60,13 @@ class QueryWatches:
     async def serve(self, message: Follow, channel: Stream) -> Message:
         """Serve a `Follow` channel; ends only with the connection."""
         query = _decoded(message.query)
-        topics = _topics_of_query(query)
+        namespace = message.namespace or DEFAULT_NAMESPACE
+        topics = _topics_of_query(query, namespace)
         with self._admission.enter() as watcher:
             for topic in topics:
                 self._topics.setdefault(topic, {})[watcher] = None
             try:
-                await self._follow(query, channel, watcher)
+                await self._follow(query, namespace, channel, watcher)
             finally:
                 for topic in topics:
                     del self._topics[topic][watcher]
@@ -70,10 +74,12 @@ class QueryWatches:
                         del self._topics[topic]
         raise AssertionError("a follower is told for ever")
 
-    async def _follow(self, query: Query, channel: Stream, watcher: Watcher) -> None:
+    async def _follow(
+        self, query: Query, namespace: str, channel: Stream, watcher: Watcher
+    ) -> None:
         told: bytes | None = None
         while True:
-            state = self._replica.state
+            state = seen_from(self._replica.state, namespace)
             answer = _encode(read(state, query))
             if answer != told:
                 told = answer
@@ -93,10 +99,10 @@ def _topics_of(events: Sequence[AnyEvent]) -> Iterator[Topic]:
             yield "mail", f"{event.run}/{event.job}"
 
 
-def _topics_of_query(query: Query) -> tuple[Topic, ...]:
+def _topics_of_query(query: Query, namespace: str) -> tuple[Topic, ...]:
     match query:
         case KvGet():
-            return (("key", query.key),)
+            return (("key", qualified(namespace, query.key)),)
         case GetClaim():
             return (("claim", query.claim),)
         case CountReturns():

@@ -24,6 +24,7 @@ from titan.fsm.kernel.events import (
     RunSubmitted,
     StateReplaced,
 )
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX, RESULTS_WATCHED_MAX
@@ -99,7 +100,7 @@ class RunWatches:
 
     async def run(self, message: WatchRun, channel: Stream) -> Message:
         """Serve a `WatchRun` channel."""
-        if message.run not in self._replica.state.runs:
+        if message.run not in seen_from(self._replica.state, message.namespace).runs:
             raise NotFound(f"there is no run {message.run}")
         with self._admission.enter() as watcher:
             only, known = message.only, self._replica.state.runs[message.run].jobs
@@ -130,7 +131,7 @@ class RunWatches:
         """Send pages of jobs, the run with each; whether the run was over in the last one."""
         run, over = message.run, False
         for at in range(0, max(1, len(jobs)), LIST_PAGE_MAX):
-            state = self._replica.state
+            state = seen_from(self._replica.state, message.namespace)
             view = read(state, GetRun(run=run))
             page = [read(state, GetJob(run=run, job=job)) for job in jobs[at : at + LIST_PAGE_MAX]]
             update = RunUpdate(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, Scoped
 
 
 class PutSignIn(Message, frozen=True, kw_only=True, tag="sign_in.put"):
@@ -48,7 +48,7 @@ class SignInPending(Message, frozen=True, kw_only=True, tag="sign_in.pending"):
     is_hasty: bool = False
 
 
-class WhoAmI(Message, frozen=True, kw_only=True, tag="sign_in.who"):
+class WhoAmI(Scoped, frozen=True, kw_only=True, tag="sign_in.who"):
     """Call → `YouAre`."""
 
 

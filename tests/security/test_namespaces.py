@@ -1,0 +1,213 @@
+"""Rights by namespace at a real master: all that can be asked is asked where the caller has no right,
+and in its own namespace about what another holds."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import aiohttp
+import msgspec
+import pytest
+
+from tests.fsm.furniture import furniture
+from tests.security.samples import sample
+from tests.security.test_permissions import (
+    COMMANDS,
+    MESSAGES,
+    QUERIES,
+    ROUTES,
+    Place,
+    done,
+    is_refused,
+    place,  # noqa: F401  a fixture
+)
+from titan.api.coordination import KvGet, KvPut
+from titan.api.namespaces import OF_CLUSTER
+from titan.api.runs import CancelRun
+from titan.api.security import AddAccessToken, SetUser
+from titan.errors import NotFound, UserError
+from titan.fsm.state.security import AccessToken, User
+from titan.master.rights import of_user
+from titan.security import permissions as p
+from titan.security.credentials import trusting
+from titan.security.tokens import ACCESS, Token
+from titan.spec.namespaces import qualified, read_roles
+from titan.spec.scopes import read_scopes
+from titan.wire.connection import Connection
+from titan.wire.messages import AskFleet, ExplainJob, Read, ReadLog, WatchRun
+from titan.wire.messages.base import Scoped
+
+# ruff: noqa: F811  the fixture
+
+WORD = "classified"
+RUN = f"r-{WORD}"
+
+
+def at(namespace: str, message: Any) -> Any:
+    is_scoped = isinstance(message, Scoped)
+    return msgspec.structs.replace(message, namespace=namespace) if is_scoped else message
+
+
+async def furnish(place: Place, namespace: str, *, other: str) -> Connection:
+    """The admin's connection. The operator has rights in `other` alone."""
+    admin = await place.dial("client", "admin")
+    for command in furniture(WORD):
+        await done(admin, at(namespace, place.write(command)))
+    await done(admin, place.write(SetUser(name="operator", namespaces={other: ""})))
+    return admin
+
+
+@asynccontextmanager
+async def program(
+    place: Place, admin: Connection, owner: str, **narrowed: Any
+) -> AsyncIterator[aiohttp.ClientSession]:
+    token = Token.draw(ACCESS)
+    access = AddAccessToken(
+        id=token.id, digest=token.digest, owner=owner, valid_ms=600_000, **narrowed
+    )
+    await done(admin, place.write(access))
+    headers = {"X-Titan-Request": "1", "Authorization": f"Bearer {token}"}
+    connector = aiohttp.TCPConnector(ssl=trusting(place.roots))
+    async with aiohttp.ClientSession(place.http, connector=connector, headers=headers) as session:
+        yield session
+
+
+@pytest.mark.parametrize(
+    ("role", "own", "narrowed", "roles"),
+    [
+        ("operator", "", "", "operator - -"),
+        ("admin", "", "", "admin admin admin"),
+        ("submitter", "a", "", "- submitter -"),
+        ("viewer", "*, a=operator", "", "viewer operator viewer"),
+        ("admin", "", "a", "- operator -"),
+        ("admin", "", "*", "operator operator operator"),
+        ("submitter", "a", "a=operator,b", "- submitter -"),
+        ("submitter", "a,b", "*=viewer", "- viewer viewer"),
+    ],
+)
+def test_a_token_has_no_more_than_its_owner_anywhere(
+    role: str, own: str, narrowed: str, roles: str
+) -> None:
+    token = AccessToken(
+        digest=b"", owner="ann", role="", expires_ms=1, namespaces=read_roles(narrowed)
+    )
+    ann = of_user("ann", User(role=role, namespaces=read_roles(own)), token, how="token")
+    found = [p.role_of(ann.within(one).rights) or "-" for one in ("default", "a", "b")]
+    assert found == roles.split()
+
+
+@pytest.mark.parametrize("text", ["a=admin", "Research", "a*", "=viewer"])
+def test_wrong_roles_are_refused(text: str) -> None:
+    with pytest.raises(UserError, match="namespace"):
+        read_roles([text])
+
+
+def test_every_message_of_a_submitter_has_a_namespace_or_needs_none() -> None:
+    for name, right in p.MESSAGES.items():
+        if right in p.ROLES["submitter"]:
+            assert issubclass(MESSAGES[name], Scoped) or name in p.ANYWHERE, name
+
+
+@pytest.mark.parametrize(("owner", "other"), [("", "b"), ("a", "default")])
+async def test_no_request_is_served_without_a_right_there(
+    place: Place, owner: str, other: str
+) -> None:
+    admin = await furnish(place, owner, other=other)
+    asked: dict[str, Any] = {name: place.write(sample(kind)) for name, kind in COMMANDS.items()}
+    asked |= {
+        name: Read(query=msgspec.msgpack.encode(sample(kind))) for name, kind in QUERIES.items()
+    }
+    asked |= {name: sample(MESSAGES[name]) for name in p.MESSAGES if name not in p.ANYWHERE}
+    del asked["namespaces"]
+    stranger = await place.dial("client", "operator")
+    for name, message in asked.items():
+        if name not in OF_CLUSTER and isinstance(message, Scoped):
+            assert await is_refused(stranger, at(owner, message), expected=True), name
+        elif other != "default":  # the operator of a namespace is none of the cluster
+            assert await is_refused(stranger, at(other, message), expected=True), name
+    for kind in (WatchRun, ReadLog):
+        with pytest.raises(NotFound) as caught:
+            await stranger.open(at(other, sample(kind, run=RUN))).result(10)
+        assert not caught.value.hint
+    with pytest.raises(NotFound):
+        await stranger.call(at(other, ExplainJob(job="x")), timeout_s=10)
+    for who, where in ((admin, owner), (stranger, other)):
+        fleet = await who.call(at(where, AskFleet(whole=True)), timeout_s=10)
+        assert (WORD in repr(fleet)) is (who is admin)
+        who.close()
+
+
+@pytest.mark.parametrize(("owner", "other"), [("default", "b"), ("a", "default")])
+async def test_no_route_tells_of_another_namespace(place: Place, owner: str, other: str) -> None:
+    admin = await furnish(place, owner, other=other)
+    async with program(place, admin, "operator") as stranger, program(place, admin, "admin") as own:
+
+        async def ask(who: aiohttp.ClientSession, route: str, namespace: str) -> tuple[int, str]:
+            method, path = re.sub(r"\{\w+\}", "x", route.replace("{run}", RUN)).split()
+            async with who.request(
+                method, path, params={"namespace": namespace}, json={}
+            ) as answer:
+                is_endless = answer.content_type == "text/event-stream"
+                return answer.status, "" if is_endless else await answer.text()
+
+        for route in ROUTES:
+            if route not in p.ANYWHERE:
+                assert (await ask(stranger, route, owner))[0] == 403, route
+            status, text = await ask(stranger, route, other)
+            assert status == 404 if "{run}" in route else WORD not in text, route
+        told = [await ask(own, route, owner) for route in ROUTES if route.startswith("GET")]
+        assert sum(status == 200 and WORD in text for status, text in told) >= 19  # they do hit
+        assert all(status < 500 for status, _ in told)
+        assert WORD in (await ask(own, "GET /metrics", ""))[1]
+        assert WORD not in (await ask(stranger, "GET /metrics", ""))[1]
+        listed = (await ask(stranger, "GET /api/v1/namespaces", ""))[1]
+        assert re.findall(r'"name":"(\w+)"', listed) == [other]
+        rotated = (await ask(stranger, "POST /api/v1/secrets/rotate", other))[0]
+        assert rotated == (200 if other == "default" else 403)
+
+        query = f"runs=true&keys=&schedules=true&facts=true&workers=true&namespace={other}"
+        async with stranger.get(f"/api/v1/stream?{query}") as stream, asyncio.timeout(20):
+            for command in (CancelRun(run=RUN), KvPut(key=WORD, value=b"v")):
+                await done(admin, at(owner, place.write(command)))
+            await done(admin, at(other, place.write(KvPut(key="last", value=b"v"))))
+            heard = await stream.content.readuntil(b'"key":"last"')
+            await done(admin, place.write(SetUser(name="operator", namespaces={"c": ""})))
+            heard += await stream.content.read()  # it ends with the right
+        assert WORD.encode() not in heard
+    admin.close()
+
+
+async def test_a_job_of_an_admin_stays_in_its_namespace(place: Place) -> None:
+    admin = await place.dial("client", "admin")
+    put = KvPut(key=qualified("a", "planted"), value=b"v")
+    for client in ("test", ""):  # before there is any namespace, and as the leader's own look
+        answer: Any = await admin.call(
+            msgspec.structs.replace(place.write(put), client=client), timeout_s=10
+        )
+        assert answer.rejected == "invalid"
+    submit = sample(COMMANDS["run.submit"], jobs=furniture(WORD)[3].jobs)
+    await done(admin, at("a", place.write(submit)))
+    job = await place.job()
+    await done(job, place.write(KvPut(key="k", value=WORD.encode())))  # as a released SDK asks
+    get = Read(query=msgspec.msgpack.encode(KvGet(key="k")))
+    assert WORD in repr(await job.call(get, timeout_s=10))
+    assert WORD not in repr(await admin.call(get, timeout_s=10))
+    assert await is_refused(job, at("default", get), expected=True)
+    job.close()
+    admin.close()
+
+
+async def test_narrowed_rights_and_idempotency_keys_go_by_namespace(place: Place) -> None:
+    admin = await place.dial("client", "admin")
+    async with program(place, admin, "admin", may=read_scopes(["a/keys:k*", "keys:all"])) as ci:
+        for key, namespace, may in (("k", "a", 1), ("k", "b", 0), ("all", "a", 1), ("all", "b", 1)):
+            path = f"/api/v1/store/{key}?namespace={namespace}"
+            async with ci.put(path, json={"value": "v"}, headers={"Idempotency-Key": key}) as put:
+                assert put.status == (200 if may else 403)
+            async with ci.get(path) as got:
+                assert got.status == (200 if may else 404)
+    admin.close()

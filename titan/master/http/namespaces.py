@@ -1,0 +1,28 @@
+"""Namespaces over HTTP: which there are. Every route is served in the one that `?namespace=` names."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from titan.api.namespaces import NamespaceView, RemoveNamespace
+from titan.master.http.api import Api
+from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.runs import Changed, ReadQuery
+
+
+async def list_namespaces(api: Api, call: Call) -> Page[NamespaceView]:
+    """Those in which the caller has rights."""
+    return Page(api.namespaces())
+
+
+async def remove_namespace(api: Api, call: Call) -> Changed:
+    """Refused while it holds anything."""
+    done = await api.write(RemoveNamespace(name=call.path["name"]), key=call.idempotency_key)
+    return Changed(done.index)
+
+
+_ALL: Final = "/api/v1/namespaces"
+ENDPOINTS: Final = (
+    Endpoint("GET", _ALL, list_namespaces, "Namespaces", Page[NamespaceView], ReadQuery),
+    Endpoint("DELETE", f"{_ALL}/{{name}}", remove_namespace, "Remove an empty namespace", Changed),
+)

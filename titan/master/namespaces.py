@@ -1,0 +1,79 @@
+"""Where a request enters its namespace: which one that is, and whether the caller may be there.
+
+What happens inside is confined by the state machine (`titan/fsm/namespaces/`). The master that a client has
+reached decides here; the leader believes what another master forwards.
+"""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+import msgspec
+
+from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan.errors import AccessDenied, NotFound, Unavailable
+from titan.fsm.namespaces.handlers import list_namespaces
+from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE, RunId
+from titan.security.permissions import Principal, role_of
+from titan.spec.namespaces import ALL, SINCE, VARIABLE, checked_namespace
+from titan.wire.messages.base import Scoped
+
+_Request = TypeVar("_Request", bound=Scoped)
+
+
+def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principal:
+    """The caller with the rights that it has in the namespace it asks for; "" is its own. `run`: what the
+    request is about. Raises `UserError`, `Unavailable`, `AccessDenied`, `NotFound`."""
+    namespace = checked_namespace(asked) if asked else by.namespace
+    if namespace != DEFAULT_NAMESPACE and state.version < SINCE:
+        raise Unavailable(
+            f"namespaces need version {SINCE} on every master; the cluster is at {state.version}",
+            hint="upgrade the masters that are older; the cluster goes on by itself then",
+        )
+    inside = by.within(namespace)
+    if not inside.rights:
+        raise _kept_out(by, namespace)
+    found = state.runs.get(RunId(run)) if run else None
+    if found is not None and found.namespace != namespace:
+        there = found.namespace
+        hint = f"it is in the namespace {there}: --namespace {there}, or {VARIABLE}={there}"
+        raise NotFound(f"there is no run {run}", hint=hint if by.within(there).rights else "")
+    return inside
+
+
+def admit(
+    state: State, message: _Request, by: Principal, *, about: object
+) -> tuple[_Request, Principal]:
+    """`enter` for a message, which says its namespace afterwards. `about` may name a run."""
+    if not message.namespace and not state.namespaces and by.rights:
+        return message, by
+    inside = enter(state, by, message.namespace, run=getattr(about, "run", ""))
+    if not message.namespace and by.namespace != DEFAULT_NAMESPACE:
+        message = msgspec.structs.replace(message, namespace=by.namespace)
+    return message, inside
+
+
+def _kept_out(by: Principal, namespace: str) -> AccessDenied:
+    if by.job is not None:
+        return AccessDenied(
+            f"a job acts in the namespace of its run, {by.namespace}, and not in {namespace}"
+        )
+    own = ", ".join(name for name, rights in by.namespaces.items() if rights)
+    ask = "an admin gives rights by `titan users set --in`"
+    return AccessDenied(
+        f"{by.name} has no rights in the namespace {namespace}",
+        hint=f"choose by --namespace or {VARIABLE} among {own}; {ask}" if own else ask,
+    )
+
+
+def open_to(state: State, by: Principal) -> list[NamespaceView]:
+    """The namespaces in which the caller has rights, also those that nobody has used yet."""
+    found = {one.name: one for one in list_namespaces(state, ListNamespaces())}
+    for name in sorted(by.namespaces.keys() - found.keys() - {ALL}):
+        found[name] = NamespaceView(name=name, live_runs=0, holds={})
+    return [
+        msgspec.structs.replace(one, role=role_of(rights))
+        for one in found.values()
+        if (rights := by.within(one.name).rights)
+    ]
