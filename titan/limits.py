@@ -153,6 +153,19 @@ OVERVIEW_RUNS_MAX: Final = 100  # in what `titan top` asks for each second
 OVERVIEW_WORKERS_MAX: Final = 200
 OVERVIEW_JOBS_MAX: Final = 200
 OVERVIEW_BEATS: Final = 12  # a minute
+ACTIVITY_ROWS_MAX: Final = 30  # of each list on the home page, which asks every second
+SEARCH_PAGE_MAX: Final = 200  # runs in one answer: each is looked through for the jobs it is at
+SEARCH_WORDS_MAX: Final = 16  # each is a pass over the runs
+SEARCH_JOBS_MAX: Final = 20  # jobs in one answer
+SEARCH_JOBS_READ_MAX: Final = 100_000  # ids that are compared for it
+SUMMARY_JOBS_READ_MAX: Final = 2_000  # of a run, for its row in a list
+SUMMARY_JOBS_NAMED_MAX: Final = 20  # in that row
+USUAL_RUNS: Final = 10  # the last good runs, whose median is how long a pipeline usually takes
+GRID_RUNS_MAX: Final = 100  # columns in the history of a pipeline
+GRID_JOBS_MAX: Final = 100  # its rows
+TIMELINE_ROWS_MAX: Final = 30  # pipelines: what a screen holds
+TIMELINE_STEPS: Final = 144  # bars in a row: ten minutes each in a day
+TIMELINE_SCHEDULES_MAX: Final = 100  # the next to fire: each costs some dozen steps of its calendar
 SATURATED_MS: Final = 1_000  # a queue must last so long before workers are started for it
 
 # --- gates and saved pipelines -------------------------------------------------------------

@@ -58,6 +58,28 @@ def nightly() -> dict[str, Any]:
     }
 
 
+def orders(*, version: int) -> dict[str, Any]:
+    """A saved pipeline that gets slower with its rows, and fails on some days."""
+    load = (
+        "sleep 0.$TITAN_PARAM_batches; case $TITAN_PARAM_day in *-09|*-1[78]) "
+        "echo 'psycopg.errors.LockNotAvailable: could not lock table \"orders\"'; exit 1;; esac"
+    )
+    jobs = [
+        {"id": "extract", "command": "sleep 0.3"},
+        {"id": "validate", "command": "sleep 0.1", "depends_on": ["extract"]},
+        {"id": "load-orders", "command": load, "retries": 0, "depends_on": ["validate"]},
+        {"id": "load-prices", "command": "sleep 0.2", "depends_on": ["validate"]},
+        {"id": "refresh-views", "command": "sleep 0.1", "depends_on": ["load-orders"]},
+    ]
+    return {
+        "name": "daily-orders",
+        "project": False,
+        "labels": {"team": "data"},
+        "parameters": {"day": {"required": True, "help": "as 2026-12-24"}, "batches": 2},
+        "jobs": jobs[: 3 + version],
+    }
+
+
 SCHEDULES: Final[dict[str, dict[str, Any]]] = {
     "nightly-report": {
         "cron": "30 2 * * *", "timezone": "Europe/Berlin", "overlap": "skip", "catchup": "last",
@@ -68,6 +90,7 @@ SCHEDULES: Final[dict[str, dict[str, Any]]] = {
         "parameters": {"region": "us"},
     },
     "every-ten-seconds": {"cron": "*/10 * * * * *", "pipeline": "nightly-report", "overlap": "queue"},
+    "daily-orders": {"cron": "0 4 * * *", "parameters": {"day": "yesterday"}},
     "yearly": {"cron": "@yearly", "pipeline": "nightly-report", "paused": True},
 }  # fmt: skip
 
@@ -137,11 +160,31 @@ class Scene:
             "command": "exec python3 -m http.server $TITAN_PORT",
         }
         await self.submit("site", [service])
+        await self._orders()
         await self._schedules()
+        await self._decisions()
         await self._dead_letters()
         run = await self.submit("nightly-etl", etl())
         await asyncio.sleep(6)
         return run
+
+    async def _orders(self) -> None:
+        path = "/api/v1/pipelines/daily-orders"
+        for day in range(1, 19):
+            await self.change("PUT", path, {"yaml": json.dumps(orders(version=1 + day // 12))})
+            parameters = {"day": f"2026-12-{day:02}", "batches": 1 + day // 3 + day % 2}
+            await self.change("POST", f"{path}/runs", {"parameters": parameters, "owner": "grace"})
+            await asyncio.sleep(3)
+        await self.change("PUT", f"{path}/triggers", {"triggers": {
+            "late": {"key": "orders/*", "with": {"day": "${{ event.value }}"}},
+        }})  # fmt: skip
+
+    async def _decisions(self) -> None:
+        form = {"region": {"choices": ["eu", "us"], "required": True}}
+        gate = {"id": "ship", "type": "gate", "message": "Ship 2.4 to production?", "form": form}
+        await self.submit("release", [gate])
+        await self.change("PUT", "/api/v1/budgets/agent:book", {"jobs": 8, "on_limit": "queue"})
+        await self.submit("chapters", wide(width=12, depth=1), agent="book")
 
     async def _schedules(self) -> None:
         yaml = json.dumps(nightly())
@@ -190,16 +233,13 @@ async def shoot(page: Page, folder: Path, name: str) -> None:
 async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     """Every page."""
     base = scene.base
-    await page.goto(base)
-    await page.get_by_text("Newest runs").wait_for()
-    await page.get_by_role("link", name="nightly-etl").wait_for()
+    await work_tour(page, base, folder)
+    await page.goto(f"{base}/cluster")
     await page.locator(".worker-card").get_by_text("just now").first.wait_for()
     await page.locator(".spark-line").first.wait_for(state="attached")
-    await page.set_viewport_size({"width": SIZE["width"], "height": 1500})
-    await shoot(page, folder, "orchestrator")
-    await page.set_viewport_size(SIZE)
+    await shoot(page, folder, "cluster")
     await page.goto(f"{base}/runs")
-    await page.get_by_role("link", name="map-reduce").wait_for()
+    await page.get_by_role("link", name="nightly-etl").wait_for()
     await shoot(page, folder, "runs")
     await page.goto(f"{base}/runs/{run}")
     await page.locator(".react-flow__node[data-id=fetch-eu]").click()
@@ -230,10 +270,22 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     await page.get_by_text("schedule.set").first.wait_for()
     await shoot(page, folder, "audit")
     await page.set_viewport_size(PHONE)
-    await page.goto(f"{base}/runs")
-    await page.get_by_role("link", name="map-reduce").wait_for()
+    await page.goto(base)
+    await page.locator(".last-line").first.wait_for()
     await shoot(page, folder, "phone")
     await page.set_viewport_size(SIZE)
+
+
+async def work_tour(page: Page, base: str, folder: Path) -> None:
+    """Home, and a pipeline."""
+    await page.set_viewport_size({"width": SIZE["width"], "height": 1280})
+    await page.goto(f"{base}/?span=4m")
+    await page.locator(".last-line").first.wait_for()
+    await shoot(page, folder, "home")
+    await page.set_viewport_size(SIZE)
+    await page.goto(f"{base}/pipelines/daily-orders")
+    await page.get_by_text("0 4 * * *").wait_for()
+    await shoot(page, folder, "pipeline")
 
 
 async def clock_tour(page: Page, base: str, folder: Path) -> None:

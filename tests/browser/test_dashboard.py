@@ -144,7 +144,15 @@ async def test_names_values_and_output_are_never_html(cluster: Cluster, page: Pa
     path = write_pipeline(cluster.data / "hostile.yaml", [job], name=HOSTILE)
     run = await deploy(cluster, path)
     await cluster.wait_over(run, timeout_s=20)
-    for place in ("/", "/runs", f"/runs/{run}", "/keys", "/events", f"/dags/new?run={run}"):
+    for place in (
+        "/",
+        "/runs",
+        "/pipelines",
+        f"/runs/{run}",
+        "/keys",
+        "/events",
+        f"/dags/new?run={run}",
+    ):
         await page.goto(base(cluster) + place)
         await expect_text(page, "#main", "onerror=alert(1)" if place != "/events" else run)
         assert not await foreign(page), place

@@ -11,6 +11,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from tests.browser.axe import findings
 from tests.cluster.cluster import Cluster, titan
 from tests.cluster.pipelines import deploy, write_pipeline
 from tests.cluster.receiver import receiving
@@ -51,27 +52,6 @@ async def save_pipeline(cluster: Cluster, name: str) -> None:
 
 async def shown(page: Page, selector: str, text: str) -> None:
     await page.locator(selector).filter(has_text=text).first.wait_for()
-
-
-async def test_a_saved_pipeline_is_started_by_a_form_of_its_parameters(
-    cluster: Cluster, page: Page
-) -> None:
-    await save_pipeline(cluster, "report")
-    await page.goto(f"{base(cluster)}/pipelines")
-    await page.get_by_role("link", name="report").click()
-    await page.get_by_label("region").select_option(label="us")
-    await page.get_by_role("button", name="Start").click()
-    await page.get_by_role("heading", name="report").wait_for()
-    await page.locator(".run-head").get_by_text("completed").wait_for()
-    run = page.url.rpartition("/")[2]
-    assert (await cluster.client.get_run(run)).pipeline == "report"
-    await page.goto(f"{base(cluster)}/pipelines/report")
-    await shown(page, "table.rows", run)
-    await page.get_by_role("button", name="Pause").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Pause it").click()
-    await shown(page, ".notice", "Pipeline report is paused")
-    await page.get_by_role("button", name="Resume").click()
-    await page.locator(".notice").wait_for(state="detached")
 
 
 async def test_a_schedule_is_set_run_paused_backfilled_and_deleted_and_the_audit_says_by_whom(
@@ -248,8 +228,8 @@ async def test_a_secret_is_set_replaced_and_removed_and_never_shown(
     await page.get_by_label("Name").fill("PG")
     await page.get_by_label("Value").fill("hunter3-and-more")
     await page.get_by_role("button", name="Replace").click()
-    await page.get_by_role("button", name="Remove").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
+    await page.get_by_role("button", name="Delete").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     await shown(page, "#main", "No secrets")
     orders = await cluster.client.audit(kind="secret")
     assert [one.detail for one in orders] == ["", "changed", "made, for etl-*, night"]
@@ -312,8 +292,8 @@ async def test_a_channel_is_tried_and_says_what_came_back(cluster: Cluster, page
         await shown(page, "table.rows", "not 22:00-07:00")
         await page.get_by_role("button", name="Test").click()
         await shown(page, "#main", "404 Not Found: no_service")
-    await page.get_by_role("button", name="Remove").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
+    await page.get_by_role("button", name="Delete").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     await shown(page, "#main", "No channels")
 
 
@@ -343,12 +323,13 @@ async def test_a_trigger_shows_its_events_and_what_another_one_would_start(
     await shown(page, ".page-head", "paused")
     await page.set_viewport_size(PHONE)  # type: ignore[arg-type]
     assert await page.evaluate(OVERFLOW) == {"over": [0, 0], "wide": []}
+    assert await findings(page) == []
     await page.get_by_role("button", name="Delete…").click()
     await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     await shown(page, "#main", "No triggers")
 
 
-async def test_every_page_fits_a_phone_and_the_menu_folds(cluster: Cluster, page: Page) -> None:
+async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Page) -> None:
     await save_pipeline(cluster, "a-pipeline-with-a-rather-long-name-of-its-own")
     timing = {"cron": "*/10 * * * *", "pipeline": "a-pipeline-with-a-rather-long-name-of-its-own"}
     await change(cluster, "PUT", "/api/v1/schedules/s", timing)
@@ -371,13 +352,20 @@ async def test_every_page_fits_a_phone_and_the_menu_folds(cluster: Cluster, page
         "/schedules/new": "It would fire", "/schedules/s/edit": "It would fire", "/services": "web",
         "/agents": "Agent runs", "/dead": long, "/keys": long, "/events": "run.submitted",
         "/secrets": "x-night", "/channels": "late for 1 h",
-        "/events?tab=audit": "schedule.set",
+        "/events?tab=audit": "schedule.set", "/teams": "default",
+        "/cluster": "just now", "/pipelines": long,
+        f"/pipelines/{long}": "Last runs", f"/pipelines/{timing['pipeline']}": "*/10",
     }  # fmt: skip
+    faults = []
     for place, text in places.items():
         await page.goto(base(cluster) + place)
         await shown(page, "#main", text)
         found = await page.evaluate(OVERFLOW)
-        assert found == {"over": [0, 0], "wide": []}, place
+        if found != {"over": [0, 0], "wide": []}:
+            faults.append(f"{place}: {found}")
+        if not place.startswith(("/runs/", "/dags/")):  # these have tests of their own
+            faults += [f"{place}: {each}" for each in await findings(page)]
+    assert not faults, "\n".join(faults)
     await page.goto(f"{base(cluster)}/dead")
     await page.get_by_role("button", name=f"Output of {long}").click()
     await page.locator(".tail").wait_for()
@@ -417,7 +405,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     job = {"id": "mortal", "command": "exit 3", "retries": 1, "retry_backoff_ms": 0}
     await deploy(cluster, write_pipeline(cluster.data / "p.yaml", [job], name="imports"))
     await page.goto(base(cluster))
-    await page.get_by_role("link", name="imports").wait_for()
+    await page.get_by_role("link", name="imports").first.wait_for()
     await press_until(page, "Tab", "Skip to the page")
     await press_until(page, "Tab", "Runs")
     await page.keyboard.press("Enter")
@@ -462,20 +450,3 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await press_until(page, "Tab", "Dead letters")
     await page.keyboard.press("Enter")
     await page.get_by_role("heading", name="Dead letters").wait_for()
-
-
-async def test_a_click_on_a_label_shows_the_runs_that_have_it(cluster: Cluster, page: Page) -> None:
-    job: dict[str, Any] = {"id": "a", "command": "true"}
-    for name, team in (("first", "data & co"), ("second", "web")):
-        path = write_pipeline(cluster.data / f"{name}.yaml", [job], labels={"team": team})
-        run = await deploy(cluster, path)
-    await page.goto(f"{base(cluster)}/runs/{run}")
-    await page.locator(".run-head .tag", has_text="team=web").click()
-    await shown(page, ".rows", "second")
-    assert await page.locator(".rows tbody tr").count() == 1
-    box = page.get_by_role("searchbox")
-    assert await box.input_value() == "team=web"
-    await box.fill("team")
-    await page.locator(".rows .tag", has_text="team=data & co").click()
-    await page.locator(".rows tbody tr", has_text="second").wait_for(state="detached")
-    await shown(page, ".rows", "first")

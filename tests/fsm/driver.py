@@ -96,7 +96,7 @@ class MachineDriver:
         """Submit a run of these jobs."""
         self._runs += 1
         run = RunId(f"r-{self._runs:020d}")
-        self.do(SubmitRun(run=run, name="test", jobs=tuple(jobs), **fields))
+        self.do(SubmitRun(run=run, jobs=tuple(jobs), **{"name": "test"} | fields))
         return run
 
     def join(self, worker: str = "w1", **fields: Any) -> WorkerId:

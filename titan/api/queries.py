@@ -7,6 +7,7 @@ from typing import Any, Final, Union
 import msgspec
 
 from titan.api import (
+    activity,
     authorities,
     backups,
     budgets,
@@ -38,6 +39,7 @@ from titan.wire.tagged import kinds_in
 
 KINDS: Final = kinds_in(
     (
+        activity,
         authorities,
         backups,
         budgets,

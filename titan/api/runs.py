@@ -95,6 +95,7 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     created_ms: int
     ended_ms: int
     jobs: dict[str, int]  # state → how many, no zeroes
+    took_ms: int = 0  # once it is over; without the time in which it lay ended before a replay
     agent_run_id: str = ""
     owner: str = ""
     pipeline: str = ""  # the saved pipeline that it was made of, and its version
@@ -109,6 +110,5 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     budgets: tuple[str, ...] = ()  # that it is under, its own first
     labels: dict[str, str] = {}
     notes: int = 0  # how many it has
-    idle_ms: int = 0  # between its ends and the replays after them: no part of what it took
     pause: PauseView | None = None  # that keeps it from starting anything
     namespace: str = DEFAULT_NAMESPACE

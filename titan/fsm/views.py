@@ -11,6 +11,15 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.api.activity import (
+    GetActivity,
+    GetDecisions,
+    GetPipelineHistory,
+    GetTimeline,
+    ListPipelineSummaries,
+    SearchJobs,
+    SearchRuns,
+)
 from titan.api.authorities import ListAuthorities
 from titan.api.backups import ListBackupPlans
 from titan.api.base import Query
@@ -38,7 +47,11 @@ from titan.api.teams import ListLimits
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
 from titan.api.waits import CountReturns
 from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
-from titan.errors import NotFound, UserError
+from titan.errors import NotFound
+from titan.fsm.activity.current import get_activity, get_decisions
+from titan.fsm.activity.history import get_pipeline_history, list_pipeline_summaries
+from titan.fsm.activity.search import search_jobs, search_runs, wanted_labels
+from titan.fsm.activity.timeline import get_timeline
 from titan.fsm.audit import list_orders
 from titan.fsm.backups.views import list_backup_plans
 from titan.fsm.budgets.views import get_agent_run, get_budget, list_agent_runs, list_budgets
@@ -57,6 +70,7 @@ from titan.fsm.namespaces.handlers import list_namespaces
 from titan.fsm.pauses.handlers import list_pauses
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.pipelines.views import get_pipeline, list_pipelines
+from titan.fsm.runs.durations import took_ms
 from titan.fsm.runs.notes import note_views
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.schedules.views import get_schedule, list_schedules
@@ -72,7 +86,7 @@ from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
 from titan.fsm.waits.loans import count_returns
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
-from titan.spec.labels import Wanted, has_labels, read_filters
+from titan.spec.labels import has_labels
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import plain
 
@@ -97,6 +111,7 @@ def run_view(state: State, run: Run) -> RunView:
         over=run.ended_ms != 0,
         created_ms=run.created_ms,
         ended_ms=run.ended_ms,
+        took_ms=took_ms(run),
         # In the order of the states: that of the counts tells how this master came to them.
         jobs={state.value: run.counts[state] for state in JobState if state in run.counts},
         agent_run_id=run.agent_run_id,
@@ -114,7 +129,6 @@ def run_view(state: State, run: Run) -> RunView:
         namespace=run.namespace,
         labels=run.labels,
         notes=len(run.notes),
-        idle_ms=run.idle_ms,
         pause=view_of(state, pause) if pause else None,
     )
 
@@ -243,7 +257,7 @@ def _list_runs(state: State, query: ListRuns) -> list[RunView]:
     if query.before:
         _run(state, query.before)
         newest_first = iter(_after(newest_first, query.before))
-    labels = _wanted(query.labels) if query.labels else ()
+    labels = wanted_labels(query.labels)
     wanted = (
         run_view(state, run)
         for run in newest_first
@@ -252,13 +266,6 @@ def _list_runs(state: State, query: ListRuns) -> list[RunView]:
         and (not labels or has_labels(run.labels, labels))
     )
     return list(islice(wanted, page(query.limit)))
-
-
-def _wanted(filters: tuple[str, ...]) -> Wanted:
-    try:
-        return read_filters(filters)
-    except ValueError as why:
-        raise UserError(f"label: {why}") from None
 
 
 def _after(runs: Iterable[Run], last: str) -> Iterator[Run]:
@@ -279,6 +286,11 @@ def _list_jobs(state: State, query: ListJobs) -> list[JobView]:
     )
     reasons = Reasons(state)
     return [job_view(run, job, reasons=reasons) for job in islice(wanted, page(query.limit))]
+
+
+def _search_jobs(state: State, query: SearchJobs) -> list[JobView]:
+    reasons = Reasons(state)
+    return [job_view(run, job, reasons=reasons) for run, job in search_jobs(state, query)]
 
 
 def _get_job(state: State, query: GetJob) -> JobView:
@@ -360,6 +372,13 @@ def _get_blob(state: State, query: GetBlob) -> BlobView | None:
 _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetRun: _get_run,
     ListRuns: _list_runs,
+    SearchRuns: search_runs,
+    SearchJobs: _search_jobs,
+    GetActivity: get_activity,
+    GetDecisions: get_decisions,
+    GetTimeline: get_timeline,
+    GetPipelineHistory: get_pipeline_history,
+    ListPipelineSummaries: list_pipeline_summaries,
     ListJobs: _list_jobs,
     GetJob: _get_job,
     GetJobSpec: _get_job_spec,

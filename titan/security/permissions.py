@@ -103,6 +103,19 @@ TABLE: Final = (
         ),
     ),
     Row(
+        "search runs, and look at what goes on across them",
+        VIEW,
+        queries=(
+            *("runs.search", "jobs.search", "activity", "decisions", "timeline"),
+            *("pipeline.history", "pipeline.summaries"),
+        ),
+        routes=(
+            *("GET /search/runs", "GET /search/jobs", "GET /activity", "GET /activity/decisions"),
+            *("GET /activity/timeline", "GET /activity/pipelines", "GET /pipelines/{name}/history"),
+        ),
+        pages=("/",),
+    ),
+    Row(
         "look at keys, locks and concurrency limits",
         VIEW,
         queries=("kv.get", "kv.list", "lock.claim", "locks", "limits"),
@@ -126,7 +139,7 @@ TABLE: Final = (
             "GET /cluster/backups",
             "GET /teams",
         ),
-        pages=("/", "/channels", "/events", "/secrets", "/teams"),
+        pages=("/cluster", "/channels", "/events", "/secrets", "/teams"),
     ),
     Row(
         "start runs and services",

@@ -1,18 +1,20 @@
 // The frame of every page: where one can go, how the cluster is, and whether the page is live.
 
-import { Suspense, useEffect, useState, type ReactNode } from "react";
+import { Suspense, useEffect, useRef, useState, type ReactNode } from "react";
 import { Link, Route, Switch, useLocation, useRoute } from "wouter";
 import { ROOT } from "./api/root";
 import { Icon, type IconName } from "./ui/icon";
-import { Agents, Channels, Constructor, DeadLetters, EditSchedule, Events, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, SchedulePage, Schedules, Secrets, Services, Teams, TriggerPage } from "./pages";
-import { Orchestrator } from "./pages/orchestrator";
-import { Runs } from "./pages/runs";
+import { Agents, Channels, Cluster, Constructor, DeadLetters, EditSchedule, Events, GoTo, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, Runs, SchedulePage, Schedules, Secrets, Services, Teams, TriggerPage } from "./pages";
+import { useIsWall } from "./home/wall";
+import { Home } from "./pages/home";
+import { useDecisions } from "./state/decisions";
 import { useLive } from "./state/live";
 import { useWorld } from "./state/store";
 import { Person, SignIn } from "./ui/sign-in";
+import { useFrameTitle } from "./ui/title";
 
 const PLACES = [
-  { path: "/", label: "Orchestrator", icon: "orchestrator" },
+  { path: "/", label: "Home", icon: "home" },
   { path: "/runs", label: "Runs", icon: "runs" },
   { path: "/dags/new", label: "Constructor", icon: "constructor" },
   { path: "/pipelines", label: "Pipelines", icon: "pipeline" },
@@ -24,23 +26,27 @@ const PLACES = [
   { path: "/teams", label: "Teams", icon: "teams" },
   { path: "/secrets", label: "Secrets", icon: "secrets" },
   { path: "/channels", label: "Channels", icon: "channels" },
+  { path: "/cluster", label: "Cluster", icon: "cluster" },
   { path: "/events", label: "Events", icon: "events" },
 ] as const;
 
 export function App() {
+  const isWall = useIsWall();
+  const main = useFocusOnArrival();
   return (
-    <div className="frame">
+    <div className={isWall ? "frame is-wall" : "frame"}>
       <a className="skip" href="#main">
         Skip to the page
       </a>
       <SignIn />
       <Rail />
       <div className="body">
-        <StatusBar />
-        <main id="main" tabIndex={-1}>
+        {!isWall && <StatusBar />}
+        <main id="main" ref={main} tabIndex={-1}>
           <Suspense fallback={<p className="empty">Loading…</p>}>
             <Switch>
-              <Route path="/" component={Orchestrator} />
+              <Route path="/" component={Home} />
+              <Route path="/cluster" component={Cluster} />
               <Route path="/runs" component={Runs} />
               <Route path="/runs/:run">{(params) => <RunPage key={params.run} run={params.run} />}</Route>
               <Route path="/dags/new">
@@ -62,7 +68,7 @@ export function App() {
               <Route path="/channels" component={Channels} />
               <Route path="/events" component={Events} />
               <Route>
-                <p className="empty">There is no such page.</p>
+                <h1>There is no such page.</h1>
               </Route>
             </Switch>
           </Suspense>
@@ -70,6 +76,20 @@ export function App() {
       </div>
     </div>
   );
+}
+
+/** Another page begins at its top and has the focus, as after a load. */
+function useFocusOnArrival() {
+  const [place] = useLocation();
+  const main = useRef<HTMLElement>(null);
+  const last = useRef(place);
+  useEffect(() => {
+    if (last.current === place) return;
+    last.current = place;
+    main.current?.scrollTo(0, 0);
+    main.current?.focus();
+  }, [place]);
+  return main;
 }
 
 /** A name as it stands in a path: once encoded by us, and the router has decoded what it could. */
@@ -86,6 +106,8 @@ function Rail() {
   const [place] = useLocation();
   const [isOpen, setOpen] = useState(false);
   useEffect(() => setOpen(false), [place]);
+  const waiting = useDecisions()?.total ?? 0;
+  useFrameTitle(PLACES.find(({ path }) => place === path || place.startsWith(`${path}/`))?.label ?? "", waiting);
   return (
     <nav
       className={isOpen ? "rail is-open" : "rail"}
@@ -104,7 +126,7 @@ function Rail() {
       </div>
       <div className="places" id="places">
         {PLACES.map((each) => (
-          <Place key={each.path} {...each} />
+          <Place key={each.path} {...each} count={each.path === "/" ? waiting : 0} />
         ))}
         <Person />
         <ThemeSwitch />
@@ -113,12 +135,18 @@ function Rail() {
   );
 }
 
-function Place({ path, label, icon }: { readonly path: string; readonly label: string; readonly icon: IconName }) {
+function Place({ path, label, icon, count }: { readonly path: string; readonly label: string; readonly icon: IconName; readonly count: number }) {
   const [isExact] = useRoute(path);
   const [isBelow] = useRoute(path === "/" ? "/-" : `${path}/*`);
   return (
     <Link href={path} title={label} aria-current={isExact || isBelow ? "page" : undefined}>
       <Icon name={icon} /> <span>{label}</span>
+      {count > 0 && (
+        <b className="waiting-count">
+          {count}
+          <span className="visually-hidden"> waiting for a decision</span>
+        </b>
+      )}
     </Link>
   );
 }
@@ -127,24 +155,42 @@ function StatusBar(): ReactNode {
   const { store, client } = useLive();
   const cluster = useWorld(store, (world) => world.cluster);
   const isLive = useWorld(store, (world) => world.isLive);
-  const index = useWorld(store, (world) => world.index);
   const served = client.masters.base.replace(/^https?:\/\//, "");
   return (
-    <div className="status" role="status">
-      <span className={isLive ? "live" : "live is-lost"}>
+    <section className="status" aria-label="Connection and search">
+      <span role="status" className={isLive ? "live" : "live is-lost"}>
         {isLive ? "live" : "reconnecting…"} <code>{served}</code>
       </span>
-      {cluster?.masters.map((master) => (
+      {isLive && cluster?.masters.map((master) => (
         <span key={master.address} className={`master role-${master.role}`} title={`${master.address} ${master.role}`}>
           {master.role === "leader" ? "★" : master.role === "down" ? "✕" : "●"}{" "}
           <code>{master.address.split(":").at(-1)}</code>
         </span>
       ))}
       <span className="spacer" />
-      <span title="applied index of the log">
-        index <code>{index}</code>
-      </span>
-    </div>
+      <GoToButton />
+    </section>
+  );
+}
+
+function GoToButton() {
+  const [isOpen, setOpen] = useState(false);
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      if (!(event.ctrlKey || event.metaKey) || event.shiftKey || event.key.toLowerCase() !== "k") return;
+      event.preventDefault();
+      setOpen((was) => !was);
+    };
+    window.addEventListener("keydown", onKey);
+    return () => window.removeEventListener("keydown", onKey);
+  }, []);
+  return (
+    <>
+      <button type="button" className="go-to-button" aria-keyshortcuts="Control+K Meta+K" onClick={() => setOpen(true)}>
+        <Icon name="search" /> Go to… <kbd>Ctrl K</kbd>
+      </button>
+      <Suspense>{isOpen && <GoTo places={PLACES} onClose={() => setOpen(false)} />}</Suspense>
+    </>
   );
 }
 

@@ -4,6 +4,7 @@ import { Router } from "wouter";
 import { ROOT } from "./api/root";
 import { App } from "./app";
 import { fetchRest } from "./pages";
+import { DecisionsProvider } from "./state/decisions";
 import { LiveProvider } from "./state/live";
 import "@xyflow/react/dist/style.css"; // before ours, which say it differently
 import "./styles/theme.css";
@@ -11,6 +12,7 @@ import "./styles/frame.css";
 import "./styles/parts.css";
 import "./styles/build.css";
 import "./styles/run.css";
+import "./styles/activity.css";
 import "./styles/narrow.css";
 
 const root = document.getElementById("root");
@@ -19,7 +21,9 @@ createRoot(root).render(
   <StrictMode>
     <Router base={ROOT}>
       <LiveProvider>
-        <App />
+        <DecisionsProvider>
+          <App />
+        </DecisionsProvider>
       </LiveProvider>
     </Router>
   </StrictMode>,

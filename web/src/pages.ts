@@ -1,5 +1,5 @@
 // The pages, each a file of its own that is fetched when it is first needed: the first load is the frame and the
-// orchestrator. `fetchRest` gets the others as soon as there is nothing better to do, because the master that serves
+// home page. `fetchRest` gets the others as soon as there is nothing better to do, because the master that serves
 // them may be gone by the time somebody wants one, and then only data comes from the others.
 
 import { lazy, type ComponentType } from "react";
@@ -15,10 +15,14 @@ function page<P>(load: () => Promise<ComponentType<P>>) {
   return lazy(async () => ({ default: await load() }));
 }
 
+export const GoTo = page(() => import("./pages/go-to").then((file) => file.GoTo));
+export const Runs = page(() => import("./pages/runs").then((file) => file.Runs));
+export const Cluster = page(() => import("./pages/cluster").then((file) => file.Cluster));
 export const Constructor = page(() => import("./build/constructor").then((file) => file.default));
 export const RunPage = page(() => import("./pages/run").then((file) => file.RunPage));
 export const Pipelines = page(() => import("./pages/pipelines").then((file) => file.Pipelines));
-export const PipelinePage = page(() => import("./pages/pipelines").then((file) => file.PipelinePage));
+export const PipelinePage = page(() => import("./pages/pipeline").then((file) => file.PipelinePage));
+export const Versions = page(() => import("./pipelines/versions").then((file) => file.Versions));
 export const Schedules = page(() => import("./pages/schedules").then((file) => file.Schedules));
 export const SchedulePage = page(() => import("./pages/schedule").then((file) => file.SchedulePage));
 export const TriggerPage = page(() => import("./pages/trigger").then((file) => file.TriggerPage));

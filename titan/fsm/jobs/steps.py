@@ -17,7 +17,6 @@ from titan.fsm.files import blob_refs
 from titan.fsm.jobs.outputs import asking
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.mutations.views import page
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import JobSteps, Step
 from titan.ids import Digest, RunId
@@ -140,7 +139,9 @@ def list_steps(state: State, query: ListSteps) -> list[StepView]:
             units=step.units,
             is_kept=not of_job.is_done,
         )
-        for key, step in islice(_after(of_job, query.after), page(query.limit))
+        for key, step in islice(
+            _after(of_job, query.after), max(1, min(query.limit, LIST_PAGE_MAX))
+        )
     ]
 
 

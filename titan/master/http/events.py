@@ -34,6 +34,7 @@ class Fact(msgspec.Struct, frozen=True):
     index: int
     kind: str
     about: dict[str, Any]
+    at_ms: int
 
 
 class FactsQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,10 +45,10 @@ class FactsQuery(msgspec.Struct, frozen=True, kw_only=True):
     consistent: bool = False
 
 
-def facts_at(index: int, events: Sequence[AnyEvent | None]) -> list[Fact]:
+def facts_at(index: int, events: Sequence[AnyEvent | None], *, at_ms: int) -> list[Fact]:
     """The facts of one entry, without those that only the planner needs."""
     return [
-        Fact(f"{index}-{position}", index, *_told(event))
+        Fact(f"{index}-{position}", index, *_told(event), at_ms)
         for position, event in enumerate(events)
         if event is not None and not isinstance(event, _INNER)
     ]
@@ -68,9 +69,9 @@ def newest(
     """The newest facts of entries above `after` and older than the one at `before`, newest first."""
     found = (
         fact
-        for index, events in api.feed.newest_first()
+        for index, at_ms, events in api.feed.newest_first()
         if index > after and (before is None or index <= before[0])
-        for fact in reversed(facts_at(index, api.feed.heard(events, api.namespace)))
+        for fact in reversed(facts_at(index, api.feed.heard(events, api.namespace), at_ms=at_ms))
         if before is None or _place(fact.id) < before
     )
     return list(islice(found, limit))

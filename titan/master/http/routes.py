@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from titan.master.http import (
+    activity,
     audit,
     authorities,
     backups,
@@ -41,6 +42,7 @@ from titan.master.http import (
 from titan.master.http.endpoint import Endpoint
 
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
+    *activity.ENDPOINTS,
     *audit.ENDPOINTS,
     *authorities.ENDPOINTS,
     *backups.ENDPOINTS,

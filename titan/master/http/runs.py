@@ -54,7 +54,7 @@ class Changed(msgspec.Struct, frozen=True):
     index: int
 
 
-def _state(word: str, states: type[JobState | RunState]) -> str:
+def state_named(word: str, states: type[JobState | RunState]) -> str:
     """A state in whatever case; "" for any. Raises `UserError` for a word that is none."""
     if word and word.upper() not in states.__members__:
         known = ", ".join(states.__members__)
@@ -75,7 +75,7 @@ async def list_runs(api: Api, call: Call) -> Page[RunView]:
             limit=limit,
             before=query.before,
             name=query.name,
-            state=_state(query.state, RunState),
+            state=state_named(query.state, RunState),
             agent_run_id=query.agent_run_id,
             labels=query.label,
         )
@@ -100,7 +100,7 @@ async def list_jobs(api: Api, call: Call) -> Page[JobView]:
     limit = _page_size(query.limit)
     run = RunId(call.path["run"])
     items = api.read(
-        ListJobs(run=run, limit=limit, after=query.after, state=_state(query.state, JobState))
+        ListJobs(run=run, limit=limit, after=query.after, state=state_named(query.state, JobState))
     )
     return Page(items, items[-1].id if len(items) == limit else None)
 

@@ -98,4 +98,8 @@ def ready_ms(state: State, run: Run, job: Job) -> int | None:
     at little cost."""
     if len(job.parents) > _PARENTS_MAX or (not job.parents and run.id in state.histories):
         return None
-    return max((run.jobs[parent].ended_ms for parent in job.parents), default=run.created_ms)
+    ended_ms = max((run.jobs[parent].ended_ms for parent in job.parents), default=run.created_ms)
+    history = state.histories.get(run.id)
+    if history and history.revisions and history.revisions[-1].at_ms > ended_ms:
+        return None  # it may have been added when its parents had long ended
+    return ended_ms

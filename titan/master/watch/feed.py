@@ -118,7 +118,7 @@ class Feed:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._kept: deque[tuple[int, Sequence[AnyEvent]]] = deque()
+        self._kept: deque[tuple[int, int, Sequence[AnyEvent]]] = deque()
         self._ids_kept = 0
         self._oldest = replica.state.index  # changes after this index are kept
         self._followers: dict[Follower, None] = {}
@@ -152,7 +152,7 @@ class Feed:
         if index < self._oldest or index > self._replica.state.index:
             return None
         found: dict[Id, None] = {}
-        for at, events in self._kept:
+        for at, _, events in self._kept:
             if at > index:
                 changes = self._changes(events, interest.namespace)
                 found.update((what, None) for what in changes if interest.covers(what))
@@ -160,12 +160,8 @@ class Feed:
                     found[FACT] = None
         return list(found)
 
-    def recent(self) -> Iterator[tuple[int, Sequence[AnyEvent]]]:
-        """The facts kept, oldest first, by index."""
-        return iter(self._kept)
-
-    def newest_first(self) -> Iterator[tuple[int, Sequence[AnyEvent]]]:
-        """The same, newest first."""
+    def newest_first(self) -> Iterator[tuple[int, int, Sequence[AnyEvent]]]:
+        """The entries kept: index, committed time and events of each."""
         return reversed(self._kept)
 
     def _on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
@@ -176,10 +172,10 @@ class Feed:
             return
         if self._replica.state.namespaces:
             self._has_namespaces = True
-        self._kept.append((index, events))
+        self._kept.append((index, self._replica.state.now_ms, events))
         self._ids_kept += _weight(events)
         while len(self._kept) > FEED_ENTRIES_KEPT or self._ids_kept > FEED_IDS_KEPT:
-            at, dropped = self._kept.popleft()
+            at, _, dropped = self._kept.popleft()
             self._ids_kept -= _weight(dropped)
             self._oldest = at
         changes: dict[str, list[Id]] = {}

@@ -1,39 +1,21 @@
 // Why a letter died: its last attempt, and the last lines that it has written.
 
-import { useEffect, useState } from "react";
 import { Link } from "wouter";
 import type { DeadView } from "../api/types";
-import { useLive } from "../state/live";
-import { wordsOf } from "../ui/act";
-import { Lines } from "../ui/lines";
-import { dateTime } from "../ui/time";
-
-const TAIL_BYTES = 4096;
-const LINES_SHOWN = 15;
+import { WorkerName } from "../ui/fact";
+import { RelativeTime } from "../ui/relative-time";
+import { useTail } from "./tail";
 
 export function Detail({ letter }: { readonly letter: DeadView }) {
-  const { client } = useLive();
-  const [lines, setLines] = useState<readonly string[] | null>(null);
-  const [problem, setProblem] = useState("");
-  const path = `/api/v1/runs/${encodeURIComponent(letter.run)}/jobs/${encodeURIComponent(letter.job)}/log?tail_bytes=${TAIL_BYTES}`;
-  useEffect(() => {
-    let isHere = true;
-    client.text(path).then(
-      (text) => isHere && setLines(lastLines(text, LINES_SHOWN)),
-      (error: unknown) => isHere && setProblem(wordsOf(error)),
-    );
-    return () => {
-      isHere = false;
-    };
-  }, [client, path]);
+  const { lines, problem } = useTail(letter.run, letter.job);
   return (
     <div className="letter-detail">
       <p>
-        {letter.attempts === 1 ? "Its only attempt" : `The last of ${letter.attempts} attempts`} ended {dateTime(letter.died_ms)}
+        {letter.attempts === 1 ? "Its only attempt" : `The last of ${letter.attempts} attempts`} ended <RelativeTime ms={letter.died_ms} />
         {letter.worker !== "" && (
           <>
             {" "}
-            on worker <code>{letter.worker}</code>
+            on worker <WorkerName id={letter.worker} />
           </>
         )}
         {letter.exit_code !== null && (
@@ -55,11 +37,4 @@ export function Detail({ letter }: { readonly letter: DeadView }) {
       )}
     </div>
   );
-}
-
-/** The end of an output, without the colours, and without a line that was cut in front. */
-export function lastLines(text: string, count: number): readonly string[] {
-  const lines = new Lines();
-  lines.push(text.replaceAll(/\u001b\[[0-9;?]*[A-Za-z]/g, ""));
-  return lines.all().slice(-count);
 }

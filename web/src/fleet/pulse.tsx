@@ -4,7 +4,7 @@ import type { PulseView } from "../api/types";
 import { usePolled } from "../state/polled";
 import { Empty, Panel } from "../ui/parts";
 import { duration } from "../ui/time";
-import { ceiling, figure, newest, rates, sparkLine, type Values } from "./spark";
+import { ceiling, failures, figure, newest, peak, rates, sparkLine, type Values } from "./spark";
 
 const SHORT = 60; // beats: five minutes, until there is more to show
 const LONG = 180;
@@ -27,7 +27,7 @@ export function Pulse() {
         <Empty>The first figures come {beatMs / 1000} seconds after a master has started.</Empty>
       ) : (
         <div className="sparks">
-          <Spark title="jobs ended" values={jobs} also={failed.map((rate) => rate || null)} slots={slots} words={(rate) => `${figure(rate)} /s`} note={someFailed(failed)} />
+          <Spark title="jobs ended" values={jobs} also={failed.map((rate) => rate || null)} slots={slots} words={(rate) => `${figure(rate)} /s`} note={failures(beats.slice(-slots).map((beat) => beat.failed))} />
           <Spark title="runs ended" values={runs} slots={slots} words={(rate) => `${figure(rate)} /s`} />
           <Spark title="wait for a worker" values={waits} slots={slots} words={duration} note="95 % of first attempts" />
           {leads && <Spark title="commit" values={commits} slots={slots} words={duration} note="95 % of the log's entries" />}
@@ -35,11 +35,6 @@ export function Pulse() {
       )}
     </Panel>
   );
-}
-
-function someFailed(failed: Values): string {
-  const rate = newest(failed) ?? 0;
-  return rate > 0 ? `✕ ${figure(rate)} /s failed` : "none failed lately";
 }
 
 interface Props {
@@ -53,6 +48,7 @@ interface Props {
 
 function Spark({ title, values, also, slots, words, note }: Props) {
   const top = ceiling(values.slice(-slots));
+  const most = words(peak(values.slice(-slots)));
   const now = newest(values);
   const line = sparkLine(values, slots, HEIGHT, top);
   return (
@@ -60,13 +56,13 @@ function Spark({ title, values, also, slots, words, note }: Props) {
       <figcaption>
         {title} <strong>{now === null ? "–" : words(now)}</strong>
       </figcaption>
-      <svg viewBox={`0 -2 ${slots} ${HEIGHT + 4}`} preserveAspectRatio="none" role="img" aria-label={`${title}: ${now === null ? "nothing measured" : words(now)}, at most ${words(top)}`}>
+      <svg viewBox={`0 -2 ${slots} ${HEIGHT + 4}`} preserveAspectRatio="none" role="img" aria-label={`${title}: ${now === null ? "nothing measured" : words(now)}, at most ${most}`}>
         <path className="spark-ground" d={`M0 ${HEIGHT}H${slots}`} />
         <path className="spark-line" d={line} />
         {also !== undefined && <path className="spark-also" d={sparkLine(also, slots, HEIGHT, top)} />}
       </svg>
       <small>
-        <span>{note ?? ""}</span> <span>top {words(top)}</span>
+        <span>{note ?? ""}</span> <span>peak {most}</span>
       </small>
     </figure>
   );

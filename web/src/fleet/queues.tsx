@@ -20,7 +20,7 @@ export function Queues({ fleet }: { readonly fleet: Fleet | null }) {
         <Count about="ready" count={queues.ready} title="could start now, had they a worker" />
         <Count about="held" count={queues.held} title="their parents have not ended, or their time has not come" />
         <Count about="for people" count={queues.waiting} title="gates that wait for somebody" />
-        <Count about="unpaid" count={queues.unpaid} title="no budget has paid for them" />
+        <Count about="over budget" count={queues.unpaid} title="no budget has paid for them" />
         <Count about="on workers" count={queues.placed} title="placed; most of them run" />
       </ul>
       {queues.requirements.length === 0 ? (

@@ -21,9 +21,19 @@ export function sparkLine(values: Values, slots: number, height: number, top: nu
   return parts.join("");
 }
 
+export function peak(values: Values): number {
+  return Math.max(0, ...values.map((value) => value ?? 0));
+}
+
+/** How many failed in all the beats that a chart shows. */
+export function failures(counts: readonly number[]): string {
+  const count = counts.reduce((sum, each) => sum + each, 0);
+  return count > 0 ? `✕ ${figure(count)} failed` : "none failed";
+}
+
 /** A round number that no value exceeds: 1, 2 or 5 times a power of ten. */
 export function ceiling(values: Values): number {
-  const most = Math.max(0, ...values.map((value) => value ?? 0));
+  const most = peak(values);
   if (most === 0) return 0;
   const power = 10 ** Math.floor(Math.log10(most));
   return ([1, 2, 5, 10].find((step) => step * power >= most - 1e-9) ?? 10) * power;

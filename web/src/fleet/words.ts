@@ -57,3 +57,11 @@ export function standing(depth: Depth): { readonly sign: string; readonly classN
 }
 
 const PATIENT = new Set(["slots", "resources", "attempts", "behind", "affinity", "resting", "port"]);
+
+const ORDER = ["online", "draining", "cordoned", "lost"];
+
+/** By name, those that are lost last. */
+export function byState(a: WorkerView, b: WorkerView): number {
+  const away = Number(a.state === "lost") - Number(b.state === "lost");
+  return away || (a.name || a.id).localeCompare(b.name || b.id, undefined, { numeric: true }) || ORDER.indexOf(a.state) - ORDER.indexOf(b.state);
+}

@@ -4,10 +4,11 @@ import { useState } from "react";
 import { Link } from "wouter";
 import type { Fleet, WorkerHealth, WorkerView } from "../api/types";
 import { useLive } from "../state/live";
+import { useParam } from "../state/params";
 import { useWorld } from "../state/store";
 import { Allowed } from "../ui/allowed";
 import { Empty, Panel } from "../ui/parts";
-import { load, memory, seen, size, workerClass, workerSign } from "./words";
+import { byState, load, memory, seen, size, workerClass, workerSign } from "./words";
 import { WorkerAct, ordersOf, type Order } from "./worker-act";
 
 const SHOWN = 24; // before somebody asks for all
@@ -18,7 +19,7 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
   const { store } = useLive();
   const workers = useWorld(store, (world) => world.workers);
   const leader = useWorld(store, (world) => world.cluster?.leader);
-  const [text, setText] = useState("");
+  const [text, setText] = useParam("worker");
   const [isWhole, setWhole] = useState(false);
   const [asked, setAsked] = useState<{ readonly worker: string; readonly order: Order } | null>(null);
   const health = new Map(fleet?.workers.map((one) => [one.worker, one]));
@@ -29,7 +30,7 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
     <Panel
       title={`Workers (${workers.size})`}
       actions={
-        workers.size > FILTERED && (
+        (workers.size > FILTERED || text !== "") && (
           <input type="search" className="panel-search" placeholder="name, state, capability" aria-label="Filter workers" value={text} onChange={(event) => setText(event.target.value)} />
         )
       }
@@ -139,13 +140,6 @@ function Gauge({ about, share, words }: { readonly about: string; readonly share
       </dd>
     </>
   );
-}
-
-const ORDER = ["online", "draining", "cordoned", "lost"];
-
-function byState(a: WorkerView, b: WorkerView): number {
-  const away = Number(a.state === "lost") - Number(b.state === "lost");
-  return away || (a.name || a.id).localeCompare(b.name || b.id, undefined, { numeric: true }) || ORDER.indexOf(a.state) - ORDER.indexOf(b.state);
 }
 
 function matches(worker: WorkerView, text: string): boolean {

@@ -1,36 +1,28 @@
 // Agent runs: the runs that belong together by their agent run, as stages on one timeline.
 
-import { useState } from "react";
-import { Link, useSearch } from "wouter";
-import type { RunView } from "../api/types";
-import { useLive } from "../state/live";
+import { Link } from "wouter";
+import type { AgentRunView, StageView } from "../api/activity";
+import { WaitingBudget, limitsOf } from "../home/budget";
+import { runPath } from "../paths";
 import { useNow } from "../state/now";
-import { useWorld } from "../state/store";
+import { useParam } from "../state/params";
+import { useLatest, useRefetched } from "../state/refetched";
+import { countOf, total } from "../ui/count";
 import { Empty, Panel, StateBadge } from "../ui/parts";
+import { RelativeTime } from "../ui/relative-time";
 import { classOf } from "../ui/states";
-import { dateTime, duration } from "../ui/time";
+import { HOUR_MS, duration } from "../ui/time";
 
-export interface Stage {
-  readonly run: RunView;
+const SHOWN = 20;
+
+interface Stage {
+  readonly run: StageView;
   readonly from: number; // shares of the whole, 0 to 1
   readonly length: number;
 }
 
-/** Runs by agent run, the one with the newest run first; their stages by time. */
-export function grouped(runs: Iterable<RunView>): ReadonlyMap<string, readonly RunView[]> {
-  const groups = new Map<string, RunView[]>();
-  for (const run of [...runs].sort((a, b) => b.created_ms - a.created_ms)) {
-    if (run.agent_run_id === "") continue;
-    const group = groups.get(run.agent_run_id);
-    if (group === undefined) groups.set(run.agent_run_id, [run]);
-    else group.push(run);
-  }
-  for (const group of groups.values()) group.reverse();
-  return groups;
-}
-
-export function staged(runs: readonly RunView[], nowMs: number): readonly Stage[] {
-  const end = (run: RunView) => (run.over ? run.ended_ms : Math.max(nowMs, run.created_ms));
+function staged(runs: readonly StageView[], nowMs: number): readonly Stage[] {
+  const end = (run: StageView) => (run.over ? run.ended_ms : Math.max(nowMs, run.created_ms));
   const fromMs = Math.min(...runs.map((run) => run.created_ms));
   const wholeMs = Math.max(1, Math.max(...runs.map(end)) - fromMs);
   return runs.map((run) => ({
@@ -41,47 +33,51 @@ export function staged(runs: readonly RunView[], nowMs: number): readonly Stage[
 }
 
 export function Agents() {
-  const { store } = useLive();
-  const runs = useWorld(store, (world) => world.runs);
-  const wanted = new URLSearchParams(useSearch()).get("run") ?? "";
-  const [text, setText] = useState(wanted);
-  const groups = [...grouped(runs.values())].filter(([id]) => id.toLowerCase().includes(text.trim().toLowerCase()));
-  const nowMs = useNow(groups.some(([, group]) => group.some((run) => !run.over)) ? 500 : 0);
+  const agents = useRefetched<AgentRunView>("/api/v1/agents?limit=1000");
+  const [text, setText] = useParam("run");
+  const found = (agents ?? []).filter(({ id }) => id.toLowerCase().includes(text.trim().toLowerCase())).sort((a, b) => Number(a.over) - Number(b.over));
   return (
     <>
       <h1>Agent runs</h1>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="agent run" aria-label="Filter by agent run" value={text} onChange={(event) => setText(event.target.value)} />
-        <span>{groups.length} shown, of the newest 200 runs</span>
+        <span>
+          {countOf(found.length, "agent run")}
+          {found.length > SHOWN && `, the first ${SHOWN} shown`}
+        </span>
       </form>
-      {groups.length === 0 && (
+      {agents !== null && found.length === 0 && (
         <Empty>
           No agent runs. Runs that are submitted with <code>agent_run_id</code> are shown here as stages of one timeline.
         </Empty>
       )}
-      {groups.map(([id, group]) => (
-        <AgentRun key={id} id={id} runs={group} nowMs={nowMs} />
+      {found.slice(0, SHOWN).map((agent) => (
+        <AgentRun key={agent.id} agent={agent} />
       ))}
     </>
   );
 }
 
-function AgentRun({ id, runs, nowMs }: { readonly id: string; readonly runs: readonly RunView[]; readonly nowMs: number }) {
-  const first = runs[0];
-  const jobs = runs.reduce((sum, run) => sum + Object.values(run.jobs).reduce((own, count) => own + count, 0), 0);
+function AgentRun({ agent }: { readonly agent: AgentRunView }) {
+  const { id, budget, over } = agent;
+  const runs = useLatest<AgentRunView>(`/api/v1/agents/${encodeURIComponent(id)}`, { turn: agent.ended_ms, restMs: over ? HOUR_MS : 1000 }).answer?.stages ?? [];
+  const nowMs = useNow(over ? 0 : 500);
+  const limits = budget ? limitsOf(budget, agent.ended_ms || nowMs) : [];
   return (
     <Panel
       title={id}
       actions={
         <small>
-          {runs.length} stages, {jobs} jobs, since {dateTime(first?.created_ms ?? 0)}
+          {countOf(agent.runs, "stage")}, {countOf(total(agent.jobs), "job")}, began <RelativeTime ms={agent.created_ms} />
         </small>
       }
     >
+      {limits.length > 0 && <Empty>Budget: {limits.map(({ used, max, noun }) => `${used} of ${max} ${noun}`).join(", ")}</Empty>}
+      {budget && budget.waiting > 0 && budget.exhausted !== "" && <WaitingBudget budget={budget} />}
       <ol className="stages">
         {staged(runs, nowMs).map(({ run, from, length }) => (
-          <li key={run.id}>
-            <Link href={`/runs/${run.id}`} className="stage-name">
+          <li key={run.run}>
+            <Link href={runPath(run.run)} className="stage-name">
               {run.name}
             </Link>
             <StateBadge state={run.state} />

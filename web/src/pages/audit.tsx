@@ -5,12 +5,11 @@ import { Link } from "wouter";
 import { auditQuery, KINDS, objectLink, splitWho, type AuditFilter } from "../audit/orders";
 import type { OrderView, Page } from "../api/types";
 import { useLive } from "../state/live";
-import { useNow } from "../state/now";
 import { useAnswer } from "../state/refetched";
 import type { Store } from "../state/store";
 import { useAct } from "../ui/act";
 import { Empty } from "../ui/parts";
-import { ago, dateTime } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 import { useMe } from "../ui/who";
 import { SINCE } from "../dead/filter";
 
@@ -18,7 +17,6 @@ import { SINCE } from "../dead/filter";
 export function Audit({ follow }: { readonly follow: Store }) {
   const { client } = useLive();
   const act = useAct();
-  const nowMs = useNow(5000);
   const [filter, setFilter] = useState<AuditFilter>({ who: "", object: "", kind: "", sinceMs: 0 });
   const path = `/api/v1/audit?${auditQuery(filter)}`;
   const first = useAnswer<Page<OrderView>>(path, follow).answer;
@@ -76,7 +74,7 @@ export function Audit({ follow }: { readonly follow: Store }) {
           </thead>
           <tbody>
             {shown.map((order) => (
-              <Row key={order.number} order={order} nowMs={nowMs} />
+              <Row key={order.number} order={order} />
             ))}
           </tbody>
         </table>
@@ -91,13 +89,13 @@ export function Audit({ follow }: { readonly follow: Store }) {
   );
 }
 
-function Row({ order, nowMs }: { readonly order: OrderView; readonly nowMs: number }) {
+function Row({ order }: { readonly order: OrderView }) {
   const { through, who } = splitWho(order.who);
   const href = objectLink(order);
   return (
     <tr>
       <td data-label="when">
-        <time title={`${dateTime(order.at_ms)}, index ${order.index}`}>{ago(order.at_ms, nowMs)}</time>
+        <RelativeTime ms={order.at_ms} />
       </td>
       <td data-label="who">
         {who} {through !== "" && <span className="tag">{through}</span>}

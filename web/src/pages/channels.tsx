@@ -10,7 +10,8 @@ import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { Empty } from "../ui/parts";
 import { SetForm, type Field } from "../ui/set-form";
-import { ago, duration } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
+import { duration } from "../ui/time";
 
 const HERE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
@@ -70,14 +71,14 @@ export function Channels() {
                 <td data-label="address">{one.address}</td>
                 <td data-label="on">{rulesOf(one.on)}</td>
                 <td data-label="when">{paceOf(one)}</td>
-                <td data-label="last told">{one.told_ms === 0 ? "never" : ago(one.told_ms, Date.now())}</td>
+                <td data-label="last told">{one.told_ms === 0 ? "never" : <RelativeTime ms={one.told_ms} />}</td>
                 <td>
                   <Allowed to="operate">
                     <button type="button" disabled={act.isBusy} onClick={() => void change("POST", `${pathOf(one.name)}/test`)}>
                       Test
                     </button>{" "}
                     <button type="button" className="danger" onClick={() => setLeaving(one.name)}>
-                      Remove
+                      Delete
                     </button>
                   </Allowed>
                 </td>
@@ -88,7 +89,7 @@ export function Channels() {
       )}
       {notices.length > 0 && <Notices notices={notices} />}
       {leaving !== "" && (
-        <Confirm title={`Remove ${leaving}?`} verb="Remove" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
+        <Confirm title={`Delete ${leaving}?`} verb="Delete" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
           Nobody is told there any more. Pipelines that name it are refused when they are submitted.
         </Confirm>
       )}
@@ -117,7 +118,7 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
                 {one.over && " (over)"} {one.run === "" ? one.name : <Link href={`/runs/${one.run}`}>{one.name || one.run}</Link>} {one.what}
               </td>
               <td data-label="to">{one.channel}</td>
-              <td data-label="when">{ago(one.at_ms, Date.now())}</td>
+              <td data-label="when"><RelativeTime ms={one.at_ms} /></td>
               <td data-label="answer" className={one.problem === "" ? undefined : "problem"}>
                 {one.settled_ms === 0 ? "on its way" : one.problem || one.answer}
               </td>

@@ -8,17 +8,15 @@ import { Detail } from "../dead/detail";
 import { useLetters } from "../dead/letters";
 import { filterQuery, letterId, nameOf, SINCE, type DeadFilter } from "../dead/filter";
 import { useLive } from "../state/live";
-import { useNow } from "../state/now";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { Empty } from "../ui/parts";
-import { ago, dateTime } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 
 export function DeadLetters() {
   const { client } = useLive();
   const act = useAct();
-  const nowMs = useNow(5000);
   const [filter, setFilter] = useState<DeadFilter>({ text: "", reason: "", sinceMs: 0 });
   const [chosen, setChosen] = useState<ReadonlySet<string>>(new Set());
   const [open, setOpen] = useState("");
@@ -109,7 +107,6 @@ export function DeadLetters() {
                 <Letter
                   key={id}
                   letter={letter}
-                  nowMs={nowMs}
                   isChosen={chosen.has(id)}
                   isOpen={open === id}
                   isBusy={act.isBusy}
@@ -153,7 +150,6 @@ function ReplayAll({ filter, count, onClose, onDone }: { readonly filter: DeadFi
 
 interface LetterProps {
   readonly letter: DeadView;
-  readonly nowMs: number;
   readonly isChosen: boolean;
   readonly isOpen: boolean;
   readonly isBusy: boolean;
@@ -162,7 +158,7 @@ interface LetterProps {
   readonly onReplay: () => void;
 }
 
-function Letter({ letter, nowMs, isChosen, isOpen, isBusy, onChoose, onOpen, onReplay }: LetterProps) {
+function Letter({ letter, isChosen, isOpen, isBusy, onChoose, onOpen, onReplay }: LetterProps) {
   return (
     <>
       <tr aria-selected={isChosen}>
@@ -184,7 +180,7 @@ function Letter({ letter, nowMs, isChosen, isOpen, isBusy, onChoose, onOpen, onR
           {letter.attempts}
         </td>
         <td data-label="died">
-          <time title={dateTime(letter.died_ms)}>{ago(letter.died_ms, nowMs)}</time>
+          <RelativeTime ms={letter.died_ms} />
         </td>
         <td>
           <div className="actions">

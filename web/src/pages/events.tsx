@@ -3,10 +3,12 @@
 import { useDeferredValue, useState } from "react";
 import { useLocation, useSearch } from "wouter";
 import type { Fact } from "../api/types";
-import { useFollowed } from "../state/live";
+import { useFollowed, useLive } from "../state/live";
+import { useParam } from "../state/params";
 import { useWorld, type Store } from "../state/store";
 import { About } from "../ui/fact";
 import { Empty } from "../ui/parts";
+import { RelativeTime } from "../ui/relative-time";
 import { Tabs } from "../ui/tabs";
 import { Audit } from "./audit";
 
@@ -33,11 +35,12 @@ export function Events() {
 function Facts({ store }: { readonly store: Store }) {
   const live = useWorld(store, (world) => world.facts);
   const [held, setHeld] = useState<readonly Fact[] | null>(null);
-  const [text, setText] = useState("");
-  const [kind, setKind] = useState("");
+  const [text, setText] = useParam("filter");
+  const [kind, setKind] = useParam("kind");
+  const workers = useWorld(useLive().store, (world) => world.workers);
   const facts = useDeferredValue(held ?? live);
   const kinds = [...new Set(facts.map((fact) => fact.kind))].sort();
-  const shown = facts.filter((fact) => (kind === "" || fact.kind === kind) && matches(fact, text)).slice(0, SHOWN_MAX);
+  const shown = facts.filter((fact) => (kind === "" || fact.kind === kind) && matches([fact.about, workers.get(String(fact.about["worker"]))?.name ?? ""], text)).slice(0, SHOWN_MAX);
   return (
     <>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
@@ -59,6 +62,7 @@ function Facts({ store }: { readonly store: Store }) {
         <table className="rows events cards-when-narrow">
           <thead>
             <tr>
+              <th>when</th>
               <th className="number">index</th>
               <th>what</th>
               <th>about</th>
@@ -67,6 +71,9 @@ function Facts({ store }: { readonly store: Store }) {
           <tbody>
             {shown.map((fact) => (
               <tr key={fact.id}>
+                <td data-label="when">
+                  <RelativeTime ms={fact.at_ms} />
+                </td>
                 <td className="number" data-label="index">
                   {fact.index}
                 </td>
@@ -85,7 +92,7 @@ function Facts({ store }: { readonly store: Store }) {
   );
 }
 
-function matches(fact: Fact, text: string): boolean {
+function matches(about: unknown, text: string): boolean {
   const wanted = text.trim().toLowerCase();
-  return wanted === "" || JSON.stringify(fact.about).toLowerCase().includes(wanted);
+  return wanted === "" || JSON.stringify(about).toLowerCase().includes(wanted);
 }

@@ -1,12 +1,14 @@
 // A run that waits for a person: what is asked, the form, and the two answers.
 
 import { useEffect, useState } from "react";
+import { Link } from "wouter";
 import type { Answer, GateView } from "../api/gates";
 import type { JobView, Page } from "../api/types";
+import { runPath } from "../paths";
 import { useLive } from "../state/live";
 import { useAct } from "../ui/act";
 import { InputField, defaults } from "../ui/input-field";
-import { dateTime } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 import { useMe, useName, useRole, Who } from "../ui/who";
 
 export function GateBanners({ run, jobs }: { readonly run: string; readonly jobs: ReadonlyMap<string, JobView> }) {
@@ -31,7 +33,8 @@ export function GateBanners({ run, jobs }: { readonly run: string; readonly jobs
   return gates.map((gate) => <GateBanner key={gate.id} gate={gate} />);
 }
 
-export function GateBanner({ gate }: { readonly gate: GateView }) {
+/** `namesRun`: for a page that is not that of its run. */
+export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView; readonly namesRun?: boolean }) {
   const { client } = useLive();
   const act = useAct();
   const by = useName();
@@ -53,16 +56,25 @@ export function GateBanner({ gate }: { readonly gate: GateView }) {
     );
   }
   return (
-    <section className="gate" aria-label={`Gate ${gate.id}`}>
+    <section className="gate" aria-label={namesRun ? `Gate ${gate.id} of ${gate.run_name} ${gate.run.slice(-6)}` : `Gate ${gate.id}`}>
       <header>
         <strong>‖ {gate.message || `${gate.id} waits for a person`}</strong>
+        {namesRun && (
+          <small>
+            <Link href={runPath(gate.run, gate.id)}>{gate.run_name}</Link> asked <RelativeTime ms={gate.opened_ms} />
+          </small>
+        )}
         <span>for {mayDecide(gate)}</span>
         {gate.wanted > 1 && (
           <span>
             {gate.decisions.filter((each) => each.decision === "approve").length} of {gate.wanted} approvals
           </span>
         )}
-        {gate.due_ms > 0 && <span>until {dateTime(gate.due_ms)}</span>}
+        {gate.due_ms > 0 && (
+          <span>
+            expires <RelativeTime ms={gate.due_ms} />
+          </span>
+        )}
       </header>
       <form onSubmit={(event) => (event.preventDefault(), decide("approve"))}>
         {Object.entries(gate.form).map(([name, field]) => (
@@ -88,7 +100,7 @@ export function GateBanner({ gate }: { readonly gate: GateView }) {
           </button>
         </div>
       </form>
-      {!isProved && <p className="empty">Names and roles are claims here: this cluster asks nobody to sign in.</p>}
+      {!isProved && !namesRun && <p className="empty">Names and roles are claims here: this cluster asks nobody to sign in.</p>}
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
     </section>
   );

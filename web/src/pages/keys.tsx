@@ -7,17 +7,19 @@ import { useFollowed, useLive } from "../state/live";
 import { useWorld } from "../state/store";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
+import { countOf } from "../ui/count";
 import { Empty } from "../ui/parts";
 import { dateTime } from "../ui/time";
 
 const SHOWN_MAX = 500;
+const DRAFTS = "titan/drafts/"; // of the constructor: shown only to who asks for them
 
 export function Keys() {
   const [prefix, setPrefix] = useState("");
   const store = useFollowed(`keys=${encodeURIComponent(prefix)}`);
   const keys = useWorld(store, (world) => world.keys);
   const [chosen, setChosen] = useState<string | null>(null);
-  const listed = [...keys.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
+  const listed = [...keys.values()].filter(({ key }) => prefix.startsWith("titan/") || !key.startsWith(DRAFTS)).sort((a, b) => (a.key < b.key ? -1 : 1));
   const view = chosen === null ? undefined : keys.get(chosen);
   return (
     <div className="keys-page">
@@ -30,7 +32,8 @@ export function Keys() {
           </button>
         </Allowed>
         <span>
-          {listed.length} keys{listed.length > SHOWN_MAX && `, the first ${SHOWN_MAX} shown`}
+          {countOf(listed.length, "key")}
+          {listed.length > SHOWN_MAX && `, the first ${SHOWN_MAX} shown`}
         </span>
       </form>
       <div className={chosen === null ? "split is-whole" : "split"}>

@@ -7,7 +7,7 @@ import { useAnswer, useRefetched } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
-import { ago } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 import { useName } from "../ui/who";
 
 /** Pauses of pipelines and of everything; with `pipeline`, those that hold its runs. */
@@ -32,7 +32,7 @@ function PauseBar({ pause }: { readonly pause: PauseView }) {
   const what = isRun ? "This run" : pause.pipeline === "" ? "Everything" : `Pipeline ${pause.pipeline}`;
   return (
     <p className="notice">
-      {what} is paused{pause.by !== "" && ` by ${pause.by}`}, {ago(pause.since_ms, Date.now())}
+      {what} is paused{pause.by !== "" && ` by ${pause.by}`}, <RelativeTime ms={pause.since_ms} />
       {pause.reason !== "" && `: ${pause.reason}`}. What runs may end, nothing new starts.{" "}
       <Allowed to={isRun ? "submit" : "operate"}>
         <button type="button" disabled={act.isBusy} onClick={() => void act.run(() => client.change("POST", `/api/v1/${path}/resume`))}>

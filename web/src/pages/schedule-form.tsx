@@ -14,7 +14,8 @@ import { Allowed } from "../ui/allowed";
 import { InputField, defaults } from "../ui/input-field";
 import { Empty, Panel } from "../ui/parts";
 import { Upcoming } from "./schedule";
-import { schedulePath } from "./schedules";
+import { schedulePath } from "../paths";
+import { useParam } from "../state/params";
 
 const ZONES: readonly string[] = ["UTC", ...Intl.supportedValuesOf("timeZone").filter((zone) => zone !== "UTC")];
 
@@ -55,8 +56,9 @@ function begun(known: Scheduled | null): Timing {
 function ScheduleForm({ name: known, known: before }: { readonly name: string; readonly known: Scheduled | null }) {
   const { client } = useLive();
   const [, go] = useLocation();
+  const [wanted] = useParam("pipeline");
   const [name, setName] = useState(known);
-  const [timing, setTiming] = useState(() => begun(before));
+  const [timing, setTiming] = useState(() => (wanted === "" ? begun(before) : { ...begun(before), pipeline: wanted }));
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   const pipelines = useAnswer<Page<PipelineView>>("/api/v1/pipelines?limit=1000").answer?.items ?? null;

@@ -6,16 +6,16 @@ import type { Firing, Nominal, Scheduled } from "../api/types";
 import { Backfill } from "../schedules/backfill";
 import { CATCHUPS, OUTCOMES, OVERLAPS, standing, timing } from "../schedules/words";
 import { useFollowed, useLive } from "../state/live";
-import { useNow } from "../state/now";
 import { useAnswer } from "../state/refetched";
 import { useWorld } from "../state/store";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { Empty, Panel, StateBadge } from "../ui/parts";
-import { ahead, dateTime, duration } from "../ui/time";
-import { pipelinePath } from "./pipelines";
-import { schedulePath, When } from "./schedules";
+import { RelativeTime } from "../ui/relative-time";
+import { dateTime, duration } from "../ui/time";
+import { useTitle } from "../ui/title";
+import { pipelinePath, schedulePath } from "../paths";
 
 type Asked = "" | "delete" | "backfill";
 
@@ -27,6 +27,7 @@ export function SchedulePage({ name }: { readonly name: string }) {
   const [started, setStarted] = useState("");
   const path = `/api/v1${schedulePath(name)}`;
   const { answer, missing } = useAnswer<Scheduled>(path, useFollowed("schedules=true"));
+  useTitle(`Schedule ${name}`);
   if (missing) return <Empty>There is no schedule {name}.</Empty>;
   if (answer === null) return <Empty>Loading…</Empty>;
   const { schedule } = answer;
@@ -164,7 +165,6 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
 }
 
 export function Upcoming({ firings, isPaused, jitterMs }: { readonly firings: readonly Nominal[]; readonly isPaused: boolean; readonly jitterMs: number }) {
-  const nowMs = useNow(1000);
   if (firings.length === 0) return <Empty>It never fires again.</Empty>;
   return (
     <>
@@ -173,7 +173,7 @@ export function Upcoming({ firings, isPaused, jitterMs }: { readonly firings: re
       <ol className="upcoming">
         {firings.map((each) => (
           <li key={each.at_ms}>
-            <span className="number">{each.local}</span> <span className="word">{ahead(each.at_ms, nowMs)}</span>
+            <span className="number">{each.local}</span> <span className="word"><RelativeTime ms={each.at_ms} /></span>
             {each.note !== "" && <span className="tag">{each.note}</span>}
           </li>
         ))}
@@ -206,7 +206,7 @@ function Firings({ firings }: { readonly firings: readonly Firing[] }) {
             <td data-label="kind" className="word">{each.kind}</td>
             <td data-label="run">{each.run === "" ? "–" : <Link href={`/runs/${each.run}`}>{each.run}</Link>}</td>
             <td data-label="decided">
-              <When ms={each.at_ms} words={each.kind === "manual" ? "by hand" : `${duration(Math.max(0, each.at_ms - each.nominal_ms))} after`} />
+              <RelativeTime ms={each.at_ms} />
             </td>
             <td data-label="why">
               {each.why || "–"}

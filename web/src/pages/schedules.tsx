@@ -1,27 +1,22 @@
 // What starts by itself: schedules by the clock, triggers by events; and what became of the last time.
 
-import { useState } from "react";
 import { Link } from "wouter";
 import type { Scheduled } from "../api/types";
+import { schedulePath } from "../paths";
 import { OUTCOMES, standing, timing } from "../schedules/words";
 import { useFollowed } from "../state/live";
-import { useNow } from "../state/now";
+import { useParam } from "../state/params";
 import { useWorld, type Store } from "../state/store";
 import { Allowed } from "../ui/allowed";
 import { Empty, StateBadge } from "../ui/parts";
-import { ago, ahead, dateTime } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 import { TriggerTable } from "./triggers";
-
-export function schedulePath(name: string): string {
-  return `/schedules/${encodeURIComponent(name)}`;
-}
 
 export function Schedules() {
   const store = useFollowed("schedules=true");
   const schedules = useWorld(store, (world) => world.schedules);
   const isHere = useWorld(store, (world) => world.index > 0);
-  const nowMs = useNow(1000);
-  const [text, setText] = useState("");
+  const [text, setText] = useParam("filter");
   const wanted = text.trim().toLowerCase();
   const shown = [...schedules.values()]
     .filter(({ schedule }) => `${schedule.name} ${schedule.pipeline}`.toLowerCase().includes(wanted))
@@ -41,28 +36,34 @@ export function Schedules() {
       {shown.length === 0 ? (
         <Empty>{isHere ? "No schedules. A schedule starts a saved pipeline by the clock." : "Loading…"}</Empty>
       ) : (
-        <table className="rows cards-when-narrow">
-          <thead>
-            <tr>
-              <th>schedule</th>
-              <th>when</th>
-              <th>next</th>
-              <th>last</th>
-              <th>state</th>
-              <th title="overlap, catchup" className="spare">
-                rules
-              </th>
-            </tr>
-          </thead>
-          <tbody>
-            {shown.map((each) => (
-              <Row key={each.schedule.name} scheduled={each} nowMs={nowMs} />
-            ))}
-          </tbody>
-        </table>
+        <ScheduleTable schedules={shown} />
       )}
       <Triggers store={store} wanted={wanted} />
     </>
+  );
+}
+
+export function ScheduleTable({ schedules }: { readonly schedules: readonly Scheduled[] }) {
+  return (
+    <table className="rows cards-when-narrow">
+      <thead>
+        <tr>
+          <th>schedule</th>
+          <th>when</th>
+          <th>next</th>
+          <th>last</th>
+          <th>state</th>
+          <th title="overlap, catchup" className="spare">
+            rules
+          </th>
+        </tr>
+      </thead>
+      <tbody>
+        {schedules.map((each) => (
+          <Row key={each.schedule.name} scheduled={each} />
+        ))}
+      </tbody>
+    </table>
   );
 }
 
@@ -82,22 +83,22 @@ function Triggers({ store, wanted }: { readonly store: Store; readonly wanted: s
 }
 
 /** What the last firing or event has led to. */
-export function Last({ at_ms, outcome, run, nowMs }: { readonly at_ms: number; readonly outcome: string; readonly run: string; readonly nowMs: number }) {
+export function Last({ at_ms, outcome, run }: { readonly at_ms: number; readonly outcome: string; readonly run: string }) {
   return (
     <>
       <StateBadge state={OUTCOMES[outcome] ?? ""} label={outcome} />{" "}
       {run === "" ? (
-        <When ms={at_ms} words={ago(at_ms, nowMs)} />
+        <RelativeTime ms={at_ms} />
       ) : (
         <Link className="word" href={`/runs/${run}`}>
-          {ago(at_ms, nowMs)}
+          <RelativeTime ms={at_ms} />
         </Link>
       )}
     </>
   );
 }
 
-function Row({ scheduled, nowMs }: { readonly scheduled: Scheduled; readonly nowMs: number }) {
+function Row({ scheduled }: { readonly scheduled: Scheduled }) {
   const { schedule, next_ms } = scheduled;
   const { state, label } = standing(scheduled);
   const last = schedule.last ?? null;
@@ -111,9 +112,9 @@ function Row({ scheduled, nowMs }: { readonly scheduled: Scheduled; readonly now
       <td data-label="when" className="timing">
         {timing(scheduled)} <small className="id">{schedule.spec.cron}</small>
       </td>
-      <td data-label="next">{next_ms === null ? "–" : <When ms={next_ms} words={ahead(next_ms, nowMs)} />}</td>
+      <td data-label="next">{next_ms === null ? "–" : <RelativeTime ms={next_ms} />}</td>
       <td data-label="last">
-        {last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} nowMs={nowMs} />}
+        {last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} />}
       </td>
       <td data-label="state">
         <StateBadge state={state} label={label} />
@@ -122,14 +123,5 @@ function Row({ scheduled, nowMs }: { readonly scheduled: Scheduled; readonly now
         overlap {schedule.spec.overlap ?? "allow"}, catchup {schedule.spec.catchup ?? "none"}
       </td>
     </tr>
-  );
-}
-
-/** How long until then or since, and the moment itself. */
-export function When({ ms, words }: { readonly ms: number; readonly words: string }) {
-  return (
-    <time dateTime={new Date(ms).toISOString()} title={dateTime(ms)} className="when">
-      {words} <small>{dateTime(ms)}</small>
-    </time>
   );
 }

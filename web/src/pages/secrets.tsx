@@ -9,7 +9,7 @@ import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { Empty } from "../ui/parts";
 import { SetForm, type Field } from "../ui/set-form";
-import { ago } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 
 export function Secrets() {
   const { client } = useLive();
@@ -59,13 +59,13 @@ export function Secrets() {
                   <code>{one.name}</code>
                 </td>
                 <td data-label="for">{one.allowed.join(", ") || "all"}</td>
-                <td data-label="set">{ago(one.set_ms, Date.now())}</td>
+                <td data-label="set"><RelativeTime ms={one.set_ms} /></td>
                 <td data-label="by">{one.set_by}</td>
-                <td data-label="last used">{one.used_ms === 0 ? "never" : `${ago(one.used_ms, Date.now())} by ${one.used_by}`}</td>
+                <td data-label="last used">{one.used_ms === 0 ? "never" : <><RelativeTime ms={one.used_ms} /> by {one.used_by}</>}</td>
                 <td>
                   <Allowed to="operate">
                     <button type="button" className="danger" onClick={() => setLeaving(one.name)}>
-                      Remove
+                      Delete
                     </button>
                   </Allowed>
                 </td>
@@ -75,7 +75,7 @@ export function Secrets() {
         </table>
       )}
       {leaving !== "" && (
-        <Confirm title={`Remove ${leaving}?`} verb="Remove" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
+        <Confirm title={`Delete ${leaving}?`} verb="Delete" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
           Jobs that name it fail before they start. Nobody can read its value, so keep it elsewhere if you need it.
         </Confirm>
       )}

@@ -7,7 +7,7 @@ import { useRefetched } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Empty, StateBadge } from "../ui/parts";
-import { ago } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 
 const LOOKS: Readonly<Record<string, string>> = { healthy: "COMPLETED", starting: "RUNNING", unhealthy: "FAILED", "crash-loop": "DEAD" };
 
@@ -56,7 +56,7 @@ export function Services() {
                   <code>{service.worker || "–"}</code>
                 </td>
                 <td className="number" data-label="restarts">{service.restarts}</td>
-                <td data-label="since">{ago(service.since_ms, Date.now())}</td>
+                <td data-label="since"><RelativeTime ms={service.since_ms} /></td>
                 <td data-label="run">
                   <Link href={`/runs/${service.run}`}>{service.run_name}</Link>
                 </td>

@@ -7,14 +7,13 @@ import type { EventView, Trial, TriggerView } from "../api/types";
 import { OUTCOMES } from "../schedules/words";
 import { fares, waitsFor } from "../schedules/triggers";
 import { useFollowed, useLive } from "../state/live";
-import { useNow } from "../state/now";
 import { useAnswer } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { Empty, Panel, StateBadge } from "../ui/parts";
-import { ago } from "../ui/time";
-import { When } from "./schedules";
+import { RelativeTime } from "../ui/relative-time";
+import { useTitle } from "../ui/title";
 
 export function TriggerPage({ name }: { readonly name: string }) {
   const { client } = useLive();
@@ -23,6 +22,7 @@ export function TriggerPage({ name }: { readonly name: string }) {
   const [isAsked, setAsked] = useState(false);
   const path = `/api/v1/triggers/${encodeURIComponent(name)}`;
   const { answer: trigger, missing } = useAnswer<TriggerView>(path, useFollowed("schedules=true"));
+  useTitle(`Trigger ${name}`);
   if (missing) return <Empty>There is no trigger {name}.</Empty>;
   if (trigger === null) return <Empty>Loading…</Empty>;
   const { state, label } = fares(trigger);
@@ -113,7 +113,6 @@ function Facts({ trigger }: { readonly trigger: TriggerView }) {
 }
 
 function Events({ events }: { readonly events: readonly EventView[] }) {
-  const nowMs = useNow(1000);
   if (events.length === 0) return <Empty>No event has come yet.</Empty>;
   return (
     <table className="rows cards-when-narrow">
@@ -134,7 +133,7 @@ function Events({ events }: { readonly events: readonly EventView[] }) {
               {each.repeats > 0 && <small> came {each.repeats + 1} times</small>}
             </td>
             <td data-label="when">
-              <When ms={each.at_ms} words={ago(each.at_ms, nowMs)} />
+              <RelativeTime ms={each.at_ms} />
             </td>
             <td data-label="outcome">
               <StateBadge state={OUTCOMES[each.outcome] ?? ""} label={each.outcome} />

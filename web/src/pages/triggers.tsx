@@ -3,7 +3,6 @@
 import { Link } from "wouter";
 import type { Page, TriggerView } from "../api/types";
 import { fares, waitsFor } from "../schedules/triggers";
-import { useNow } from "../state/now";
 import { useAnswer } from "../state/refetched";
 import { Panel, StateBadge } from "../ui/parts";
 import { Last } from "./schedules";
@@ -20,7 +19,6 @@ export function Triggers({ pipeline }: { readonly pipeline: string }) {
 }
 
 export function TriggerTable({ triggers }: { readonly triggers: readonly TriggerView[] }) {
-  const nowMs = useNow(1000);
   return (
     <table className="rows cards-when-narrow">
       <thead>
@@ -33,14 +31,14 @@ export function TriggerTable({ triggers }: { readonly triggers: readonly Trigger
       </thead>
       <tbody>
         {triggers.map((each) => (
-          <Row key={each.name} trigger={each} nowMs={nowMs} />
+          <Row key={each.name} trigger={each} />
         ))}
       </tbody>
     </table>
   );
 }
 
-function Row({ trigger, nowMs }: { readonly trigger: TriggerView; readonly nowMs: number }) {
+function Row({ trigger }: { readonly trigger: TriggerView }) {
   const { state, label } = fares(trigger);
   const last = trigger.last ?? null;
   return (
@@ -49,7 +47,7 @@ function Row({ trigger, nowMs }: { readonly trigger: TriggerView; readonly nowMs
         <Link href={`/triggers/${encodeURIComponent(trigger.name)}`}>{trigger.name}</Link>
       </td>
       <td data-label="starts on">{waitsFor(trigger)}</td>
-      <td data-label="last event">{last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} nowMs={nowMs} />}</td>
+      <td data-label="last event">{last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} />}</td>
       <td data-label="state">
         <StateBadge state={state} label={label} />
       </td>

@@ -1,25 +1,58 @@
-// Which runs a text in the filter box means: a label, or part of a name, an id or an agent run.
+// The filter of runs as the address holds it, and as a master is asked for it.
 
-import type { RunView } from "../api/types";
+import { DAY_MS, HOUR_MS } from "../ui/time";
 
-const KEY = /^[A-Za-z0-9._/-]{1,64}$/;
+export const FIELDS = ["filter", "name", "state", "person", "within", "from", "to"] as const;
 
-/** `key=value`; null when the text is none. */
-export function labelOf(text: string): readonly [string, string] | null {
-  const at = text.indexOf("=");
-  const key = text.slice(0, at);
-  return at > 0 && KEY.test(key) ? [key, text.slice(at + 1)] : null;
+export const PERIODS = new Map([
+  ["1h", { ms: HOUR_MS, words: "last hour" }],
+  ["24h", { ms: DAY_MS, words: "last 24 hours" }],
+  ["7d", { ms: 7 * DAY_MS, words: "last 7 days" }],
+]);
+
+const LABEL = /^[A-Za-z0-9._/-]{1,64}=/;
+const TERM = /(?:"(?:\\.|[^"\\])*"?|[^\s"])+/g;
+const QUOTED = /"((?:\\.|[^"\\])*)"?/g;
+
+/** What was typed, split at spaces outside of quotes: `key=value` is a label, anything else a word. */
+export function terms(text: string): string[][] {
+  return (text.match(TERM) ?? []).map((term) => [
+    LABEL.test(term) ? "label" : "word",
+    term.replace(QUOTED, (_, inside: string) => inside.replace(/\\(.)/g, "$1")),
+  ]);
 }
 
-export function matches(run: Pick<RunView, "name" | "id" | "agent_run_id" | "labels">, text: string): boolean {
-  const wanted = text.trim();
-  if (wanted === "" || Object.hasOwn(run.labels, wanted)) return true;
-  const label = labelOf(wanted);
-  if (label !== null && Object.hasOwn(run.labels, label[0]) && run.labels[label[0]] === label[1]) return true;
-  return [run.name, run.id, run.agent_run_id].some((word) => word.toLowerCase().includes(wanted.toLowerCase()));
+/** The fields of the filter alone, always in the same order. */
+export function filterOf(address: URLSearchParams): string {
+  return String(new URLSearchParams(FIELDS.map((name) => [name, address.get(name) ?? ""]).filter(([, value]) => value !== "")));
 }
 
-/** The page of the runs that the text means; all of them for "". */
-export function runsPath(text: string): string {
-  return text === "" ? "/runs" : `/runs?filter=${encodeURIComponent(text)}`;
+/** The query of `/api/v1/search/runs`. */
+export function searchQuery(filter: string, nowMs: number): URLSearchParams {
+  const fields = new URLSearchParams(filter);
+  const period = PERIODS.get(fields.get("within") ?? "");
+  const query = new URLSearchParams(terms(fields.get("filter") ?? ""));
+  const conditions = {
+    name: fields.get("name"),
+    state: fields.get("state"),
+    owner: fields.get("person")?.trim(),
+    since_ms: period === undefined ? moment(fields.get("from"), "00:00") : nowMs - period.ms,
+    until_ms: moment(fields.get("to"), "24:00"),
+  };
+  for (const [name, value] of Object.entries(conditions)) if (value) query.set(name, String(value));
+  return query;
+}
+
+/** A time of a day in the reader's zone; NaN when it is no day. */
+function moment(day: string | null, time: string): number {
+  return day === null ? NaN : Date.parse(`${day}T${time}`);
+}
+
+export function runsPath(fields: Partial<Record<(typeof FIELDS)[number], string>>): string {
+  return `/runs?${new URLSearchParams(fields)}`;
+}
+
+/** A label as one would type it into the filter. */
+export function labelTerm(key: string, value: string): string {
+  return /[\s"]/.test(value) ? `${key}="${value.replace(/["\\]/g, "\\$&")}"` : `${key}=${value}`;
 }

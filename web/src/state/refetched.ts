@@ -1,50 +1,88 @@
-// What is not on the stream: asked for again when the cluster's index has moved, once a second at most.
+// What is not on the stream: asked for again when the cluster's index has moved, once a second at most, and one
+// request at a time. A component renders again for an answer, not for each move of the index.
 
-import { useEffect, useRef, useState } from "react";
+import { useEffect, useState } from "react";
 import { ApiError } from "../api/client";
 import type { Page } from "../api/types";
+import { wordsOf } from "../ui/act";
 import { useLive } from "./live";
-import { useWorld, type Store } from "./store";
+import type { Store } from "./store";
 
 const REST_MS = 1000;
+const HIDDEN_REST_MS = 15_000; // enough for the title of a tab in the background
 
 export interface Answered<T> {
   readonly answer: T | null; // null until the first one
   readonly missing: boolean; // there is no such thing (any more)
+  readonly problem: string; // why the last request failed
 }
 
-/** The answer to `path`, asked for again when `follow` (else what every page follows) has moved on, at once when `turn`
- * is another. */
-export function useAnswer<T>(path: string, follow?: Store, turn = 0): Answered<T> {
+interface Options {
+  readonly follow?: Store | undefined; // whose index counts; else that which every page follows
+  readonly turn?: number; // another one asks at once
+  readonly restMs?: number;
+}
+
+const NONE = { answer: null, missing: false, problem: "" };
+
+/** The last answer and the path that it is for: it stays while another path is asked, so that nothing flickers. */
+export function useLatest<T>(path: string, { follow, turn = 0, restMs = REST_MS }: Options = {}): Answered<T> & { readonly path: string } {
   const { client, store } = useLive();
-  const index = useWorld(follow ?? store, (world) => world.index);
-  const [held, setHeld] = useState<Answered<T> & { readonly path: string }>({ path, answer: null, missing: false });
-  const asked = useRef({ path: "", turn, ms: 0, count: 0, told: 0 });
+  const [held, setHeld] = useState<Answered<T> & { readonly path: string }>({ ...NONE, path: "" });
   useEffect(() => {
-    const last = asked.current;
-    const isSame = last.path === path && last.turn === turn;
-    if (!isSame) asked.current = { path, turn, ms: 0, count: last.count, told: last.count };
-    // An answer on its way is taken even when the index has moved since: else a busy cluster would never be shown.
-    const timer = setTimeout(() => {
-      const now = asked.current;
-      now.ms = Date.now();
-      const number = (now.count += 1);
-      const isNews = () => asked.current === now && number > now.told;
-      const take = (answer: T | null, missing: boolean) => {
-        if (!isNews()) return;
-        now.told = number;
-        setHeld({ path, answer, missing });
-      };
-      client.get<T>(path).then(
-        (answer) => take(answer, false),
-        (error: unknown) => {
-          if (error instanceof ApiError && error.status === 404) take(null, true); // else the next change asks again
-        },
-      );
-    }, isSame ? Math.max(0, last.ms + REST_MS - Date.now()) : 0);
-    return () => clearTimeout(timer);
-  }, [client, path, index, turn]);
-  return held.path === path ? held : { answer: null, missing: false };
+    let isHere = true;
+    const stop = onMoves(follow ?? store, restMs, async () => {
+      try {
+        const answer = await client.get<T>(path);
+        if (isHere) setHeld({ ...NONE, path, answer });
+        return true;
+      } catch (error) {
+        const missing = error instanceof ApiError && error.status === 404;
+        if (isHere) setHeld((old) => ({ path, missing, problem: wordsOf(error), answer: missing || old.path !== path ? null : old.answer }));
+        return error instanceof ApiError && error.status < 500;
+      }
+    });
+    return () => {
+      isHere = false;
+      stop();
+    };
+  }, [client, store, follow, path, turn, restMs]);
+  return held;
+}
+
+/** Call `ask` now, and again after a rest when the index has moved or it has answered false. Answers how to stop. */
+export function onMoves(store: Store, restMs: number, ask: () => Promise<boolean>): () => void {
+  let asked = { index: -1, ms: -Infinity };
+  let state: "idle" | "asking" | "stopped" = "idle";
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  function look(): void {
+    clearTimeout(timer);
+    if (state !== "idle" || store.get().index === asked.index) return;
+    const waitMs = asked.ms + (document.hidden ? HIDDEN_REST_MS : restMs) - performance.now();
+    if (waitMs > 0) return void (timer = setTimeout(look, waitMs));
+    asked = { index: store.get().index, ms: performance.now() };
+    state = "asking";
+    void ask().then((isAnswered) => {
+      if (!isAnswered) asked.index = -1;
+      if (state === "asking") state = "idle";
+      look();
+    });
+  }
+  const leave = store.subscribe(look);
+  document.addEventListener("visibilitychange", look);
+  look();
+  return () => {
+    state = "stopped";
+    clearTimeout(timer);
+    leave();
+    document.removeEventListener("visibilitychange", look);
+  };
+}
+
+/** The answer to `path`, and none of another path. */
+export function useAnswer<T>(path: string, follow?: Store, turn = 0): Answered<T> {
+  const held = useLatest<T>(path, { follow, turn });
+  return held.path === path ? held : NONE;
 }
 
 /** The items of a list; null until the first answer. */

@@ -7,6 +7,7 @@ import { Table } from "./table";
 import type { Fact, JobView, KvView, Masters, RunView, Scheduled, TriggerView, WorkerView } from "../api/types";
 
 const HIDDEN_MS = 250;
+export const RUNS_MAX = 300; // the newest; masters are asked for the others
 const FACTS_MAX = 1000; // the newest that a page shows
 
 export interface World {
@@ -89,7 +90,7 @@ export class Store {
         draft.facts = [];
         return;
       case "runs":
-        draft.runs = merged(draft.runs, message.data as RunView[]);
+        draft.runs = newest(merged(draft.runs, message.data as RunView[]));
         return;
       case "jobs":
         for (const job of message.data as JobView[]) {
@@ -188,6 +189,11 @@ function merged<T extends Named>(old: ReadonlyMap<string, T>, fresh: readonly T[
   const map = new Map(old);
   for (const view of fresh) map.set(view.id, view);
   return map;
+}
+
+function newest(runs: ReadonlyMap<string, RunView>): ReadonlyMap<string, RunView> {
+  if (runs.size <= RUNS_MAX) return runs;
+  return new Map([...runs].sort(([, a], [, b]) => b.created_ms - a.created_ms).slice(0, RUNS_MAX));
 }
 
 function isSameShape(old: JobView | undefined, fresh: JobView): boolean {

@@ -2,6 +2,8 @@
 
 import { Link } from "wouter";
 import type { Fact } from "../api/types";
+import { useLive } from "../state/live";
+import { useWorld } from "../state/store";
 
 /** All fields, or those of `only`, in its order, if it has any of them. */
 export function About({ fact, only }: { readonly fact: Fact; readonly only?: readonly string[] }) {
@@ -10,9 +12,14 @@ export function About({ fact, only }: { readonly fact: Fact; readonly only?: rea
   return (wanted.length > 0 ? wanted : all).map(([name, value]) => (
     <span key={name} className="about">
       <small>{name}</small>{" "}
-      {name === "run" ? <Link href={`/runs/${String(value)}`}>{String(value)}</Link> : <code>{told(value)}</code>}
+      {name === "run" ? <Link href={`/runs/${String(value)}`}>{String(value)}</Link> : name === "worker" ? <WorkerName id={String(value)} /> : <code>{told(value)}</code>}
     </span>
   ));
+}
+
+/** The name that people gave it; its id when it has none or is forgotten. */
+export function WorkerName({ id }: { readonly id: string }) {
+  return <code title={id}>{useWorld(useLive().store, (world) => world.workers.get(id)?.name) || id}</code>;
 }
 
 function told(value: unknown): string {

@@ -1,7 +1,9 @@
 // Icons as paths of our own: a font may lack any sign, and nothing is fetched from outside. 24 × 24, drawn by stroke.
 
 const PATHS = {
-  orchestrator: "M12 3v4M12 17v4M3 12h4M17 12h4M12 8.5a3.5 3.5 0 1 0 0 7 3.5 3.5 0 0 0 0-7M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18",
+  home: "M3 11l9-8 9 8M5 10v10h5v-6h4v6h5V10",
+  search: "M10.5 4a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M15.5 15.5 21 21",
+  cluster: "M12 3v4M12 17v4M3 12h4M17 12h4M12 8.5a3.5 3.5 0 1 0 0 7 3.5 3.5 0 0 0 0-7M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18",
   runs: "M4 6h16M4 12h16M4 18h10",
   constructor: "M3 5h6v5H3zM15 14h6v5h-6zM9 7.5h4a2 2 0 0 1 2 2v4.5a2 2 0 0 0 0 2.5",
   agents: "M4 6h9M8 12h9M12 18h8",

@@ -15,16 +15,23 @@ export function InputField({
 }) {
   const choices = field.choices ?? [];
   const help = field.help ?? "";
+  const caption = (
+    <span>
+      <span className={field.required ? "is-required" : undefined}>{name}</span>
+      {help !== "" && <small> {help}</small>}
+    </span>
+  );
   if (choices.length > 0) {
+    const chosen = choices.findIndex((choice) => choice === value);
     return (
-      <label title={help}>
-        {name}
+      <label>
+        {caption}
         <select
           required={field.required ?? false}
-          value={choices.findIndex((choice) => choice === value)}
-          onChange={(event) => onChange(choices[Number(event.target.value)] ?? null)}
+          value={chosen < 0 ? "" : chosen}
+          onChange={(event) => onChange(choices[event.target.selectedIndex - 1] ?? null)}
         >
-          <option value={-1}>–</option>
+          <option value="">–</option>
           {choices.map((choice, at) => (
             <option key={at} value={at}>
               {String(choice)}
@@ -36,21 +43,20 @@ export function InputField({
   }
   if (field.type === "bool") {
     return (
-      <label title={help} className="check">
-        <input type="checkbox" checked={value === true} onChange={(event) => onChange(event.target.checked)} /> {name}
+      <label className="check">
+        <input type="checkbox" checked={value === true} onChange={(event) => onChange(event.target.checked)} /> {caption}
       </label>
     );
   }
   const isNumber = field.type === "int" || field.type === "float";
   return (
-    <label title={help}>
-      {name}
+    <label>
+      {caption}
       <input
         type={isNumber ? "number" : "text"}
         step={field.type === "int" ? 1 : "any"}
         required={field.required ?? false}
         value={value === null ? "" : String(value)}
-        placeholder={help}
         onChange={(event) => {
           const text = event.target.value;
           onChange(text === "" ? null : text); // the master reads numbers, and keeps them as they are typed

@@ -14,6 +14,15 @@ export function StateBadge({ state, label }: { readonly state: string; readonly 
   );
 }
 
+/** The sign alone, before a name. */
+export function StateSign({ state }: { readonly state: string }) {
+  return (
+    <span className={`state-sign ${classOf(state)}`} role="img" aria-label={state.toLowerCase()} title={state.toLowerCase()}>
+      {signOf(state)}
+    </span>
+  );
+}
+
 export function Progress({ counts }: { readonly counts: Readonly<Record<string, number>> }) {
   const total = Object.values(counts).reduce((sum, count) => sum + count, 0);
   const over = total - (counts["PENDING"] ?? 0) - (counts["RUNNING"] ?? 0) - (counts["WAITING"] ?? 0);

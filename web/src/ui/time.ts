@@ -1,5 +1,9 @@
 // Times for people. Committed times are milliseconds since 1970.
 
+export const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
+export const DAY_MS = 24 * HOUR_MS;
+
 // Made once: a page that says the time with every change would spend more on making these than on the rest.
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const DATE_TIME = new Intl.DateTimeFormat(undefined, {
@@ -30,15 +34,6 @@ export function duration(ms: number): string {
   if (minutes < 60) return `${minutes} min ${Math.floor(seconds % 60)} s`;
   const hours = Math.floor(minutes / 60);
   return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} d ${hours % 24} h`;
-}
-
-export function ago(ms: number, nowMs: number): string {
-  return ms > 0 ? `${duration(Math.max(0, nowMs - ms))} ago` : "–";
-}
-
-/** "in 5 min 3 s", or "now" for what has come. */
-export function ahead(ms: number, nowMs: number): string {
-  return ms > nowMs ? `in ${duration(ms - nowMs)}` : "now";
 }
 
 /** A length of time in its largest unit: "8 min". */

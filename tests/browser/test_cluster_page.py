@@ -1,4 +1,4 @@
-"""The page of the orchestrator before a real cluster: what waits, how it goes, and orders to workers."""
+"""The page Cluster before a real cluster: what waits, how it goes, and orders to workers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def test_what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_
     run = await deploy(cluster, write_pipeline(cluster.data / "waits.yaml", jobs))
 
     for member in cluster.masters:  # a follower asks the leader
-        await page.goto(f"http://{member.http}/")
+        await page.goto(f"http://{member.http}/cluster")
         queue = await shown(page, ".queues li", "no worker offers GPU")
         assert await queue.locator(".number").inner_text() == "3"
         await shown(page, ".depths li", "1 held")

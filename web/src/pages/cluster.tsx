@@ -1,6 +1,5 @@
 // The cluster at a glance: masters, throughput, workers with what they run, what waits, and what happened last.
 
-import { Link } from "wouter";
 import type { Fleet, MasterView } from "../api/types";
 import { Pools } from "../fleet/pools";
 import { Pulse } from "../fleet/pulse";
@@ -12,19 +11,14 @@ import { usePolled } from "../state/polled";
 import { useWorld } from "../state/store";
 import { Empty, Panel } from "../ui/parts";
 import { PauseBars } from "./pause-bar";
-import { RunRows } from "./runs";
 
-const RECENT = 8;
-
-export function Orchestrator() {
+export function Cluster() {
   const { store } = useLive();
   const cluster = useWorld(store, (world) => world.cluster);
-  const runs = useWorld(store, (world) => world.runs);
   const { answer: fleet } = usePolled<Fleet>("/api/v1/fleet");
-  const recent = [...runs.values()].sort((a, b) => b.created_ms - a.created_ms).slice(0, RECENT);
   return (
     <>
-      <h1>Orchestrator</h1>
+      <h1>Cluster</h1>
       <PauseBars />
       <Panel title="Masters">
         <div className="cards">
@@ -40,9 +34,6 @@ export function Orchestrator() {
         <Queues fleet={fleet} />
         <Recent />
       </div>
-      <Panel title="Newest runs" actions={<Link href="/runs">all runs</Link>}>
-        <RunRows runs={recent} />
-      </Panel>
     </>
   );
 }

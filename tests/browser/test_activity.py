@@ -1,0 +1,167 @@
+"""Home, the page of a pipeline, the list of runs and Ctrl+K, in a real browser."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from tests.browser.axe import findings
+from tests.browser.endurance import fill
+from tests.browser.test_pages import base, change, shown
+from tests.cluster.cluster import Cluster, running
+from titan.sdk import TitanJob
+
+if TYPE_CHECKING:
+    from playwright.async_api import Page
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with running(Cluster(tmp_path / "cluster", masters=1, workers=1, slots=4)) as ready:
+        yield ready
+
+
+async def save_and_run(
+    cluster: Cluster, name: str, job: dict[str, Any], *, given: Any = None, **fields: Any
+) -> str:
+    pipeline = {"name": name, "project": False, "jobs": [job], **fields}
+    path = f"/api/v1/pipelines/{name}"
+    await change(cluster, "PUT", path, {"yaml": json.dumps(pipeline)})
+    body = {"parameters": given or {}, "owner": "grace"}
+    return str((await change(cluster, "POST", f"{path}/runs", body))["run"])
+
+
+async def titled(page: Page, title: str) -> None:
+    from playwright.async_api import expect
+
+    await expect(page).to_have_title(title, timeout=20_000)
+
+
+async def test_what_needs_people_is_settled_on_the_home_page(cluster: Cluster, page: Page) -> None:
+    mended = cluster.data / "mended"
+    command = f"echo first; echo '<b>no table</b>'; echo; test -e {mended}"
+    failed = await save_and_run(cluster, "etl", {"id": "load", "command": command, "retries": 0})
+    form = {"region": {"choices": ["eu", "us"], "required": True}}
+    gated = await save_and_run(cluster, "release", {"id": "ship", "type": "gate", "form": form})
+    await change(cluster, "PUT", "/api/v1/budgets/agent:book", {"jobs": 1, "on_limit": "queue"})
+    jobs = [TitanJob(name, command="true") for name in "ab"]
+    unpaid = await cluster.client.submit_dag("chapters", jobs, "book")
+    await cluster.client.submit_dag("train", [TitanJob("fit", command="sleep 170")])
+
+    await page.goto(base(cluster))
+    await titled(page, "(2) Home · Titan")
+    await shown(page, ".last-line", "<b>no table</b>")
+    await shown(page, ".live-runs li", "train at fit")
+    await shown(page, ".page-head", "1 master up")
+    await page.get_by_role("img", name="1 of 4 slots taken").wait_for()
+    await page.locator(f".ribbon .state-failed[href$='{failed}']").wait_for()
+    assert await findings(page) == []
+
+    mended.touch()
+    await page.get_by_role("button", name="Replay").click()
+    await page.get_by_role("button", name="Raise…").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Raise").click()
+    await page.locator(".gate .who").click()
+    await page.keyboard.type("ann\n")
+    assert await page.locator(".gate select:invalid").count() == 1, "no choice is no answer"
+    await page.get_by_label("region").select_option(label="us")
+    await page.get_by_role("button", name="Approve").click()
+    await shown(page, "#main", "Nothing waits for a person, and nothing has failed")
+    await titled(page, "Home · Titan")
+    for run in (failed, gated, unpaid.id):
+        assert (await cluster.wait_over(run, timeout_s=20)).state == "COMPLETED"
+
+    await page.get_by_role("button", name="Wall view").click()
+    await page.get_by_role("navigation").wait_for(state="hidden")
+    assert page.url.endswith("?wall=1")
+    await page.goto(f"{base(cluster)}/events?filter=worker-1")
+    await page.locator("tr", has_text="worker-1").locator("time").first.wait_for()
+
+
+async def test_a_pipeline_shows_its_past_and_runs_with_its_last_values(
+    cluster: Cluster, page: Page
+) -> None:
+    parameters = {"day": {"required": True}, "region": {"choices": ["eu", "us"], "default": "eu"}}
+    for command in ("true", "test $TITAN_PARAM_day$TITAN_PARAM_region = tuesdayus"):
+        job = {"id": "load", "command": command, "retries": 0}
+        given = {"day": "monday", "region": "us"}
+        run = await save_and_run(cluster, "report", job, given=given, parameters=parameters)
+    await page.goto(f"{base(cluster)}/pipelines")
+    await page.get_by_role("link", name="report").click()
+    await titled(page, "✕ report · Titan")
+    await shown(page, ".run-grid tbody tr", "✓✕")
+    await page.locator(".run-grid").press("ArrowDown")
+    await page.keyboard.press("ArrowDown")
+    assert await page.locator(":focus").get_attribute("href") == f"/runs/{run}?job=load"
+
+    await page.get_by_role("button", name="Pause").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Pause it").click()
+    await shown(page, ".notice", "Pipeline report is paused")
+    await page.get_by_role("button", name="Resume").click()
+    await page.locator(".notice").wait_for(state="detached")
+    await page.get_by_role("tab", name="versions").click()
+    await shown(page, ".diff ins", "tuesdayus")
+    assert await findings(page) == []
+
+    await page.get_by_role("button", name="Run…").click()
+    assert await page.get_by_label("day").input_value() == "monday"
+    await page.get_by_label("day").fill("tuesday")
+    await page.keyboard.press("Enter")
+    await page.wait_for_url("**/runs/r-*")
+    await shown(page, ".run-head .badge", "completed")
+    assert (await cluster.client.list_runs())[0].pipeline_version == 2
+
+
+async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
+    cluster: Cluster, page: Page
+) -> None:
+    job, labels = {"id": "settle", "command": "true"}, {"team": "data & 10%25", "env": "prod"}
+    old = await save_and_run(cluster, "invoices", job, labels=labels)
+    await cluster.client.submit_dag("draft", [TitanJob("a", command="true")], "old-book")
+    await fill(cluster, runs=300)
+    await page.goto(f"{base(cluster)}/runs")
+    await shown(page, ".run-count", "302 runs")
+    await page.locator(".run-table").press("End")
+    await shown(page, ".run-table", "invoices")
+    assert await page.locator(".run-table tr").count() < 50
+
+    await page.locator(".tag", has_text="data & 10%25").click()
+    await page.get_by_text("1 run", exact=True).wait_for()
+    await page.get_by_label("Person").fill("ada")
+    await shown(page, ".run-table", "No run fits")
+    await page.get_by_label("Person").fill("Grace")
+    await page.get_by_label("State").select_option("completed")
+    await page.get_by_label("Period").select_option("7d")
+    await page.get_by_role("button", name="Save filter…").click()
+    await page.keyboard.type("billing\n")
+    address = page.url
+    await page.goto(f"{base(cluster)}/runs?to=2001-01-01")
+    await shown(page, ".run-table", "No run fits")
+    await page.get_by_role("link", name="billing").click()
+    await shown(page, ".run-table", "invoices")
+    assert sorted(re.split("[?&]", page.url)) == sorted(re.split("[?&]", address))
+
+    for typed, label, path in (
+        (old[-6:], "invoices", f"/runs/{old}"),
+        ("invoi", "invoices", "/pipelines/invoices"),
+        ("sett", "settle", f"/runs/{old}?job=settle"),
+        ("agent", "Agent runs", "/agents"),
+    ):
+        await page.keyboard.press("Control+k")
+        await page.get_by_role("combobox", name="Go to").fill(typed)
+        await page.locator(
+            f".go-to [aria-selected=true][data-value='{path}']", has_text=label
+        ).wait_for()
+        await page.keyboard.press("Enter")
+        await page.wait_for_url(re.compile(re.escape(path)))
+    await page.get_by_role("heading", name="old-book").wait_for()
+    await page.keyboard.press("Control+k")
+    await shown(page, ".go-to", "worker-1")
+    assert await findings(page) == []

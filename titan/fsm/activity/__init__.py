@@ -1,0 +1,1 @@
+"""Reading across runs: search, timeline, history, what needs people. Changes nothing."""

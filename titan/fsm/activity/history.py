@@ -1,0 +1,76 @@
+"""The last runs of a pipeline, and how each of its jobs fared in them."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from titan.api.activity import (
+    GetPipelineHistory,
+    JobHistory,
+    ListPipelineSummaries,
+    PastJob,
+    PastRun,
+    PipelineHistory,
+    PipelineSummary,
+)
+from titan.api.states import JobState
+from titan.fsm.activity.summaries import by_pipeline, failed_jobs, newest_first
+from titan.fsm.runs.durations import median_ms, took_ms, usual_ms
+from titan.fsm.state.model import Job, Run, State
+from titan.ids import JobId
+from titan.limits import GRID_JOBS_MAX, GRID_RUNS_MAX, LIST_PAGE_MAX, USUAL_RUNS
+
+
+def get_pipeline_history(state: State, query: GetPipelineHistory) -> PipelineHistory:
+    """Answers `GetPipelineHistory`; it is empty for a name that no run has."""
+    runs = [run for run in newest_first(state) if run.name == query.name]
+    last = runs[: max(1, min(query.limit, GRID_RUNS_MAX))]
+    names = _job_names(last)
+    return PipelineHistory(
+        total=len(runs),
+        usual_ms=usual_ms(runs),
+        runs=_past_runs(last),
+        jobs=[_job_history(name, last) for name in names[:GRID_JOBS_MAX]],
+        is_cut=len(names) > GRID_JOBS_MAX,
+        parameters=runs[0].parameters if runs else {},
+    )
+
+
+def list_pipeline_summaries(state: State, _query: ListPipelineSummaries) -> list[PipelineSummary]:
+    """Answers `ListPipelineSummaries`."""
+    return [
+        PipelineSummary(name=name, usual_ms=usual_ms(runs), runs=_past_runs(runs[:USUAL_RUNS]))
+        for name, runs in islice(by_pipeline(newest_first(state)).items(), LIST_PAGE_MAX)
+    ]
+
+
+def _job_names(runs: list[Run]) -> list[JobId]:
+    """In the order of the newest run. When not all can be told, those that have failed come first."""
+    names = dict.fromkeys(name for run in runs for name in islice(run.jobs, GRID_JOBS_MAX + 1))
+    if len(names) > GRID_JOBS_MAX:
+        names = dict.fromkeys(job.id for run in runs for job in failed_jobs(run)) | names
+    return list(names)
+
+
+def _past_runs(runs: list[Run]) -> list[PastRun]:
+    return [
+        PastRun(
+            id=run.id,
+            state=run.state.value,
+            created_ms=run.created_ms,
+            took_ms=took_ms(run),
+            version=run.pipeline_version,
+        )
+        for run in reversed(runs)
+    ]
+
+
+def _job_history(name: JobId, runs: list[Run]) -> JobHistory:
+    past = [_past_job(run.jobs[name]) if name in run.jobs else None for run in reversed(runs)]
+    good = (one.took_ms for one in past if one and one.state == JobState.COMPLETED and one.took_ms)
+    return JobHistory(id=name, usual_ms=median_ms(good), runs=past)
+
+
+def _past_job(job: Job) -> PastJob:
+    has_run = job.state.is_over and job.started_ms
+    return PastJob(job.state.value, job.ended_ms - job.started_ms if has_run else 0)

@@ -1,0 +1,76 @@
+"""Finding runs and jobs among all that are kept. One pass for each condition; there is no index to keep."""
+
+from __future__ import annotations
+
+import heapq
+from itertools import islice
+
+from titan.api.activity import RunsFound, SearchJobs, SearchRuns
+from titan.errors import UserError
+from titan.fsm.activity.summaries import by_pipeline, newest_first, summary
+from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.state.model import Job, Run, State
+from titan.limits import SEARCH_JOBS_MAX, SEARCH_JOBS_READ_MAX, SEARCH_PAGE_MAX, SEARCH_WORDS_MAX
+from titan.spec.labels import Wanted, has_labels, read_filters
+
+
+def search_runs(state: State, query: SearchRuns) -> RunsFound:
+    """Answers `SearchRuns`."""
+    if len(query.words) > SEARCH_WORDS_MAX:
+        raise UserError(f"a search has at most {SEARCH_WORDS_MAX} words, not {len(query.words)}")
+    runs = _narrowed(list(newest_first(state)), query)
+    for word in query.words:
+        runs = _with_word(runs, word)
+    offset, reasons = max(0, query.offset), Reasons(state)
+    page = runs[offset : offset + max(1, min(query.limit, SEARCH_PAGE_MAX))]
+    items = [summary(run, reasons=reasons) for run in page]
+    return RunsFound(total=len(runs), offset=offset, items=items)
+
+
+def search_jobs(state: State, query: SearchJobs) -> list[tuple[Run, Job]]:
+    """The jobs that `SearchJobs` asks for; the shortest ids are the nearest to the word."""
+    part = query.word.casefold()
+    runs = list(newest_first(state)) if part else []
+    own = [run for run in runs if run.id == query.run]
+    last = [alike[0] for alike in by_pipeline(runs).values() if alike[0].id != query.run]
+    jobs = ((run, job) for run in own + last for job in run.jobs.values())
+    found = (pair for pair in islice(jobs, SEARCH_JOBS_READ_MAX) if part in pair[1].id.casefold())
+    return heapq.nsmallest(SEARCH_JOBS_MAX, found, key=lambda pair: len(pair[1].id))
+
+
+def wanted_labels(filters: tuple[str, ...]) -> Wanted:
+    """What a query asks of labels. Raises `UserError`."""
+    try:
+        return read_filters(filters)
+    except ValueError as why:
+        raise UserError(f"label: {why}") from None
+
+
+def _narrowed(runs: list[Run], query: SearchRuns) -> list[Run]:
+    if query.name:
+        runs = [run for run in runs if run.name == query.name]
+    if query.state:
+        runs = [run for run in runs if run.state == query.state]
+    if query.since_ms:
+        runs = [run for run in runs if run.created_ms >= query.since_ms]
+    if query.until_ms:
+        runs = [run for run in runs if run.created_ms < query.until_ms]
+    if owner := query.owner.casefold():
+        runs = [run for run in runs if owner in run.owner.casefold()]
+    if labels := wanted_labels(query.labels):
+        runs = [run for run in runs if run.labels and has_labels(run.labels, labels)]
+    return runs
+
+
+def _with_word(runs: list[Run], word: str) -> list[Run]:
+    part = word.casefold()
+    # Ids are random letters: among thousands, some hold any short word by chance.
+    may_be_id = len(part) >= 6
+    return [
+        run
+        for run in runs
+        if part in run.name.casefold()
+        or (may_be_id and part in run.id)
+        or part in run.agent_run_id.casefold()
+        or word in run.labels
+    ]

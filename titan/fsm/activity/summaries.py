@@ -1,0 +1,89 @@
+"""A run as a row of a list, and runs by pipeline. Never goes through all jobs of a large run."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from titan.api.activity import RunSummary
+from titan.api.states import JobState, RunState
+from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.pauses.standing import pause_over
+from titan.fsm.runs.durations import took_ms
+from titan.fsm.state.model import Job, Run, State
+from titan.limits import SUMMARY_JOBS_NAMED_MAX, SUMMARY_JOBS_READ_MAX
+
+_FAILED: Final = (JobState.FAILED, JobState.DEAD)
+
+
+def newest_first(state: State) -> Iterator[Run]:
+    """The runs that all queries of this package are about."""
+    return reversed(state.runs.values())
+
+
+def by_pipeline(runs: Iterable[Run]) -> dict[str, list[Run]]:
+    """Runs by name, in the order in which they come."""
+    groups = defaultdict(list)
+    for run in runs:
+        groups[run.name].append(run)
+    return dict(groups)
+
+
+def only_serves(run: Run) -> bool:
+    """Whether all that is left of a live run are services, for whose end nobody waits."""
+    if not run.services or run.ended_ms:
+        return False
+    live = sum(count for state, count in run.counts.items() if not state.is_over)
+    return live == sum(not run.jobs[name].state.is_over for name in run.services)
+
+
+def summary(run: Run, *, reasons: Reasons, at: list[Job] | None = None) -> RunSummary:
+    """Summaries made together share `reasons`. `at`: the jobs to name instead of those that failed."""
+    at = at or failed_jobs(run) or live_jobs(reasons.state, run)
+    reason = reasons.of(run, at[0]) if at else ""
+    if at and at[0].state is JobState.PENDING and pause_over(reasons.state, run):
+        reason = "paused"
+    return RunSummary(
+        id=run.id,
+        name=run.name,
+        state=run.state.value,
+        created_ms=run.created_ms,
+        ended_ms=run.ended_ms,
+        took_ms=took_ms(run),
+        owner=run.owner,
+        labels=run.labels,
+        jobs={state.value: run.counts[state] for state in JobState if state in run.counts},
+        at=tuple(job.id for job in at),
+        reason=reason,
+    )
+
+
+def failed_jobs(run: Run) -> list[Job]:
+    """The first jobs that failed by themselves, not because a parent did."""
+    if run.state is not RunState.FAILED:
+        return []
+    return _named(
+        job
+        for job in _read(run)
+        if job.state in _FAILED and not any(run.jobs[one].state in _FAILED for one in job.parents)
+    )
+
+
+def live_jobs(state: State, run: Run) -> list[Job]:
+    """The first jobs that run; when none does, those whose turn it is."""
+    if run.ended_ms:
+        return []
+    if JobState.RUNNING in run.counts:
+        placed = (run.jobs[one.job] for one in state.attempts.values() if one.run == run.id)
+        return _named(job for job in _read(run) if job.state is JobState.RUNNING) or _named(placed)
+    return _named(job for job in _read(run) if not job.state.is_over and not job.waiting_for)
+
+
+def _read(run: Run) -> Iterator[Job]:
+    return islice(run.jobs.values(), SUMMARY_JOBS_READ_MAX)
+
+
+def _named(jobs: Iterable[Job]) -> list[Job]:
+    return list(islice(jobs, SUMMARY_JOBS_NAMED_MAX))

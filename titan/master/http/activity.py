@@ -1,0 +1,214 @@
+"""Questions across runs over HTTP: search, what goes on, timeline, history of a pipeline."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Annotated, Final
+
+import msgspec
+
+from titan.api.activity import (
+    Activity,
+    Decisions,
+    GetActivity,
+    GetDecisions,
+    GetPipelineHistory,
+    GetTimeline,
+    ListPipelineSummaries,
+    PipelineHistory,
+    PipelineSummary,
+    RunsFound,
+    SearchJobs,
+    SearchRuns,
+    Timeline,
+    TimelineFiring,
+    TimelineRow,
+)
+from titan.api.jobs import JobView
+from titan.api.schedules import ListSchedules, ScheduleView
+from titan.api.states import RunState
+from titan.api.upcoming import fires_after_ms
+from titan.limits import (
+    FINISHED_KEEP_MS,
+    LIST_PAGE_MAX,
+    TIMELINE_ROWS_MAX,
+    TIMELINE_SCHEDULES_MAX,
+    TIMELINE_STEPS,
+)
+from titan.master.http.api import Api
+from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.runs import ReadQuery, state_named
+from titan.spec.cron import Calendar
+
+
+class SearchQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """Which runs: all conditions must hold, and `word` and `label` may be repeated.
+
+    `word`: a label's key, or a part of the name, the agent run or (from 6 characters on) the id. `name`
+    is exact, `owner` a part. `since_ms` and `until_ms` bound the time of submission.
+    """
+
+    word: tuple[str, ...] = ()
+    name: str = ""
+    state: str = ""
+    owner: str = ""
+    label: tuple[str, ...] = ()
+    since_ms: int = 0
+    until_ms: int = 0
+    offset: Annotated[int, msgspec.Meta(ge=0)] = 0
+    limit: int = 100
+    consistent: bool = False
+
+
+class JobSearchQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """`word` is a part of the id; `run` is searched beside the last run of each pipeline."""
+
+    word: str = ""
+    run: str = ""
+    consistent: bool = False
+
+
+class ActivityQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """`since_ms`: failed runs that ended before are left out."""
+
+    since_ms: int = 0
+    consistent: bool = False
+
+
+class TimelineQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """How far to look back; it looks ahead a quarter of that."""
+
+    back_ms: Annotated[int, msgspec.Meta(ge=60_000, le=FINISHED_KEEP_MS)] = 86_400_000
+    consistent: bool = False
+
+
+class LastRunsQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """How many of the last runs."""
+
+    limit: int = 25
+    consistent: bool = False
+
+
+async def search_runs(api: Api, call: Call) -> RunsFound:
+    """Newest first, with how many there are."""
+    query: SearchQuery = call.query
+    found: RunsFound = api.read(
+        SearchRuns(
+            words=query.word,
+            name=query.name,
+            state=state_named(query.state, RunState),
+            owner=query.owner,
+            labels=query.label,
+            since_ms=query.since_ms,
+            until_ms=query.until_ms,
+            offset=query.offset,
+            limit=query.limit,
+        )
+    )
+    return found
+
+
+async def search_jobs(api: Api, call: Call) -> Page[JobView]:
+    """The few that fit best."""
+    return Page(api.read(SearchJobs(word=call.query.word, run=call.query.run)))
+
+
+async def get_activity(api: Api, call: Call) -> Activity:
+    """Live runs with their probable end, and the last failure of each pipeline."""
+    found: Activity = api.read(GetActivity(since_ms=call.query.since_ms))
+    return found
+
+
+async def get_decisions(api: Api, _call: Call) -> Decisions:
+    """Gates and budgets, oldest first."""
+    found: Decisions = api.read(GetDecisions())
+    return found
+
+
+async def get_pipeline_history(api: Api, call: Call) -> PipelineHistory:
+    """Of all runs of that name, also when no such pipeline is saved."""
+    query = GetPipelineHistory(name=call.path["name"], limit=call.query.limit)
+    found: PipelineHistory = api.read(query)
+    return found
+
+
+async def list_pipeline_summaries(api: Api, _call: Call) -> Page[PipelineSummary]:
+    """The one that ran last comes first."""
+    return Page(api.read(ListPipelineSummaries()))
+
+
+async def get_timeline(api: Api, call: Call) -> Timeline:
+    """Past and live runs as bars, and the coming firings of schedules."""
+    now_ms, back_ms = time.time_ns() // 1_000_000, call.query.back_ms
+    step_ms = back_ms // TIMELINE_STEPS
+    past = api.read(GetTimeline(since_ms=now_ms - back_ms, step_ms=step_ms))
+    schedules = api.read(ListSchedules(limit=LIST_PAGE_MAX))
+    ahead = range(now_ms, now_ms + back_ms // 4, step_ms)
+    return await asyncio.to_thread(with_firings, past, schedules=schedules, ahead=ahead)
+
+
+def with_firings(past: Timeline, *, schedules: list[ScheduleView], ahead: range) -> Timeline:
+    """The timeline with what fires within `ahead`: of a schedule at most once in each of its steps."""
+    due = [(first, one) for one in schedules if (first := next(_firings(one, ahead), None))]
+    rows = {row.name: row for row in past.rows}
+    firings: dict[str, list[TimelineFiring]] = defaultdict(list)
+    is_cut = past.is_cut or len(due) > TIMELINE_SCHEDULES_MAX
+    for _, one in sorted(due, key=lambda pair: pair[0].at_ms)[:TIMELINE_SCHEDULES_MAX]:
+        if one.pipeline in rows or len(rows) < TIMELINE_ROWS_MAX:
+            rows.setdefault(one.pipeline, TimelineRow(name=one.pipeline))
+            firings[one.pipeline] += _firings(one, ahead)
+        else:
+            is_cut = True
+    whole = [msgspec.structs.replace(rows[name], firings=firings[name]) for name in sorted(rows)]
+    return Timeline(rows=whole, is_cut=is_cut)
+
+
+def _firings(schedule: ScheduleView, ahead: range) -> Iterator[TimelineFiring]:
+    if schedule.is_paused:
+        return
+    try:
+        calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
+    except ValueError:  # a zone that this master does not know
+        return
+    at_ms = calendar.next_after(fires_after_ms(schedule, now_ms=ahead.start))
+    while at_ms is not None and at_ms < ahead.stop:
+        yield TimelineFiring(at_ms, schedule.name)
+        at_ms = calendar.next_after(at_ms + ahead.step - 1)
+
+
+_ACTIVITY: Final = "/api/v1/activity"
+ENDPOINTS: Final = (
+    Endpoint("GET", "/api/v1/search/runs", search_runs, "Find runs", RunsFound, SearchQuery),
+    Endpoint("GET", "/api/v1/search/jobs", search_jobs, "Find jobs", Page[JobView], JobSearchQuery),
+    Endpoint("GET", _ACTIVITY, get_activity, "What runs, what failed", Activity, ActivityQuery),
+    Endpoint(
+        "GET",
+        f"{_ACTIVITY}/decisions",
+        get_decisions,
+        "What waits for people",
+        Decisions,
+        ReadQuery,
+    ),
+    Endpoint(
+        "GET", f"{_ACTIVITY}/timeline", get_timeline, "What runs when", Timeline, TimelineQuery
+    ),
+    Endpoint(
+        "GET",
+        f"{_ACTIVITY}/pipelines",
+        list_pipeline_summaries,
+        "Pipelines with their last runs",
+        Page[PipelineSummary],
+        ReadQuery,
+    ),
+    Endpoint(
+        "GET",
+        "/api/v1/pipelines/{name}/history",
+        get_pipeline_history,
+        "The last runs of a pipeline, job by job",
+        PipelineHistory,
+        LastRunsQuery,
+    ),
+)

@@ -1,0 +1,20 @@
+// What masters answer to questions across runs.
+
+import type { components } from "./schema";
+
+type Schemas = components["schemas"];
+export type RunSummary = Schemas["RunSummary"];
+export type RunsFound = Schemas["RunsFound"];
+export type Activity = Schemas["Activity"];
+export type LiveRun = Schemas["LiveRun"];
+export type PipelineFailure = Schemas["PipelineFailure"];
+export type Decisions = Schemas["Decisions"];
+export type BudgetView = Schemas["BudgetView"];
+export type AgentRunView = Schemas["AgentRunView"];
+export type StageView = Schemas["StageView"];
+export type Timeline = Schemas["Timeline"];
+export type TimelineRow = Schemas["TimelineRow"];
+export type TimelineBar = Schemas["TimelineBar"];
+export type PastRun = Schemas["PastRun"];
+export type PipelineHistory = Schemas["PipelineHistory"];
+export type PipelineSummary = Schemas["PipelineSummary"];

@@ -1,0 +1,162 @@
+// One pipeline: how its last runs went, what starts it, its versions. Runs of a name that is not saved have it as well.
+
+import { Suspense, useState } from "react";
+import { Link, useLocation } from "wouter";
+import type { PipelineHistory } from "../api/activity";
+import type { PipelineView } from "../api/types";
+import { Versions } from "../pages";
+import { pipelinePath, runPath } from "../paths";
+import { Grid } from "../pipelines/grid";
+import { RunForm } from "../pipelines/run-form";
+import { runsPath } from "../runs/filter";
+import { Labels } from "../runs/labels";
+import { useFollowed, useLive } from "../state/live";
+import { useParam } from "../state/params";
+import { useAnswer, useLatest } from "../state/refetched";
+import { useWorld } from "../state/store";
+import { Allowed } from "../ui/allowed";
+import { Confirm } from "../ui/confirm";
+import { countOf } from "../ui/count";
+import { Empty, Panel, StateBadge } from "../ui/parts";
+import { RelativeTime } from "../ui/relative-time";
+import { Tabs } from "../ui/tabs";
+import { duration } from "../ui/time";
+import { useTitle } from "../ui/title";
+import { PauseBars, PauseButton } from "./pause-bar";
+import { ScheduleTable } from "./schedules";
+import { Triggers } from "./triggers";
+
+const TABS = ["runs", "versions"] as const;
+const LAST = ["25", "50", "100"];
+
+export function PipelinePage({ name }: { readonly name: string }) {
+  const path = `/api/v1${pipelinePath(name)}`;
+  const [tab, setTab] = useParam("tab");
+  const [limit, setLimit] = useParam("last");
+  const { answer: saved, missing } = useAnswer<PipelineView>(path);
+  const { answer: history, problem } = useLatest<PipelineHistory>(`${path}/history?limit=${LAST.includes(limit) ? limit : LAST[0]}`);
+  useTitle(name, history?.runs.at(-1)?.state);
+  if (history === null || (saved === null && !missing)) return <Empty>{problem || "Loading…"}</Empty>;
+  if (missing && history.total === 0) return <Empty>There is no pipeline {name}, and no run of that name.</Empty>;
+  const chooser = (
+    <select aria-label="Runs shown" className="panel-search" value={limit} onChange={(event) => setLimit(event.target.value)}>
+      {LAST.map((each) => (
+        <option key={each} value={each}>
+          last {each}
+        </option>
+      ))}
+    </select>
+  );
+  return (
+    <>
+      <header className="page-head">
+        <h1>{name}</h1>
+        {saved && <Labels labels={saved.labels} />}
+        <span className="spacer" />
+        {saved ? (
+          <Actions saved={saved} history={history} />
+        ) : (
+          <Link className="button" href={`/dags/new?run=${history.runs.at(-1)?.id}`}>
+            Edit
+          </Link>
+        )}
+      </header>
+      <PauseBars pipeline={name} />
+      {saved?.source && (
+        <Empty>
+          {saved.source.path} of {saved.source.repo} at commit <code>{saved.source.commit.slice(0, 12)}</code>
+        </Empty>
+      )}
+      <Figures name={name} history={history} saved={saved} />
+      {saved && (
+        <div className="page-tabs">
+          <Tabs label="Pipeline" names={TABS} chosen={tab === "versions" ? tab : "runs"} onChoose={setTab} />
+        </div>
+      )}
+      {saved && tab === "versions" ? (
+        <Suspense fallback={<Empty>Loading…</Empty>}>
+          <Versions latest={saved} />
+        </Suspense>
+      ) : (
+        <>
+          <Panel title="Last runs" actions={chooser}>
+            {history.total === 0 ? <Empty>It has not run yet. Run… starts it.</Empty> : <Grid history={history} />}
+            {history.is_cut && <Empty>These are {history.jobs.length} of its jobs, those that failed first.</Empty>}
+          </Panel>
+          {saved ? <Schedules pipeline={name} /> : <Empty>Save it, by Edit or titan deploy FILE, to run it from here, to schedule it and to keep its versions.</Empty>}
+          <Triggers pipeline={name} />
+        </>
+      )}
+    </>
+  );
+}
+
+function Figures({ name, history, saved }: { readonly name: string; readonly history: PipelineHistory; readonly saved: PipelineView | null }) {
+  const last = history.runs.at(-1);
+  const failed = history.runs.filter((run) => run.state === "FAILED").length;
+  const figures = {
+    "last run": last && (
+      <Link href={runPath(last.id)}>
+        <StateBadge state={last.state} /> <RelativeTime ms={last.created_ms} />
+      </Link>
+    ),
+    failed: last && <Link href={runsPath({ name, state: "failed" })}>{`${failed} of the last ${history.runs.length}`}</Link>,
+    "usually takes": history.usual_ms > 0 && duration(history.usual_ms),
+    kept: <Link href={runsPath({ name })}>{countOf(history.total, "run")}</Link>,
+    version: saved?.version ?? "not saved",
+  };
+  return (
+    <dl className="figures">
+      {Object.entries(figures).map(([about, figure]) => (
+        <div key={about}>
+          <dt>{about}</dt>
+          <dd>{figure || "–"}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function Actions({ saved, history }: { readonly saved: PipelineView; readonly history: PipelineHistory }) {
+  const { client } = useLive();
+  const [, go] = useLocation();
+  const [asked, setAsked] = useState<"run" | "delete" | null>(null);
+  const { name, labels } = saved;
+  const thing = { kind: "submit", name, labels } as const;
+  return (
+    <div className="actions">
+      <Allowed to="submit" thing={thing}>
+        <button type="button" className="primary" onClick={() => setAsked("run")}>
+          Run…
+        </button>
+      </Allowed>
+      <Link className="button" href={`/dags/new?pipeline=${encodeURIComponent(name)}`}>
+        Edit
+      </Link>
+      <Allowed to="operate">
+        <PauseButton pipeline={name} />
+      </Allowed>
+      <Allowed to="submit" thing={thing}>
+        <button type="button" className="danger" onClick={() => setAsked("delete")}>
+          Delete…
+        </button>
+      </Allowed>
+      {asked === "run" && <RunForm latest={saved} last={history.parameters} onClose={() => setAsked(null)} />}
+      {asked === "delete" && (
+        <Confirm title={`Delete ${name}`} verb="Delete" onClose={() => setAsked(null)} act={() => client.change("DELETE", `/api/v1${pipelinePath(name)}`)} onDone={() => go("/pipelines")}>
+          All its versions are forgotten. Runs that were made of it go on.
+        </Confirm>
+      )}
+    </div>
+  );
+}
+
+function Schedules({ pipeline }: { readonly pipeline: string }) {
+  const all = useWorld(useFollowed("schedules=true"), (world) => world.schedules);
+  const own = [...all.values()].filter(({ schedule }) => schedule.pipeline === pipeline);
+  return (
+    <Panel title="Schedules" actions={<Link href={`/schedules/new?pipeline=${encodeURIComponent(pipeline)}`}>new schedule</Link>}>
+      {own.length === 0 ? <Empty>No schedule starts it.</Empty> : <ScheduleTable schedules={own} />}
+    </Panel>
+  );
+}

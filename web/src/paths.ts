@@ -1,0 +1,18 @@
+// Where the page of a thing is.
+
+export function pipelinePath(name: string): string {
+  return `/pipelines/${encodeURIComponent(name)}`;
+}
+
+export function schedulePath(name: string): string {
+  return `/schedules/${encodeURIComponent(name)}`;
+}
+
+/** With `job`, the run opens at that job. */
+export function runPath(run: string, job?: string): string {
+  return job === undefined ? `/runs/${run}` : `/runs/${run}?job=${encodeURIComponent(job)}`;
+}
+
+export function workerPath(name: string): string {
+  return `/cluster?worker=${encodeURIComponent(name)}`;
+}

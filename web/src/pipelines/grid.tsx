@@ -1,0 +1,95 @@
+// A pipeline's jobs × its last runs, under bars of how long each run took: is a failure new, is it getting slower?
+
+import type { CSSProperties } from "react";
+import { Link } from "wouter";
+import type { PastRun, PipelineHistory } from "../api/activity";
+import { runPath } from "../paths";
+import { RelativeTime } from "../ui/relative-time";
+import { moveFocus } from "../ui/roving";
+import { classOf, signOf } from "../ui/states";
+import { dateTime, duration } from "../ui/time";
+
+function told({ state, took_ms }: Pick<PastRun, "state" | "took_ms">, run: PastRun): string {
+  return `${state.toLowerCase()}${took_ms > 0 ? ` in ${duration(took_ms)}` : ""}, run of ${dateTime(run.created_ms)}`;
+}
+
+const longest = (runs: readonly PastRun[]) => Math.max(1, ...runs.map((run) => run.took_ms));
+
+function Bar({ run, topMs }: { readonly run: PastRun; readonly topMs: number }) {
+  return (
+    <Link href={runPath(run.id)} tabIndex={-1} className={`duration-bar ${classOf(run.state)}`} title={told(run, run)}>
+      <span className="visually-hidden">{told(run, run)}</span>
+      <i style={{ height: `${(100 * run.took_ms) / topMs}%` }} />
+    </Link>
+  );
+}
+
+/** The bars alone, for a row of a list. */
+export function Trend({ runs }: { readonly runs: readonly PastRun[] }) {
+  return (
+    <span className="trend">
+      {runs.map((run) => (
+        <Bar key={run.id} run={run} topMs={longest(runs)} />
+      ))}
+    </span>
+  );
+}
+
+export function Grid({ history: { runs, jobs, usual_ms } }: { readonly history: PipelineHistory }) {
+  const topMs = Math.max(usual_ms, longest(runs));
+  return (
+    <div className="run-grid" role="group" aria-label="Jobs in the last runs; arrow keys move" tabIndex={0} onKeyDown={moveFocus}>
+      <table style={{ "--usual": `${(100 * usual_ms) / topMs}%` } as CSSProperties}>
+        <thead>
+          <tr data-row>
+            <th scope="col">
+              <small>longest {duration(topMs)}</small>
+              {usual_ms > 0 && <small>┄ usually {duration(usual_ms)}</small>}
+            </th>
+            {runs.map((run, at) => (
+              <th key={run.id} scope="col">
+                <small className="version">{run.version > 0 && run.version !== runs[at - 1]?.version && `v${run.version}`}</small>
+                <Bar run={run} topMs={topMs} />
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {jobs.map((job) => (
+            <tr key={job.id} data-row>
+              <th scope="row">
+                <div>
+                  <span title={job.id}>{job.id}</span> {job.usual_ms > 0 && <small title="What it usually takes">{duration(job.usual_ms)}</small>}
+                </div>
+              </th>
+              {runs.map((run, at) => {
+                const past = job.runs[at];
+                return (
+                  <td key={run.id}>
+                    {past && (
+                      <Link href={runPath(run.id, job.id)} tabIndex={-1} className={classOf(past.state)} title={`${job.id} ${told(past, run)}`}>
+                        <span aria-hidden="true">{signOf(past.state)}</span>
+                      </Link>
+                    )}
+                  </td>
+                );
+              })}
+            </tr>
+          ))}
+        </tbody>
+        <tfoot>
+          <tr>
+            <td />
+            <td colSpan={runs.length}>
+              {runs.length > 5 && (
+                <small>
+                  <RelativeTime ms={runs[0]?.created_ms ?? 0} /> <RelativeTime ms={runs.at(-1)?.created_ms ?? 0} />
+                </small>
+              )}
+            </td>
+          </tr>
+        </tfoot>
+      </table>
+    </div>
+  );
+}
