@@ -27,7 +27,7 @@ CONNECTIONS_MAX: Final = 49_152  # per master: two for each worker (orders, file
 HTTP_CONNECTIONS_MAX: Final = 1024  # per master: of pages, programs and proxies
 HTTP_BODY_S: Final = 300.0  # until a body is there; one of 16 MiB needs 56 KB/s
 DESCRIPTORS_RESERVED: Final = 96  # never taken by connections: the log, blobs, peers
-CHUNK_BYTES: Final = 256 * KIB  # one piece of a blob or a log on the wire
+CHUNK_BYTES: Final = 512 * KIB  # one piece of a blob or a log on the wire: two to a window
 
 # --- declarations --------------------------------------------------------------------------
 JOBS_PER_RUN_MAX: Final = 200_000
@@ -382,7 +382,10 @@ ARTIFACTS_TOLD_BYTES_MAX: Final = (
     2 * MIB
 )  # names of files that `foreach` instances left, for one attempt
 ARTIFACT_PATTERNS_MAX: Final = 64  # of one job, each way
-ARTIFACT_FILES_MAX: Final = 100_000  # of one job; more belong in an archive
+ARTIFACT_FILES_MAX: Final = 250_000  # of one job, with folders; each takes a kilobyte of a worker
+FILES_AT_ONCE: Final = 2000  # small ones written at a stretch: a cancel waits a tenth of a second
+PACK_SPAN_BYTES: Final = 8 * MIB  # of such files, in the memory of a client
+LARGE_FILE_BYTES: Final = 64 * MIB  # removing a larger one takes too long for an event loop
 ARTIFACT_KEYS_MAX: Final = 100_000  # a runaway loop over fresh keys meets an answer
 ARTIFACT_KEY_BYTES_MAX: Final = 512
 BLOB_LEASE_MS: Final = (
@@ -396,6 +399,7 @@ LOG_TAIL_PACK_BYTES: Final = 512 * KIB  # enough for a pack to pay: thousands of
 LOG_TAIL_ENTRY_BYTES: Final = 160  # what a log costs in the tail besides its text
 LOG_PACK_ATTEMPTS_MAX: Final = 4096  # whose logs are one blob: keeps the command far below an entry
 BLOB_BLOCK_BYTES: Final = 1 * MIB  # read, checked and sent at a time
+BLOB_UNSYNCED_BYTES: Final = 16 * MIB  # of an upload: a sync of the log may have to wait for them
 PARTIALS_MAX: Final = 256  # uploads that were cut off and may go on, per master
 PARTIALS_IDLE_BYTES_MAX: Final = 16 * 1024 * MIB  # of those nobody sends to; the oldest go first
 PARTIAL_AGE_S: Final = 3600.0  # since its last byte; then whoever comes begins anew

@@ -216,6 +216,7 @@ async def log(trial: Trial, share: float) -> None:
         await _until(lambda: not any(trial.folder.glob("worker-1/logs/*/*.unsent")))
     await trial.sh("rm worker-1/logs/*/*.log")
     assert await trial.timed("  titan logs | cksum", f"{read} | cksum") == sent
+    assert not await trial.timed("  titan logs --grep, no match", f"{read} --grep ERROR")
 
 
 TRIALS: Final = {"artifact": artifact, "files": files, "log": log}

@@ -107,8 +107,7 @@ def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
     written = ask.run(masters, work)
     if not written:
         raise NotFound(f"no artifact {name!r}", hint="`titan artifacts list` shows what there is")
-    for path in written:
-        output.print_data(f"{path}\n")
+    output.print_data("".join(f"{path}\n" for path in written))
 
 
 @artifacts.command()

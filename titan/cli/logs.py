@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -123,17 +125,29 @@ async def _print_last_words(client: ReadingClient, job: JobView) -> None:
 async def _print_all(client: ReadingClient, run: str, only: dict[str, Any]) -> None:
     """Lines of all jobs of a run; outputs that nobody has any more are passed over."""
 
-    async def read(job: JobView) -> bytes:
-        try:
-            return b"".join([piece async for piece in client.log_bytes(job.id, run, **only)])
-        except NotFound:
-            return b""
+    async def begin(job: JobView) -> tuple[bytes, AsyncIterator[bytes]]:
+        lines = _whole_lines(client.log_bytes(job.id, run, **only))
+        return await anext(lines, b""), lines
 
     jobs = [job for job in await client.list_jobs(run) if job.attempts]
     for at in range(0, len(jobs), _READ_AT_ONCE):
         part = jobs[at : at + _READ_AT_ONCE]
-        for job, written in zip(part, await asyncio.gather(*map(read, part)), strict=True):
-            _print_lines(job.id, written)
+        for job, (first, rest) in zip(part, await asyncio.gather(*map(begin, part)), strict=True):
+            _print_lines(job.id, first)
+            async for more in rest:
+                _print_lines(job.id, more)
+
+
+async def _whole_lines(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """A log in pieces that end where lines do, so that only its longest line has to fit into memory."""
+    begun: list[bytes] = []
+    with contextlib.suppress(NotFound):
+        async for piece in pieces:
+            if cut := piece.rfind(b"\n") + 1:
+                yield b"".join([*begun, piece[:cut]])
+                begun = []
+            begun.append(piece[cut:])
+    yield b"".join(begun)
 
 
 def _print_lines(job: str, written: bytes) -> None:

@@ -21,8 +21,9 @@ from titan.api.files import (
 )
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest, RunId, is_digest
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import LIST_PAGE_MAX, PACK_SPAN_BYTES
 from titan.sdk.blobs import BlobsApi
+from titan.sdk.packed_files import PackedFile, spans_of
 from titan.sdk.views import ViewsApi
 from titan.spec.bundle import bundle_project
 from titan.spec.file_names import readable, to_name, to_text
@@ -173,7 +174,7 @@ class ArtifactsApi(BlobsApi, ViewsApi):
             return None
         found = hits[0]
         path = _target(save_path, Path(to_name(found.path)).name)
-        await self._get_output(found, path)
+        await self._get_outputs({path: found})
         return path
 
     # --- checkpoints ----------------------------------------------------------------------------
@@ -252,17 +253,29 @@ class ArtifactsApi(BlobsApi, ViewsApi):
             for file in files
             if wanted == "**" or matches(wanted, file.path)
         }
-        written = list(places)
-        for at in range(0, len(written), _FETCHED_AT_ONCE):
-            part = written[at : at + _FETCHED_AT_ONCE]
-            await asyncio.gather(*(self._get_output(places[path], path) for path in part))
-        return written
+        await self._get_outputs(places)
+        return list(places)
 
-    async def _get_output(self, file: JobFile, path: Path) -> None:
-        if file.pack and not file.size:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.touch()
-        elif file.pack:
+    async def _get_outputs(self, places: dict[Path, JobFile]) -> None:
+        small: list[PackedFile] = []
+        alone: list[Path] = []
+        for path, file in places.items():
+            if file.pack and file.size <= PACK_SPAN_BYTES:
+                small.append(PackedFile(Digest(file.pack), file.offset, file.size, file.mode, path))
+            else:
+                alone.append(path)
+        for span in spans_of(small):
+            length = span.end - span.start
+            data = await self._bytes(span.pack, offset=span.start, length=length) if length else b""
+            if len(data) != length:
+                raise Conflict(f"blob {span.pack[:12]}… is too short", reason="digest_mismatch")
+            await asyncio.to_thread(span.write, data)
+        for at in range(0, len(alone), _FETCHED_AT_ONCE):
+            part = alone[at : at + _FETCHED_AT_ONCE]
+            await asyncio.gather(*(self._get_alone(places[path], path) for path in part))
+
+    async def _get_alone(self, file: JobFile, path: Path) -> None:
+        if file.pack:
             await self._get(
                 Digest(file.pack), path, offset=file.offset, length=file.size, mode=file.mode
             )

@@ -17,7 +17,7 @@ from titan.limits import UPLOAD_BYTES_PER_S_MIN
 from titan.sdk.jobs.packing import digest_of
 from titan.sdk.transport.session import ClientCore
 from titan.spec.bundle import Bundle
-from titan.wire.blob_transfer import upload
+from titan.wire.blob_transfer import HashedFile, upload
 from titan.wire.connection import Connection
 from titan.wire.messages import GetBlob, Message
 
@@ -74,13 +74,13 @@ class BlobsApi(ClientCore):
         )  # short: names may be as long as a name can be
         part = Path(name)
         try:
-            with os.fdopen(handle, "wb") as file:
+            with os.fdopen(handle, "w+b") as file:
                 for _ in range(_DAMAGED_MAX):
-                    await self._download(digest, file, offset=offset, length=length)
-                    if length or await asyncio.to_thread(digest_of, part) == digest:
+                    hashed = HashedFile(file)
+                    await self._download(digest, hashed.write, offset=offset, length=length)
+                    if length or hashed.digest == digest:
                         break
                     file.truncate(0)
-                    file.seek(0)
                 else:
                     raise Unavailable(f"blob {digest[:12]}… arrives damaged")
             part.chmod(mode & 0o777)
@@ -88,7 +88,9 @@ class BlobsApi(ClientCore):
         finally:
             part.unlink(missing_ok=True)
 
-    async def _download(self, digest: Digest, file: IO[bytes], *, offset: int, length: int) -> None:
+    async def _download(
+        self, digest: Digest, write: Callable[[bytes], None], *, offset: int, length: int
+    ) -> None:
         got = 0
 
         def request() -> Message:
@@ -97,11 +99,16 @@ class BlobsApi(ClientCore):
 
         async for piece in self._transport.stream(request):
             if isinstance(piece, bytes):
-                await asyncio.to_thread(file.write, piece)
+                await asyncio.to_thread(write, piece)
                 got += len(piece)
                 if got == length:
                     break
-        file.flush()
+
+    async def _bytes(self, digest: Digest, *, offset: int = 0, length: int = 0) -> bytes:
+        """A blob, or a piece of one, that fits into memory."""
+        pieces: list[bytes] = []
+        await self._download(digest, pieces.append, offset=offset, length=length)
+        return b"".join(pieces)
 
     async def _fetched(self, digest: Digest) -> bytes:
         """A whole blob that may be large, checked; on its way it is a file."""
@@ -113,14 +120,7 @@ class BlobsApi(ClientCore):
     async def _load(self, digest: Digest) -> bytes:
         """A whole small blob, checked."""
         for _ in range(_DAMAGED_MAX):
-            got = b""
-
-            def request(at: int = 0) -> Message:
-                return GetBlob(digest=digest, offset=at)
-
-            async for piece in self._transport.stream(request):
-                if isinstance(piece, bytes):
-                    got += piece
+            got = await self._bytes(digest)
             if hashlib.sha256(got).hexdigest() == digest:
                 return got
         raise Conflict(f"blob {digest[:12]}… arrives damaged", reason="digest_mismatch")

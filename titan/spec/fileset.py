@@ -7,6 +7,7 @@ Everything blocks and is for a thread, but for `store`.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import os
 import shutil
@@ -26,6 +27,7 @@ from titan.spec.manifest import FileEntry, Manifest, encode_listing, is_listable
 from titan.spec.problems import did_you_mean
 
 _NAMES_MAX: Final = 1000  # looked at for the one that was meant
+_READ_BYTES: Final = 64 * 1024
 Store = Callable[[Digest, Path], Awaitable[None]]
 
 
@@ -210,28 +212,36 @@ async def _store_packed(
 ) -> Manifest:
     """Many files: their bytes one after the other in one blob, their entries in another."""
     pack, listing = scratch / "pack", scratch / "listing"
-    placed: list[FileEntry] = []
-    offsets: dict[Digest, int] = {}  # what is there twice, as by a link, is sent once
-    with pack.open("wb") as out:
-        for one, entry in zip(found, entries, strict=True):
-            offset = offsets.setdefault(entry.digest, out.tell())
-            if not entry.is_folder and offset == out.tell():
-                with one.source.open("rb") as source:
-                    shutil.copyfileobj(source, out)
-            placed.append(FileEntry(entry.path, entry.digest, entry.size, entry.mode, offset))
-    listing.write_bytes(encode_listing(placed))
+    await asyncio.to_thread(_write_pack, found, entries, pack=pack, listing=listing)
     digests = []
     for path in (listing, pack):
-        digest = Digest(sha256_of(path))
+        digest = Digest(await asyncio.to_thread(sha256_of, path))
         digests.append(digest)
         await put(digest, path)
-        path.unlink(missing_ok=True)
+        await asyncio.to_thread(path.unlink, missing_ok=True)
     return Manifest(
         listing=digests[0],
         pack=digests[1],
         count=sum(not entry.is_folder for entry in entries),
         size=sum(entry.size for entry in entries),
     )
+
+
+def _write_pack(
+    found: Sequence[Found], entries: list[FileEntry], *, pack: Path, listing: Path
+) -> None:
+    placed: list[FileEntry] = []
+    offsets: dict[Digest, int] = {}  # what is there twice, as by a link, is sent once
+    with pack.open("wb") as out:
+        for one, entry in zip(found, entries, strict=True):
+            if entry.digest not in offsets:
+                offsets[entry.digest] = out.tell()
+                if not entry.is_folder:
+                    with one.source.open("rb", buffering=0) as source:
+                        shutil.copyfileobj(source, out)
+            offset = offsets[entry.digest]
+            placed.append(FileEntry(entry.path, entry.digest, entry.size, entry.mode, offset))
+    listing.write_bytes(encode_listing(placed))
 
 
 # --- a folder as it is ----------------------------------------------------------------------------
@@ -285,5 +295,10 @@ def all_found(look: Look) -> list[Found]:
 
 def sha256_of(path: Path) -> str:
     """The SHA-256 of a file."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+    sha = (
+        hashlib.sha256()
+    )  # `file_digest` clears a buffer first, in which time a small file is read
+    with path.open("rb", buffering=0) as file:
+        while piece := file.read(_READ_BYTES):
+            sha.update(piece)
+    return sha.hexdigest()

@@ -1,11 +1,14 @@
 """One try at sending a blob to a master: only what it lacks, from where it has it.
 
-Shared by clients and workers. Repeating after a failure, at this master or another one, is the caller's.
+Shared by clients and workers, as is the file of a download. Repeating after a failure, at this master or
+another one, is the caller's.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import io
 from typing import IO
 
 from titan.errors import Conflict, ConnectionLost, ProtocolError, TimedOut, Unavailable
@@ -69,3 +72,26 @@ async def _send(
     finally:
         channel.cancel()
     return sent
+
+
+class HashedFile:
+    """A file that a download appends to, with the SHA-256 of it: a large one is not read a second time.
+    Everything blocks."""
+
+    def __init__(self, file: io.BufferedRandom) -> None:
+        """It goes on behind what `file` has."""
+        self._file = file
+        file.seek(0)
+        self._sha = hashlib.file_digest(file, "sha256")
+        self.size = file.tell()
+
+    def write(self, piece: bytes) -> None:
+        """Append."""
+        self._file.write(piece)
+        self._sha.update(piece)
+        self.size += len(piece)
+
+    @property
+    def digest(self) -> str:
+        """Of all that is in the file."""
+        return self._sha.hexdigest()

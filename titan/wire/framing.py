@@ -76,14 +76,16 @@ class FrameDecoder:
         """Add what arrived; give the frames that are now whole. Raises `ProtocolError` for a lie."""
         if not self._buffer:
             frames, at = self._frames_in(data)
-            self._buffer += data[at:]
+            if at < len(data):
+                self._buffer += memoryview(data)[at:]
             return frames
         self._buffer += data
-        frames, at = self._frames_in(self._buffer)
+        with memoryview(self._buffer) as view:  # a slice of the buffer would be one more copy
+            frames, at = self._frames_in(view)
         del self._buffer[:at]
         return frames
 
-    def _frames_in(self, buffer: bytes | bytearray) -> tuple[list[Frame], int]:
+    def _frames_in(self, buffer: bytes | memoryview) -> tuple[list[Frame], int]:
         """The whole frames that the bytes begin with, and where they end."""
         frames: list[Frame] = []
         at = 0

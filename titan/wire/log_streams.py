@@ -27,6 +27,8 @@ class Splitter:
     def feed(self, piece: bytes) -> list[tuple[str, bytes]]:
         """The parts that are certain by now."""
         text = self._held + piece
+        if _HEAD[0] not in text:  # looking for one byte is ten times as fast
+            return [(self._stream, text)] if text else []
         cut = _held_from(text)
         text, self._held = text[:cut], text[cut:]
         told: list[tuple[str, bytes]] = []

@@ -21,6 +21,7 @@ from titan.exec.files.single_flight import SingleFlight
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest, is_digest
 from titan.spec.fileset import sha256_of
+from titan.wire.in_threads import remove_file
 
 _PART: Final = ".part"
 _Looks = tuple[int, int, int]  # inode, size, time of the last change
@@ -116,7 +117,7 @@ class FileCache:
     def _drop(self, digest: Digest) -> None:
         self._kept.drop(digest)
         self._seen.pop(digest, None)
-        self._kept.path(digest).unlink(missing_ok=True)
+        remove_file(self._kept.path(digest))
 
     def _load(self) -> None:
         for path in sorted(self._kept.root.iterdir(), key=lambda one: one.lstat().st_atime):

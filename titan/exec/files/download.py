@@ -11,7 +11,8 @@ from typing import Final, Protocol
 from titan.errors import NotFound, Unavailable
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest
-from titan.spec.fileset import sha256_of
+from titan.wire.blob_transfer import HashedFile
+from titan.wire.in_threads import remove_file
 
 log = logging.getLogger(__name__)
 
@@ -34,28 +35,29 @@ async def download(
 ) -> None:
     """Complete `part`. Raises `CannotStart` when it cannot be had at all, `Unavailable` when not now."""
     for _ in range(WRONG_MAX):
-        await _complete(source, digest, part, what=what, bytes_max=bytes_max)
-        if await asyncio.to_thread(sha256_of, part) == digest:
+        with part.open("a+b") as opened:
+            file = await asyncio.to_thread(HashedFile, opened)
+            await _complete(source, digest, file, what=what, bytes_max=bytes_max)
+        if file.digest == digest:
             return
         log.warning("%s %s arrived damaged; fetching it again", what, digest)
-        part.unlink()
+        remove_file(part)
     raise CannotStart(f"{what} {digest} arrives damaged: its SHA-256 is wrong")
 
 
 async def _complete(
-    source: BlobSource, digest: Digest, part: Path, *, what: str, bytes_max: int
+    source: BlobSource, digest: Digest, file: HashedFile, *, what: str, bytes_max: int
 ) -> None:
     fruitless = 0
     while fruitless < FRUITLESS_MAX:
         await source.wait_ready()
-        before = part.stat().st_size if part.exists() else 0
+        before = file.size
         try:
-            await _append(source, digest, part, offset=before, what=what, bytes_max=bytes_max)
+            await _append(source, digest, file, what=what, bytes_max=bytes_max)
         except NotFound:
             raise CannotStart(f"the cluster does not hold {what} {digest}") from None
         except Unavailable as error:
-            grown = part.exists() and part.stat().st_size > before
-            fruitless = 0 if grown else fruitless + 1
+            fruitless = 0 if file.size > before else fruitless + 1
             log.info("%s %s interrupted: %s", what, digest, error)
             await asyncio.sleep(0.01 * fruitless)
             continue
@@ -64,12 +66,9 @@ async def _complete(
 
 
 async def _append(
-    source: BlobSource, digest: Digest, part: Path, *, offset: int, what: str, bytes_max: int
+    source: BlobSource, digest: Digest, file: HashedFile, *, what: str, bytes_max: int
 ) -> None:
-    size_bytes = offset
-    with part.open("ab", buffering=0) as file:
-        async for piece in source.fetch(digest, offset=offset):
-            size_bytes += len(piece)
-            if bytes_max and size_bytes > bytes_max:
-                raise CannotStart(f"{what} {digest} is larger than {bytes_max} bytes")
-            await asyncio.to_thread(file.write, piece)
+    async for piece in source.fetch(digest, offset=file.size):
+        if bytes_max and file.size + len(piece) > bytes_max:
+            raise CannotStart(f"{what} {digest} is larger than {bytes_max} bytes")
+        await asyncio.to_thread(file.write, piece)

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from titan.exec.files.cache import FileCache
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest, JobId
-from titan.limits import BLOB_BLOCK_BYTES
+from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LARGE_FILE_BYTES
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
 from titan.spec.manifest import FileEntry, Manifest, decode_listing
+from titan.wire.in_threads import undisturbed
+
+_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC  # follows no link
 
 
 class Placed(NamedTuple):
@@ -35,11 +37,19 @@ async def choose(
     texts: Sequence[str], manifests: Mapping[JobId, Manifest], *, cache: FileCache
 ) -> list[Placed]:
     """What the inputs mean. Raises `CannotStart` for one that means nothing."""
-    chosen: dict[str, Placed] = {}
-    sources: dict[str, str] = {}  # target → the job that it comes from
     listed = {
         str(job): await entries_of(manifest, cache=cache) for job, manifest in manifests.items()
     }
+    return await asyncio.to_thread(_choose, texts, manifests, listed)
+
+
+def _choose(
+    texts: Sequence[str],
+    manifests: Mapping[JobId, Manifest],
+    listed: Mapping[str, Sequence[FileEntry]],
+) -> list[Placed]:
+    chosen: dict[str, Placed] = {}
+    sources: dict[str, str] = {}  # target → the job that it comes from
     for text in texts:
         wanted = read_input(text)
         names = _leaving(wanted.job, manifests)
@@ -125,7 +135,7 @@ async def entries_of(manifest: Manifest, *, cache: FileCache) -> tuple[FileEntry
         return manifest.files
     async with cache.use(manifest.listing) as path:
         try:
-            return decode_listing(await asyncio.to_thread(path.read_bytes))
+            return await asyncio.to_thread(lambda: decode_listing(path.read_bytes()))
         except ValueError as error:
             raise CannotStart(str(error)) from None
 
@@ -133,23 +143,30 @@ async def entries_of(manifest: Manifest, *, cache: FileCache) -> tuple[FileEntry
 async def place(chosen: Sequence[Placed], folder: Path, *, cache: FileCache) -> None:
     """Copy everything into the folder, which nothing leaves. Folders get their modes last."""
     folders = [one for one in chosen if one.entry.is_folder]
-    for one in folders:
-        await asyncio.to_thread(_make_folder, folder, one.name)
-    for one in chosen:
-        if one.entry.is_folder:
-            continue
-        if not one.entry.size:
-            await asyncio.to_thread(_copy, None, folder, one)
-            continue
-        async with cache.use(one.blob) as blob:
-            copying = asyncio.ensure_future(asyncio.to_thread(_copy, blob, folder, one))
-            try:
-                await asyncio.shield(copying)
-            except asyncio.CancelledError:
-                await asyncio.wait({copying})  # the folder is removed next: let the thread leave it
-                raise
-    for one in reversed(folders):
-        (folder / one.name).chmod(one.entry.mode | 0o700)
+    # Undisturbed: after a cancellation the folder is removed, which no thread may be in then.
+    await undisturbed(_make_folders, folder, folders)
+    for batch in _batches(chosen):
+        if any(one.entry.size for one in batch):
+            async with cache.use(batch[0].blob) as blob:
+                await undisturbed(_copy_all, blob, folder, batch)
+        else:
+            await undisturbed(_copy_all, Path(os.devnull), folder, batch)
+    await undisturbed(_set_modes, folder, folders)
+
+
+def _batches(chosen: Iterable[Placed]) -> Iterator[list[Placed]]:
+    """The files, as many of one blob at a time as are copied in a moment."""
+    batch: list[Placed] = []
+    size = 0
+    for one in (each for each in chosen if not each.entry.is_folder):
+        is_full = len(batch) >= FILES_AT_ONCE or size >= LARGE_FILE_BYTES
+        if batch and (is_full or one.blob != batch[0].blob):
+            yield batch
+            batch, size = [], 0
+        batch.append(one)
+        size += one.entry.size
+    if batch:
+        yield batch
 
 
 async def place_all(manifest: Manifest, folder: Path, *, cache: FileCache) -> None:
@@ -157,6 +174,16 @@ async def place_all(manifest: Manifest, folder: Path, *, cache: FileCache) -> No
     entries = await entries_of(manifest, cache=cache)
     everything = [Placed(one, one.path, manifest.pack or one.digest) for one in entries]
     await place(everything, folder, cache=cache)
+
+
+def _make_folders(root: Path, folders: Sequence[Placed]) -> None:
+    for one in folders:
+        _make_folder(root, one.name)
+
+
+def _set_modes(root: Path, folders: Sequence[Placed]) -> None:
+    for one in reversed(folders):
+        (root / one.name).chmod(one.entry.mode | 0o700)
 
 
 def _make_folder(root: Path, name: str) -> None:
@@ -171,31 +198,37 @@ def _refuse_links(root: Path, path: Path) -> None:
         raise CannotStart(f"{path.relative_to(root)} leads out of the job's folder")
 
 
-def _copy(blob: Path | None, root: Path, one: Placed) -> None:
-    target = root / one.name
-    _refuse_links(root, target.parent)
-    target.parent.mkdir(parents=True, exist_ok=True)
+def _copy_all(blob: Path, root: Path, files: Sequence[Placed]) -> None:
+    made = None
+    with blob.open("rb", buffering=0) as source:
+        for one in files:
+            if (folder := one.name.rpartition("/")[0]) != made:
+                _make_folder(root, folder)
+                made = folder
+            target = _create(root, one)
+            try:
+                _copy(source.fileno(), target, one)
+                os.fchmod(target, one.entry.mode | 0o600)
+            finally:
+                os.close(target)
+
+
+def _create(root: Path, one: Placed) -> int:
+    """A new file, open. It replaces what the bundle brought."""
+    try:
+        return os.open(f"{root}/{one.name}", _NEW, 0o600)
+    except FileExistsError:
+        target = root / one.name
     if target.is_dir() and not target.is_symlink():
         raise CannotStart(f"{one.target!r} is a file, and the project has a folder of that name")
-    with contextlib.suppress(FileNotFoundError):
-        target.unlink()  # it replaces what the bundle brought
-    fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    try:
-        if blob is not None:
-            _copy_range(blob, fd, offset=one.entry.offset, size=one.entry.size)
-        os.fchmod(fd, one.entry.mode | 0o600)
-    finally:
-        os.close(fd)
+    target.unlink()
+    return os.open(target, _NEW, 0o600)
 
 
-def _copy_range(blob: Path, target: int, *, offset: int, size: int) -> None:
-    source = os.open(blob, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        at, end = offset, offset + size
-        while at < end:
-            sent = os.sendfile(target, source, at, min(end - at, 64 * BLOB_BLOCK_BYTES))
-            if not sent:
-                raise CannotStart(f"the blob {blob.name} is shorter than its manifest says")
-            at += sent
-    finally:
-        os.close(source)
+def _copy(source: int, target: int, one: Placed) -> None:
+    at, end = one.entry.offset, one.entry.offset + one.entry.size
+    while at < end:
+        sent = os.sendfile(target, source, at, min(end - at, 64 * BLOB_BLOCK_BYTES))
+        if not sent:
+            raise CannotStart(f"the blob {one.blob} is shorter than its manifest says")
+        at += sent

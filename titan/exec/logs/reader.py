@@ -104,6 +104,7 @@ async def _copy(
         if piece:
             offset += len(piece)
             await _send(sink, excerpt.feed(piece))
+            await asyncio.sleep(0)  # a search that finds nothing never waits for its reader
         elif may_grow:
             await asyncio.sleep(_POLL_S)
         else:

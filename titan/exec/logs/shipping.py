@@ -25,6 +25,7 @@ from titan.limits import (
     LOGS_UNSHIPPED_MAX,
 )
 from titan.spec.fileset import sha256_of
+from titan.wire.in_threads import remove_file
 from titan.wire.log_pack import PackWriter
 
 log = logging.getLogger(__name__)
@@ -124,7 +125,7 @@ class LogShipper:
             return
         digest = Digest(await asyncio.to_thread(sha256_of, pack))
         await self._links.upload(digest, pack)
-        pack.unlink(missing_ok=True)
+        remove_file(pack)
         await self._links.write(
             KeepLogs(
                 digest=digest,

@@ -27,6 +27,7 @@ from titan.limits import (
     LOG_SILENT_KNOWN_MAX,
     LOGS_KEPT,
 )
+from titan.wire.in_threads import remove_file
 from titan.wire.log_text import Sample, read_samples
 from titan.wire.log_times import inline_index, packed, times_from
 
@@ -299,7 +300,7 @@ class LogStore:
             self._ended_bytes -= size_bytes
             path = Path(name)
             for each in (path, _index(path), path.with_suffix(".unsent")):
-                each.unlink(missing_ok=True)
+                remove_file(each)
             with contextlib.suppress(OSError):  # another attempt of the run still has its log there
                 path.parent.rmdir()
                 self._folders.pop(RunId(path.parent.name), None)

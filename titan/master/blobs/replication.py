@@ -14,11 +14,11 @@ from typing import Final
 from titan.errors import ConnectionLost, ProtocolError, TitanError, Unavailable
 from titan.ids import Digest
 from titan.limits import BLOB_STALL_S, CHUNK_BYTES
-from titan.master.blobs.in_threads import undisturbed
 from titan.master.blobs.uploads import Growth
 from titan.master.membership.peers import Peers
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
+from titan.wire.in_threads import undisturbed
 from titan.wire.messages import BlobAt, BlobOffset, PutBlob
 
 COPIES_MIN: Final = 2  # masters that hold a blob before its upload is acknowledged

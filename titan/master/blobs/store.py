@@ -20,7 +20,7 @@ from typing import Final
 from titan.errors import DiskFull, NotFound, UserError
 from titan.ids import Digest, is_digest
 from titan.limits import BLOB_BLOCK_BYTES, CHUNK_BYTES, DISK_RESERVE_BYTES, QUARANTINE_FILES_MAX
-from titan.master.blobs.in_threads import undisturbed
+from titan.wire.in_threads import undisturbed
 
 log = logging.getLogger(__name__)
 

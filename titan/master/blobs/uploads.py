@@ -21,12 +21,13 @@ from titan.ids import Digest, is_digest
 from titan.limits import (
     BLOB_BLOCK_BYTES,
     BLOB_STALL_S,
+    BLOB_UNSYNCED_BYTES,
     PARTIAL_AGE_S,
     PARTIALS_IDLE_BYTES_MAX,
     PARTIALS_MAX,
 )
-from titan.master.blobs.in_threads import undisturbed
 from titan.master.blobs.store import BlobStore, BlockChecksums
+from titan.wire.in_threads import undisturbed
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +71,7 @@ class Uploads:
     def __init__(self, store: BlobStore) -> None:
         self._store = store
         self._locks: dict[Digest, tuple[asyncio.Lock, int]] = {}  # with how many want it
+        self._cut_off: dict[Digest, _Part] = {}  # with their sums, the oldest first
         self.received_bytes = 0  # since the process began
         store.partials.mkdir(exist_ok=True)
 
@@ -112,13 +114,22 @@ class Uploads:
             await asyncio.to_thread(self._make_room)
             part = _Part(self.path(digest), offset)
             try:
-                await undisturbed(part.open)
+                await undisturbed(part.open, self._cut_off.pop(digest, None))
                 if growth is not None:
                     growth.begin(part.path, part.size)
+                self._remember(digest, part)
                 await self._copy(part, pieces, size=size, growth=growth)
+                self._cut_off.pop(digest, None)
                 await self._finish(part, digest, size=size)
             finally:
                 part.close()
+
+    def _remember(self, digest: Digest, part: _Part) -> None:
+        """Whoever goes on behind it need not read it all again, as the slowest master does with every
+        blob: its copy is cut off once enough others have theirs."""
+        self._cut_off[digest] = part
+        if len(self._cut_off) > PARTIALS_MAX:
+            del self._cut_off[next(iter(self._cut_off))]
 
     async def _copy(
         self, part: _Part, pieces: AsyncIterator[bytes], *, size: int, growth: Growth | None
@@ -193,16 +204,22 @@ class _Part:
         self.size = offset
         self.summing = BlockChecksums()
         self._fd = -1
+        self._synced = offset
+        self._left_ns = 0  # the time of the file when it was closed
 
-    def open(self) -> None:
-        """Cut off what is beyond, and sum up what is there. Blocks."""
+    def open(self, before: _Part | None) -> None:
+        """Cut off what is beyond, and sum up what is there unless it is as `before` left it. Blocks."""
         self._fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
-        there = os.fstat(self._fd).st_size
+        seen = os.fstat(self._fd)
+        there = seen.st_size
         if there < self.size:
             raise Conflict(
                 f"{there} bytes of this blob are here, not {self.size}", reason=OFFSET_MISMATCH
             )
         os.ftruncate(self._fd, self.size)
+        if before is not None and (before.size, before._left_ns) == (self.size, seen.st_ctime_ns):
+            self.summing = before.summing
+            return
         for at in range(0, self.size, BLOB_BLOCK_BYTES):
             length = min(BLOB_BLOCK_BYTES, self.size - at)
             self.summing.update(os.pread(self._fd, length, at))
@@ -214,6 +231,9 @@ class _Part:
             raise OSError(f"{self.path} took {written} of {len(piece)} bytes")
         self.summing.update(piece)
         self.size += written
+        if self.size - self._synced >= BLOB_UNSYNCED_BYTES:
+            os.fdatasync(self._fd)
+            self._synced = self.size
 
     def sync(self) -> None:
         """Make it durable. Blocks."""
@@ -222,5 +242,6 @@ class _Part:
     def close(self) -> None:
         """Stop using it. No thread uses it now."""
         if self._fd >= 0:
+            self._left_ns = os.fstat(self._fd).st_ctime_ns
             os.close(self._fd)
             self._fd = -1

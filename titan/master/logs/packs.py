@@ -69,6 +69,7 @@ class KeptLogs:
             async with aclosing(self._read(*found, message)) as pieces:
                 async for piece in pieces:
                     await _send(channel, excerpt.feed(piece))
+                    await asyncio.sleep(0)  # one block may unpack to a gigabyte that is not sent
         await _send(channel, excerpt.close())
         return LogEnd(attempt=attempt, size=excerpt.size)
 

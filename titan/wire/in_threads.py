@@ -1,10 +1,15 @@
-"""Work for a thread that uses what its caller owns."""
+"""Work on files that an event loop leaves to a thread."""
 
 from __future__ import annotations
 
 import asyncio
+import os
+import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar
+
+from titan.limits import LARGE_FILE_BYTES
 
 T = TypeVar("T")
 
@@ -26,3 +31,19 @@ async def undisturbed(work: Callable[..., T], *arguments: Any) -> T:
         running.exception()  # whoever asked has gone
         raise asyncio.CancelledError
     return running.result()
+
+
+def remove_file(path: Path) -> None:
+    """Remove a file, if it is there. Its name is gone at once; a thread gives back the blocks of a large
+    one, which takes seconds for some gigabytes and happens when its last descriptor is closed."""
+    try:
+        held = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return
+    try:
+        path.unlink(missing_ok=True)
+    finally:
+        if os.fstat(held).st_size < LARGE_FILE_BYTES:
+            os.close(held)
+        else:
+            threading.Thread(target=os.close, args=(held,), name="titan-remove").start()
