@@ -374,7 +374,7 @@ STREAMS_PER_MASTER_MAX: Final = 1000  # live pages and followers
 FEED_ENTRIES_KEPT: Final = (
     8192  # applied entries whose changes a reconnecting page may still ask for
 )
-FEED_IDS_KEPT: Final = 262_144  # the same bound in names of what changed: tens of megabytes
+FEED_BYTES_KEPT: Final = 4 * MIB  # the same bound in memory: 40,000 events
 # --- files ---------------------------------------------------------------------------------
 MANIFEST_FILES_MAX: Final = 256  # listed in the state; a larger set has its listing in a blob
 MANIFEST_BYTES_MAX: Final = 32 * KIB  # of the same: far below an entry, with what travels beside it

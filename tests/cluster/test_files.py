@@ -6,6 +6,8 @@ import asyncio
 import hashlib
 import os
 import signal
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -181,3 +183,42 @@ async def test_a_checkpoint_outlives_a_killed_worker_and_a_stopped_one(
     assert await asyncio.to_thread(second.wait, deadline), "it leaves once its job has left"
     history = (await cluster.jobs(run.id))["train"].history
     assert await run.logs("train") == f"attempt {len(history)} found 2\n"
+
+
+async def test_thousands_of_files_and_a_log_of_many_pieces_arrive_whole(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    make = (
+        "mkdir -p d/0 d/1 && for n in $(seq 2500); do echo $((n % 2000)) > d/$((n % 2))/$n; done && "
+        "touch d/empty && chmod 751 d/empty && seq 1300000 > d/large && seq 200000 && printf end"
+    )
+    count = "find d -type f | wc -l && cat d/1/2499 && tail -n 1 d/large"
+    jobs = [
+        TitanJob("make", command=make, artifacts={"out": ["d"]}),
+        TitanJob("count", command=count, parents=["make"], artifacts={"in": ["make:d"]}),
+    ]
+    run = await cluster.client.submit_dag("many", jobs)
+    assert await run.wait(60) == "COMPLETED"
+
+    here = tmp_path / "got" / "d"
+    here.mkdir(parents=True)
+    (here / "empty").write_text("of an earlier run")
+    assert len(await cluster.client.download_artifacts(run, "make", to=here.parent)) == 2502
+    assert all((here / f"{n % 2}/{n}").read_text() == f"{n % 2000}\n" for n in range(1, 2501))
+    assert (here / "large").read_text().split() == [str(n) for n in range(1, 1_300_001)]
+    assert ((here / "empty").read_text(), (here / "empty").stat().st_mode & 0o777) == ("", 0o751)
+
+    command = [
+        sys.executable,
+        "-m",
+        "titan",
+        "logs",
+        run.id,
+        "--masters",
+        cluster.masters[0].address,
+    ]
+    printed = await asyncio.to_thread(subprocess.check_output, command, text=True)
+    assert printed.splitlines() == [
+        *(f"make: {line}" for line in (*range(1, 200_001), "end")),
+        *(f"count: {line}" for line in (2502, 499, 1_300_000)),
+    ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterator
@@ -12,7 +13,7 @@ import pytest
 from titan.exec.logs.reader import serve_log
 from titan.exec.logs.store import LogStore
 from titan.ids import AttemptId, JobId, RunId
-from titan.limits import LOG_FOLDERS_KNOWN_MAX
+from titan.limits import LOG_FOLDERS_KNOWN_MAX, LOG_READ_BYTES
 from titan.wire.messages import LogEnd, ReadLog
 
 RUN = RunId("r-1")
@@ -112,3 +113,16 @@ def test_folders_of_runs_that_printed_nothing_do_not_pile_up(
         ended(store, n)
     assert len(list(tmp_path.iterdir())) <= LOG_FOLDERS_KNOWN_MAX + 2
     assert busy.exists()
+
+
+async def test_a_search_that_finds_nothing_in_a_long_log_lets_the_worker_go_on(
+    store: LogStore,
+) -> None:
+    begun(store, 1).write_bytes(b"123456789\n" * LOG_READ_BYTES)
+    request = ReadLog(run=RUN, job=JobId("j1"), grep="nowhere")
+    search, turns = asyncio.create_task(serve_log(request, Nowhere(), logs=store)), 0
+    while not search.done():
+        turns += 1
+        await asyncio.sleep(0)
+    assert (await search).size == 0
+    assert turns >= 10

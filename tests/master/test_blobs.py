@@ -92,6 +92,22 @@ async def test_an_upload_goes_on_where_it_was_cut_off_also_after_a_restart(tmp_p
     assert await read_all(store) == DATA
 
 
+async def test_an_upload_is_synced_as_it_grows_and_not_read_again_when_it_goes_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, synced = BlobStore(tmp_path / "blobs"), []
+    uploads = Uploads(store)
+    with monkeypatch.context() as patch:
+        patch.setattr(uploads_module, "BLOB_UNSYNCED_BYTES", 500_000)
+        patch.setattr(os, "fdatasync", lambda fd: synced.append(os.fstat(fd).st_size))
+        patch.delattr(os, "pread")
+        with pytest.raises(ConnectionLost):
+            await uploads.receive(DIGEST, len(DATA), cut(DATA[:1_500_000]))
+        await uploads.receive(DIGEST, len(DATA), pieces(DATA[1_500_000:]), offset=1_500_000)
+    assert synced == [500_000, 1_000_000, 1_500_000, 2_000_000]
+    assert await read_all(store) == DATA
+
+
 async def test_a_second_sender_waits_for_the_first_and_has_nothing_to_send(tmp_path: Path) -> None:
     uploads = Uploads(BlobStore(tmp_path / "blobs"))
 

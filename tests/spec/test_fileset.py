@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 
@@ -130,3 +131,16 @@ def test_a_file_that_was_given_its_old_time_back_has_changed(tmp_path: Path) -> 
         file.write_text("new")
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert look_at(tmp_path) != look
+
+
+async def test_a_large_set_is_packed_beside_the_loop(tmp_path: Path) -> None:
+    for number in range(MANIFEST_FILES_MAX + 1):
+        put(tmp_path, f"many/{number}")
+    found, happened = find(tmp_path, ["many"]), []
+
+    async def upload(_digest: Digest, path: Path) -> None:
+        happened.append(path.name)
+
+    asyncio.get_running_loop().call_soon(happened.append, "heartbeat")
+    await store(found, hashed(found), put=upload, scratch=tmp_path)
+    assert happened == ["heartbeat", "listing", "pack"]

@@ -20,6 +20,7 @@ from titan.fsm.kernel.events import (
     AttemptRevoked,
     JobChanged,
     JobsChanged,
+    JobsReady,
     KeyChanged,
     LoanChanged,
     NotesChanged,
@@ -41,7 +42,7 @@ from titan.fsm.kernel.events import (
 )
 from titan.fsm.namespaces.events import heard_in
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import FEED_ENTRIES_KEPT, FEED_IDS_KEPT, STREAMS_PER_MASTER_MAX
+from titan.limits import FEED_BYTES_KEPT, FEED_ENTRIES_KEPT, STREAMS_PER_MASTER_MAX
 from titan.master.state.replica import Replica
 
 # A kind, then names: run RUN, job RUN JOB, worker WORKER, key KEY, schedule NAME, trigger NAME; or fact.
@@ -49,6 +50,9 @@ Id = tuple[str, ...]
 FACT: Final[Id] = ("fact",)  # something happened
 INDEX: Final[Id] = ("index",)  # something that is on no stream: whoever shows it asks again
 EVERYTHING: Final[Id] = ("everything",)  # a snapshot replaced the state
+_OF_MANY: Final = (JobsChanged, JobsReady)
+_EVENT_BYTES: Final = 100
+_NAME_BYTES: Final = 16
 
 
 class Interest(NamedTuple):
@@ -119,7 +123,7 @@ class Feed:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._kept: deque[tuple[int, int, Sequence[AnyEvent]]] = deque()
-        self._ids_kept = 0
+        self._bytes_kept = 0
         self._oldest = replica.state.index  # changes after this index are kept
         self._followers: dict[Follower, None] = {}
         self._is_closed = False
@@ -173,10 +177,10 @@ class Feed:
         if self._replica.state.namespaces:
             self._has_namespaces = True
         self._kept.append((index, self._replica.state.now_ms, events))
-        self._ids_kept += _weight(events)
-        while len(self._kept) > FEED_ENTRIES_KEPT or self._ids_kept > FEED_IDS_KEPT:
+        self._bytes_kept += _weight(events)
+        while len(self._kept) > FEED_ENTRIES_KEPT or self._bytes_kept > FEED_BYTES_KEPT:
             at, _, dropped = self._kept.popleft()
-            self._ids_kept -= _weight(dropped)
+            self._bytes_kept -= _weight(dropped)
             self._oldest = at
         changes: dict[str, list[Id]] = {}
         for follower in self._followers:
@@ -197,13 +201,15 @@ class Feed:
 
     def _start_anew(self, index: int) -> None:
         self._kept.clear()
-        self._ids_kept, self._oldest = 0, index
+        self._bytes_kept, self._oldest = 0, index
         for follower in self._followers:
             follower.touch([EVERYTHING])
 
 
 def _weight(events: Sequence[AnyEvent]) -> int:
-    return sum(len(one.jobs) if isinstance(one, JobsChanged) else 1 for one in events)
+    """About the bytes that they keep alive; the names in them are the state's own."""
+    names = sum([len(one.jobs) for one in events if isinstance(one, _OF_MANY)])
+    return _EVENT_BYTES * len(events) + _NAME_BYTES * names
 
 
 def changes_of(events: Iterable[AnyEvent]) -> Iterator[Id]:
