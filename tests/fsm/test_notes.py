@@ -47,4 +47,4 @@ def test_the_night_before_a_replay_is_no_part_of_what_a_run_took(machine: Machin
     ended_ms = read(machine.state, GetRun(run=run)).ended_ms
     machine.now_ms += 8 * 3_600_000
     machine.do(RetryJob(run=run, job=JobId("a")))
-    assert machine.run(run).idle_ms == machine.now_ms - ended_ms
+    assert machine.run_view(run).idle_ms == machine.now_ms - ended_ms

@@ -95,6 +95,7 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     created_ms: int
     ended_ms: int
     jobs: dict[str, int]  # state → how many, no zeroes
+    idle_ms: int = 0  # between its ends and the replays after them: no part of what it took
     took_ms: int = 0  # once it is over; without the time in which it lay ended before a replay
     agent_run_id: str = ""
     owner: str = ""

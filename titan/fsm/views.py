@@ -111,6 +111,7 @@ def run_view(state: State, run: Run) -> RunView:
         over=run.ended_ms != 0,
         created_ms=run.created_ms,
         ended_ms=run.ended_ms,
+        idle_ms=run.idle_ms,
         took_ms=took_ms(run),
         # In the order of the states: that of the counts tells how this master came to them.
         jobs={state.value: run.counts[state] for state in JobState if state in run.counts},
