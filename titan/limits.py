@@ -144,6 +144,7 @@ REHEARSALS_MAX: Final = 12  # changes tried for one `why`
 REHEARSED_MAX: Final = (
     6_000  # jobs ahead and workers, of all tries: the leader waits 50 ms meanwhile
 )
+WHY_JOBS_MAX: Final = 100_000  # of the queue, compared for one answer: the leader waits 20 ms
 WHY_WORKERS_MAX: Final = 50  # named in one answer, the closest first
 QUEUES_TOLD_MAX: Final = (
     16  # requirements named in one answer, the deepest first: each asks every worker
@@ -326,6 +327,7 @@ UPLOAD_BYTES_PER_S_MIN: Final = 256 * KIB  # a slower upload is given up and beg
 STAGE_JOBS_MAX: Final = 800  # sent by the SDK in one part: the leader answers others in between
 
 # --- planning ------------------------------------------------------------------------------
+FREED_AT_ONCE: Final = 20_000  # jobs of the queue of a leadership that is over: a few milliseconds
 INTAKE_PER_PLAN_MAX: Final = 1000  # jobs looked at by one `plan`: a few milliseconds
 PREFILL_COVER_US: Final = 50_000  # work a worker holds beyond its slots: several round trips
 DEEP_PREFILL_COVER_US: Final = 200_000  # the same for very short jobs of a run that is alone

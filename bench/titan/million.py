@@ -21,7 +21,7 @@ import contextlib
 import multiprocessing
 import os
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ProcessPoolExecutor
 from typing import Final
 
@@ -128,7 +128,7 @@ async def _failures(
         await cluster.caught_up(timeout_s=PATIENCE_S)
 
 
-async def measure(*, jobs: int, runs: int, workers: int) -> None:
+async def measure(*, jobs: int, runs: int, workers: int, cancel: bool) -> None:
     async with (
         bench_cluster(workers=0) as cluster,
         AsyncClient(cluster.addresses, deadline_s=PATIENCE_S) as client,
@@ -147,12 +147,28 @@ async def measure(*, jobs: int, runs: int, workers: int) -> None:
             await _in_order(client, workers=workers, jobs=jobs)
         async with phases.phase("idle"):
             await asyncio.sleep(IDLE_S)
+        async with phases.phase("runs, workers, why"):
+            await client.list_runs()
+            await client.list_workers()
+            await client.why(f"j{jobs // runs - 1}")
         async with phases.phase("snapshot"):
             await cluster.take_snapshot()
         await _failures(phases, cluster, client, workers=workers, jobs=jobs)
+        await _end(phases, client, submitted.result(), release=None if cancel else release)
+
+
+async def _end(
+    phases: Phases, client: AsyncClient, runs: list[str], *, release: Callable[[], None] | None
+) -> None:
+    if release is None:
+        async with phases.phase("all cancelled"):
+            for run in reversed(runs):
+                await client.cancel(run)
+                assert await client.wait(run, timeout=PATIENCE_S) == "CANCELLED"
+    else:
         async with phases.phase("all jobs run"):
             release()
-            for run in submitted.result():
+            for run in runs:
                 assert await client.wait(run, timeout=PATIENCE_S) == "COMPLETED"
 
 
@@ -163,10 +179,13 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=1_000_000, help="of all runs together")
     parser.add_argument("--runs", type=int, default=10)
     parser.add_argument("--workers", type=int, default=1000)
+    parser.add_argument("--cancel", action="store_true", help="the jobs, instead of running them")
     asked = parser.parse_args()
     if asked.runs < 1 or asked.jobs < 1 or asked.jobs % asked.runs:
         parser.error("--jobs must be a multiple of --runs")
-    uvloop.run(measure(jobs=asked.jobs, runs=asked.runs, workers=asked.workers))
+    uvloop.run(
+        measure(jobs=asked.jobs, runs=asked.runs, workers=asked.workers, cancel=asked.cancel)
+    )
 
 
 if __name__ == "__main__":

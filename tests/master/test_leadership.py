@@ -141,6 +141,25 @@ async def test_its_own_assignments_reach_the_worker() -> None:
     await end(task)
 
 
+async def test_the_queue_of_a_leadership_that_is_over_is_freed_without_the_collector(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("titan.limits.FREED_AT_ONCE", 2)
+    log = Log()
+    leadership, task = await begin(log, epoch=1)
+    jobs = tuple(JobSpec(id=JobId(f"j{n}"), argv=(b"true",)) for n in range(5))
+    log.commit(1, SubmitRun(run=RUN, name="n", jobs=jobs))
+    assert leadership.planner is not None
+    queue = leadership.planner.queue
+    await end(task)
+    freeing, lengths = asyncio.create_task(leadership.free_queue()), [len(queue)]
+    while not freeing.done():
+        await asyncio.sleep(0)
+        lengths.append(len(queue))
+    assert lengths == [5, 3, 1, 0]
+    assert [lane.line.length for lane in queue.lanes.values()] == [0]
+
+
 async def test_a_result_is_proposed_together_with_what_it_makes_possible() -> None:
     log = Log()
     leadership, task = await begin(log, epoch=1)

@@ -52,6 +52,17 @@ def test_a_gate_says_which_one_waits_for_a_person(world: World) -> None:
     assert "'g' (WAITING)" in below.text
 
 
+def test_of_a_very_long_queue_only_a_part_is_compared_and_the_answer_says_so(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = world.submit(*[job(f"j{n}") for n in range(9)])
+    assert ask(world, run, "j8").ahead == 8
+    monkeypatch.setattr("titan.limits.WHY_JOBS_MAX", 3)
+    answer = ask(world, run, "j8")
+    assert (answer.ahead, answer.change.proven) == (3, False)
+    assert answer.text.endswith("9 jobs are ready, too many to compare: more of them may go first")
+
+
 def test_a_delay(world: World) -> None:
     run = world.submit(job("j", delay_ms=500))
     world.now_ms += 100

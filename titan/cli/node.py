@@ -41,6 +41,9 @@ from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
               help="Its key.")  # fmt: skip
 @click.option("--hold-version", is_flag=True,
               help="Keep the cluster at the version it has: older masters can come back.")  # fmt: skip
+@click.option("--rtt-budget-ms", type=click.IntRange(1, 5000), metavar="MS", envvar="TITAN_RTT_BUDGET_MS",
+              help="A leader that is silent for 10 to 20 times as long is replaced. The same on "
+                   "each master.  [default: $TITAN_RTT_BUDGET_MS, or 15]")  # fmt: skip
 @log_options()
 @lifeline_option()
 def node(
@@ -61,6 +64,7 @@ def node(
     http_cert: Path | None,
     http_key: Path | None,
     hold_version: bool,
+    rtt_budget_ms: int | None,
     log: LogOutput,
     die_with_parent: int,
 ) -> None:
@@ -79,7 +83,7 @@ def node(
         is_supervised=bool(die_with_parent), own_files=given(tls_cert, tls_key, tls_ca),
         pages_files=tuple(filter(None, (http_cert, http_key))),
         public_url=public_url, trusted_proxies=trusted_proxies,
-        holds_version=hold_version,
+        holds_version=hold_version, rtt_budget_ms=rtt_budget_ms or 0,
     )  # fmt: skip
     config.check()
     log.set_up()

@@ -63,6 +63,22 @@ def why(
     standings: Mapping[str, Standing] | None = None,
 ) -> Why:
     """Why the job is not running now. `standings`: what the autoscaler says of each pool."""
+    answer = _why(state, planner, run, job, now_ms=now_ms, standings=standings)
+    if not planner.queue.is_long or planner.queue.find(job.seq) is None:
+        return answer
+    more = f"{len(planner.queue):,} jobs are ready, too many to compare: more of them may go first"
+    return msgspec.structs.replace(answer, text=f"{answer.text}; {more}")
+
+
+def _why(
+    state: State,
+    planner: Planner,
+    run: Run,
+    job: Job,
+    *,
+    now_ms: int,
+    standings: Mapping[str, Standing] | None,
+) -> Why:
     found = _without_workers(state, planner, run, job, now_ms=now_ms)
     sharing = Sharing(state, planner, run, job, now_ms=now_ms)
     if (found is None or found.code in ("delay", "retry")) and (limited := sharing.limited()):

@@ -9,12 +9,13 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple
+
+import msgspec
 
 from titan.ids import JobId, RunId
 
 
-class ReadyJob(NamedTuple):
+class ReadyJob(msgspec.Struct, frozen=True, order=True, gc=False):
     """A ready job. Compares by who goes first: `seq` differs between any two jobs."""
 
     urgency: int  # the priority, negated

@@ -10,8 +10,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
+from titan import limits
 from titan.fsm.state.model import Demand
 from titan.fsm.state.sharing import WindowId
 from titan.ids import WorkerId
@@ -194,9 +198,25 @@ class ReadyQueue:
         return lane.standing() < self._where[head.seq][1].standing()
 
     def jobs_in(self, lanes: Iterable[Lane]) -> Iterator[ReadyJob]:
-        """In no order. Looks at the whole queue."""
+        """In no order. Of a queue that `is_long`, only among those that have waited longest."""
         wanted = dict.fromkeys(lanes)
-        return (entry for entry, lane in self._where.values() if lane in wanted)
+        oldest = islice(self._where.values(), limits.WHY_JOBS_MAX)
+        return (entry for entry, lane in oldest if lane in wanted)
+
+    @property
+    def is_long(self) -> bool:
+        """Whether a leader that looked at every job would be silent for too long."""
+        return len(self._where) > limits.WHY_JOBS_MAX
+
+    def shed(self) -> bool:
+        """Free some jobs of a queue that is never used again; whether more are left."""
+        empty = PriorityLine()
+        for _ in range(min(len(self._where), limits.FREED_AT_ONCE)):
+            _, (_, lane) = self._where.popitem()
+            lane.line = empty
+        if not self._where:
+            self._where.clear()  # its table too
+        return bool(self._where)
 
     def lane_of(self, entry: ReadyJob) -> Lane:
         """Where a queued job stands."""
@@ -272,7 +292,7 @@ class ReadyQueue:
 
     def _move(self, entry: ReadyJob, lane: Lane) -> None:
         """It joins before it leaves, so that its account never stops waiting."""
-        copy = ReadyJob(*entry)  # the line may still hold the entry itself, as a stale one
+        copy = replace(entry)  # the line may still hold the entry itself, as a stale one
         lane.line.add(copy)
         lane.size += 1
         assert self.turns is not None

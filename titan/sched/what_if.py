@@ -8,6 +8,7 @@ planner is never touched, so the answer costs time in proportion to workers and 
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 
 from titan.fsm.state.model import State, Worker
 from titan.ids import WorkerId
@@ -36,7 +37,7 @@ class WhatIf:
         ahead = Outlook(state, planner, now_ms=now_ms).ahead_of(self._entry, rivals)
         self.ahead_count = len(ahead)
         size = self.ahead_count + len(planner.fleet.loads) + 1
-        self.tries_left = min(REHEARSALS_MAX, REHEARSED_MAX // size)
+        self.tries_left = 0 if queue.is_long else min(REHEARSALS_MAX, REHEARSED_MAX // size)
         self.ahead: list[
             tuple[ReadyJob, LaneKey]
         ] = []  # most urgent first, if anything can be tried
@@ -55,7 +56,7 @@ class WhatIf:
         now_ms = self._now_ms + wait_ms
         entry = self._entry
         if change.priority:
-            entry = entry._replace(urgency=-change.priority)
+            entry = replace(entry, urgency=-change.priority)
         elif self._planner.queue.turns is not None:  # later jobs may have their turn first
             twin.plan(now_ms=now_ms, limit=len(self.ahead))
         demand, prefers, port, _ = self._key

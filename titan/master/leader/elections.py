@@ -76,7 +76,7 @@ class CurrentLeadership:
                 await self._changed.wait()
 
     async def _leadership(self, status: RaftStatus) -> None:
-        self.current = Leadership(
+        leadership = self.current = Leadership(
             self._replica,
             self._proposer,
             epoch=status.term,
@@ -98,6 +98,7 @@ class CurrentLeadership:
             reigning.cancel()
             await asyncio.wait([reigning])
             self._proposer.close_epoch()
+        await leadership.free_queue()
         if not reigning.cancelled() and (error := reigning.exception()) is not None:
             if not isinstance(error, TitanError):
                 raise error  # a bug: the process stops rather than lead half alive

@@ -151,6 +151,13 @@ class Leadership:
         self.sessions.close()
         log.info("leadership of epoch %d ends", self.epoch)
 
+    async def free_queue(self) -> None:
+        """After the end. A planner refers to itself, so only a full collection would find its queue, and
+        free all of it in one stretch."""
+        planner, self.planner = self.planner, None
+        while planner is not None and planner.queue.shed():
+            await asyncio.sleep(0)
+
     # --- proposing ----------------------------------------------------------------------------
 
     def submit(self, command: Command) -> Answer:
