@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+import titan.api.namespaces
 import titan.consensus.segment
 import titan.consensus.snapshots
 import titan.exec.app
@@ -212,6 +213,11 @@ def crowded_locks() -> None:
     titan.fsm.coordination.locks._grant = grant
 
 
+def shared_names() -> None:
+    """Keys that are written to the default namespace, wherever they were meant."""
+    titan.api.namespaces.NAMES["kv.put"] = ()
+
+
 def crowded_keys() -> None:
     """Runs that start while they wait for their concurrency keys."""
     titan.fsm.sharing.claims.is_queued = lambda _state, _run: False
@@ -269,6 +275,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         unfenced_writes,
         crowded_locks,
         crowded_keys,
+        shared_names,
         repeated_tokens,
         partial_commits,
         unfenced_commits,

@@ -56,6 +56,8 @@ class Secrecy:
     def judge(self) -> Iterator[str]:
         """What is wrong at the end."""
         for execution in self._world.executions.all:
+            if execution.run in self._world.workload.tenants.runs:
+                continue
             submission = self._world.workload.submissions[execution.run]  # type: ignore[index]
             jobs = {**submission.jobs, **submission.added}
             wants = execution.job in jobs and bool(jobs[execution.job].secrets)

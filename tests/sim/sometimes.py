@@ -31,7 +31,7 @@ HAPPENED: Final = (
     "key customer reached", "key printer reached", "key db reached", "rate reached", "quota reached",
     "commit applied", "commit refused", "late commit refused",
     "secret set", "secrets rotated", "job with a secret", "message told", "message told again",
-    "event told", "event told again", "key heard",
+    "event told", "event told again", "key heard", "job in a namespace",
 )  # fmt: skip  # what is rarer is counted, and reported, but comes in some hundreds of seeds only by luck
 
 

@@ -64,6 +64,7 @@ def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
         ("results-once", "I7"),
         ("masters-differ", "I8"),
         ("unfenced-writes", "I4"),
+        ("shared-names", "I12"),
         ("crowded-locks", "I4"),
         ("repeated-tokens", "I4"),
         ("partial-commits", "I3"),

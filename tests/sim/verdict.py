@@ -18,6 +18,7 @@ from tests.sim.children import Execution
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.invariants import validate
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import Job, Run, State
 
 if TYPE_CHECKING:
@@ -140,8 +141,9 @@ def judge(world: World) -> None:
     commits = world.tasks.judge(state)
     workload = world.workload
     clients = (
+        *workload.tenants.judge(state),
         *workload.secrecy.judge(),
-        *workload.messages.judge(state),
+        *workload.messages.judge(seen_from(state, "default")),
         *workload.happenings.judge(state),
     )
     for text in (*_lost(world, state), *commits, *_work(world, state), *leftovers(world), *clients):

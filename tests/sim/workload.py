@@ -18,6 +18,7 @@ from tests.sim.locking import Locking
 from tests.sim.messages import Messages
 from tests.sim.secrecy import Secrecy
 from tests.sim.sharing import Sharing
+from tests.sim.tenants import Tenants
 from titan.api.notes import AddNote
 from titan.api.runs import AddJobs, CancelJob, CancelRun, GetRun, RetryJob, RunView, SubmitRun
 from titan.errors import Conflict, NotFound, TitanError
@@ -63,6 +64,7 @@ class Workload:
         self.finished_ok = self.finished_unknown = 0
         self._seen: dict[str, str | None] = {}
         self.locking = Locking(self, rng)
+        self.tenants = Tenants(world)
         self.secrecy = Secrecy(world)
         self.sharing = Sharing(world)
         self.messages = Messages(world)
@@ -98,6 +100,7 @@ class Workload:
 
     async def _do_something(self, name: str, client: AsyncClient) -> None:
         await self.sharing.tend(client)
+        await self.tenants.tend(name)
         if self.messages.is_next():
             await self.messages.tend(name, client)
         if self.happenings.is_next():

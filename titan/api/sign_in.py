@@ -77,6 +77,7 @@ class Me(msgspec.Struct, frozen=True):
     rights: tuple[str, ...] = ()
     may: tuple[tuple[str, ...], ...] = ()  # narrowed to these: one of each has to fit
     namespace: str = DEFAULT_NAMESPACE  # where `role` and `rights` hold
+    operates_cluster: bool = False  # may order workers, pools and teams
 
 
 def me(
@@ -88,7 +89,18 @@ def me(
     is_safe: bool,
     may: tuple[tuple[str, ...], ...],
     namespace: str,
+    operates_cluster: bool,
 ) -> Me:
     """With the smallest role that has all these rights."""
     held = frozenset(rights)
-    return Me(name, role_of(held), groups, is_safe, how, tuple(sorted(held)), may, namespace)
+    return Me(
+        name,
+        role_of(held),
+        groups,
+        is_safe,
+        how,
+        tuple(sorted(held)),
+        may,
+        namespace,
+        operates_cluster,
+    )

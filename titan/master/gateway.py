@@ -497,9 +497,7 @@ class ClientHandler(Refusing):
                     msgspec.structs.replace(message, who=by)
                 )
             case WhoAmI():
-                return _you_are(
-                    self._principal.within(message.namespace or self._principal.namespace)
-                )
+                return _you_are(self._principal, message.namespace)
             case ExplainJob():
                 return self._gateway.explain(message, forwarded=self._forwarded)
             case AskFleet():
@@ -580,11 +578,12 @@ def need_sign_ins(sign_ins: SignIns | None) -> SignIns:
     return sign_ins
 
 
-def _you_are(who: Principal) -> YouAre:
+def _you_are(who: Principal, namespace: str) -> YouAre:
     return YouAre(
         name=who.name,
         how=who.how,
-        rights=tuple(sorted(who.rights)),
+        rights=tuple(sorted(who.within(namespace or who.namespace).rights)),
+        operates_cluster=OPERATE in who.rights,
         groups=who.groups,
         is_safe=who is not EVERYBODY,
         may=who.narrowed,

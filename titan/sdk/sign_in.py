@@ -26,6 +26,7 @@ class SignInApi(ClientCore):
             is_safe=found.is_safe,
             may=found.may,
             namespace=self.namespace,
+            operates_cluster=found.operates_cluster,
         )
 
     async def sign_in(self) -> SignInView:

@@ -10,6 +10,7 @@ import { Home } from "./pages/home";
 import { useDecisions } from "./state/decisions";
 import { useLive } from "./state/live";
 import { useWorld } from "./state/store";
+import { NamespaceChooser } from "./ui/namespace-chooser";
 import { Person, SignIn } from "./ui/sign-in";
 import { useFrameTitle } from "./ui/title";
 
@@ -158,6 +159,7 @@ function StatusBar(): ReactNode {
   const served = client.masters.base.replace(/^https?:\/\//, "");
   return (
     <section className="status" aria-label="Connection and search">
+      <NamespaceChooser />
       <span role="status" className={isLive ? "live" : "live is-lost"}>
         {isLive ? "live" : "reconnecting…"} <code>{served}</code>
       </span>

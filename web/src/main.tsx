@@ -1,6 +1,7 @@
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { Router } from "wouter";
+import { inNamespace } from "./api/namespace";
 import { ROOT } from "./api/root";
 import { App } from "./app";
 import { fetchRest } from "./pages";
@@ -19,7 +20,7 @@ const root = document.getElementById("root");
 if (root === null) throw new Error("index.html has no #root");
 createRoot(root).render(
   <StrictMode>
-    <Router base={ROOT}>
+    <Router base={ROOT} hrefs={(href) => inNamespace(href)} aroundNav={(go, to, how) => go(inNamespace(to), how)}>
       <LiveProvider>
         <DecisionsProvider>
           <App />

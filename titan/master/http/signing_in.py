@@ -19,7 +19,7 @@ from titan.errors import NotFound, NotSignedIn
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.identities import COOKIE, DEVICE, DEVICE_S, SESSION, SESSION_MS, SignIn
-from titan.security.permissions import Principal
+from titan.security.permissions import OPERATE, Principal
 from titan.security.tokens import ACCESS, Token
 
 SESSIONS_SINCE: Final = 4  # the version of the cluster whose masters all know sessions
@@ -116,6 +116,7 @@ def _me(api: Api, who: Principal) -> Me:
         how=who.how,
         rights=who.within(api.namespace).rights,
         namespace=api.namespace,
+        operates_cluster=OPERATE in who.rights,
         groups=who.groups,
         is_safe=api.identities.is_safe,
         may=who.narrowed,

@@ -61,3 +61,4 @@ class YouAre(Message, frozen=True, kw_only=True, tag="sign_in.you"):
     groups: tuple[str, ...]
     is_safe: bool
     may: tuple[tuple[str, ...], ...] = ()
+    operates_cluster: bool = False

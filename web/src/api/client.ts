@@ -1,6 +1,7 @@
 // Requests to the HTTP API. A read is repeated at the next master when one does not answer; a write too, with
 // the same Idempotency-Key, so that it takes effect once.
 
+import { inNamespace } from "./namespace";
 import { Masters } from "./masters";
 import { drawn } from "./random";
 import { noteStatus, proofFor } from "./session";
@@ -66,7 +67,7 @@ export class Client {
       try {
         const init: RequestInit = { method, headers: { ...headers, ...proofFor(base) }, signal: AbortSignal.timeout(TRY_TIMEOUT_MS) };
         if (body !== undefined) init.body = JSON.stringify(body);
-        const response = await fetch(base + path, init);
+        const response = await fetch(inNamespace(base + path), init);
         if (response.ok) return response;
         noteStatus(response.status);
         const error = await refusal(response);

@@ -1,5 +1,6 @@
 // Following a job's output: bytes as they come, from the offset that is already here, at whichever master answers.
 
+import { inNamespace } from "./namespace";
 import { ApiError, isPassing, refusal, type Client } from "./client";
 
 const PAUSE_MS = 400;
@@ -26,7 +27,7 @@ export async function followLog(
   while (!signal.aborted) {
     const base = client.masters.base;
     try {
-      const response = await fetch(`${base}${logPath(source)}&offset=${offset}&follow=true`, { signal });
+      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true`), { signal });
       if (!response.ok) throw await refusal(response);
       if (response.body !== null) {
         const reader = response.body.getReader();

@@ -1,8 +1,9 @@
 // What whoever sits here may do: the same rules by which a master refuses, so that nothing is offered in vain.
 
+import { DEFAULT, NAMESPACE } from "./namespace";
 import type { Me } from "./session";
 
-export type Right = "submit" | "operate" | "admin";
+export type Right = "submit" | "operate" | "operate cluster" | "admin";
 
 /** What a right is used on: a pipeline or run by name and labels, or a key. Labels that are not known fit. */
 export interface Thing {
@@ -11,11 +12,15 @@ export interface Thing {
   readonly labels?: Readonly<Record<string, string>> | undefined;
 }
 
-const ROLES: Readonly<Record<Right, string>> = { submit: "submitter", operate: "operator", admin: "admin" };
+const ROLES: Readonly<Record<Exclude<Right, "operate cluster">, string>> = { submit: "submitter", operate: "operator", admin: "admin" };
 
 /** Why it would be refused; "" when it would not, or while nobody knows yet. */
 export function whyNot(who: Me | null, right: Right, thing?: Thing): string {
   if (who === null || !who.is_safe) return "";
+  if (right === "operate cluster") {
+    if (NAMESPACE === DEFAULT) return whyNot(who, "operate");
+    return who.operates_cluster === true ? "" : "this is for the role operator in the namespace default";
+  }
   if (!who.rights.includes(right)) return `${who.name} is a ${who.role}: this is for the role ${ROLES[right]}`;
   if (thing === undefined || who.may.every((scopes) => scopes.some((scope) => covers(scope, thing)))) return "";
   return `${who.name} may do this to ${who.may.flat().join(", ")} only`;
@@ -24,7 +29,7 @@ export function whyNot(who: Me | null, right: Right, thing?: Thing): string {
 /** `submit:etl-*,team=data` or `keys:etl/*`, as `titan/spec/scopes.py` reads them. */
 function covers(scope: string, thing: Thing): boolean {
   const colon = scope.indexOf(":");
-  if (scope.slice(0, colon) !== thing.kind) return false;
+  if (![thing.kind, `${NAMESPACE}/${thing.kind}`].includes(scope.slice(0, colon))) return false;
   const rest = scope.slice(colon + 1);
   if (thing.kind === "keys") return fits(thing.name, rest);
   return rest.split(",").every((part) => {

@@ -2,6 +2,7 @@
 // that no script can read, for the address that the page came from. To go on at another master's, where a browser does
 // not send it, the page holds a pass: the same session for a few minutes, renewed while the page is open.
 
+import { inNamespace } from "./namespace";
 import { refusal } from "./client";
 import { ROOT } from "./root";
 
@@ -11,6 +12,7 @@ export interface Me {
   readonly is_safe: boolean;
   readonly how: string;
   readonly rights: readonly string[];
+  readonly operates_cluster?: boolean; // `role` and `rights` are those in the namespace
   readonly may: readonly (readonly string[])[]; // narrowed to these; one of each has to fit
 }
 
@@ -110,7 +112,7 @@ async function asked(base: string, method: string, more = "", body?: Proof): Pro
   const headers = { ...proofFor(base), ...(method === "GET" ? {} : { "X-Titan-Request": "1" }) };
   const init: RequestInit = { method, headers };
   if (body !== undefined) init.body = JSON.stringify(body);
-  const response = await fetch(base + PATH + more, init);
+  const response = await fetch(inNamespace(base + PATH + more), init);
   if (response.status === 401 && body === undefined) noteStatus(401); // a wrong password is no end of a session
   if (!response.ok) throw await refusal(response);
   return response;

@@ -1,6 +1,7 @@
 // The live stream: server-sent events read with fetch, so that the page can move to another master and send the
 // index it has seen. Views replace each other by id; a repeat does no harm and a gap is answered by `reset`.
 
+import { inNamespace } from "./namespace";
 import type { Client } from "./client";
 import { isSignedOut, noteStatus, proofFor } from "./session";
 
@@ -58,7 +59,7 @@ export class Stream {
     const headers: Record<string, string> = { ...proofFor(base), ...(this.last === null ? {} : { "Last-Event-ID": this.last }) };
     let timer = setTimeout(() => abort.abort(), SILENCE_MS);
     try {
-      const response = await fetch(`${base}/api/v1/stream?${this.query}`, { headers, signal: abort.signal });
+      const response = await fetch(inNamespace(`${base}/api/v1/stream?${this.query}`), { headers, signal: abort.signal });
       noteStatus(response.status);
       if (!response.ok || response.body === null) throw new Error(`stream: ${response.status}`);
       this.onState(true);

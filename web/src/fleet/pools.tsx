@@ -37,7 +37,7 @@ export function Pools() {
               ))}
             </p>
             {pool.last_error !== "" && <p className="problem">{pool.last_error}</p>}
-            <Allowed to="operate">
+            <Allowed to="operate cluster">
               <button
                 type="button"
                 disabled={act.isBusy || pool.state !== "active"}

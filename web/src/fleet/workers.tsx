@@ -115,7 +115,7 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
       </ul>
       {ordersOf(worker.state).length > 0 && (
         <p className="orders">
-          <Allowed to="operate">
+          <Allowed to="operate cluster">
             {ordersOf(worker.state).map((order) => (
               <button key={order} type="button" aria-label={`${order} ${name}`} onClick={() => onAsk(order)}>
                 {order}

@@ -1,6 +1,7 @@
 // The files that a job has left: sizes, digests, download, and a look at text and pictures of a modest size.
 
 import { useEffect, useState } from "react";
+import { inNamespace } from "../api/namespace";
 import type { FileView, JobView, Page } from "../api/types";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
@@ -68,7 +69,7 @@ export function Artifacts({ job }: { readonly job: JobView }) {
                 {file.digest === "" ? "–" : `${file.digest.slice(0, 10)}…`}
               </td>
               <td>
-                <a href={client.masters.base + pathOf(file)} download={file.path.split("/").at(-1)}>
+                <a href={inNamespace(client.masters.base + pathOf(file))} download={file.path.split("/").at(-1)}>
                   download
                 </a>
               </td>

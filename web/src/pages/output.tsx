@@ -2,6 +2,7 @@
 // downloaded. Text is set as text.
 
 import { useEffect, useState } from "react";
+import { inNamespace } from "../api/namespace";
 import type { JobView, OutputView } from "../api/types";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
@@ -39,7 +40,7 @@ export function Output({ job }: { readonly job: JobView }) {
           {found.kind === "bytes" ? "bytes that are no text" : found.kind}, {sizeWords(found.size)}
           {found.is_cut && "; its beginning"}
         </span>
-        <a href={`${client.masters.base}${path}/raw`} download={`${job.id}-output`}>
+        <a href={inNamespace(`${client.masters.base}${path}/raw`)} download={`${job.id}-output`}>
           download
         </a>
       </p>

@@ -33,7 +33,7 @@ export function Teams() {
   return (
     <div className="teams">
       <h1>Teams</h1>
-      <SetForm fieldsOf={() => FIELDS} isBusy={act.isBusy} save={save} />
+      <SetForm fieldsOf={() => FIELDS} isBusy={act.isBusy} save={save} right="operate cluster" />
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {teams === undefined ? <Empty>Asking the leader…</Empty> : <Shares teams={teams} onReset={setLeaving} />}
       {limits !== null && <Keys keys={limits.keys} />}
@@ -72,7 +72,7 @@ function Shares({ teams, onReset }: { readonly teams: readonly TeamView[]; reado
             <td data-label="waiting">{waitingOf(team) || "nothing"}</td>
             <td>
               {(team.share !== 1 || Object.keys(team.quota).length > 0) && (
-                <Allowed to="operate">
+                <Allowed to="operate cluster">
                   <button type="button" aria-label={`Reset ${team.name}`} onClick={() => onReset(team.name)}>
                     Reset
                   </button>

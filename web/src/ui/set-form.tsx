@@ -18,6 +18,7 @@ export function SetForm({
   verbOf,
   isBusy,
   save,
+  right = "operate",
 }: {
   /** The fields beside the name, which may look at it: what there is already need not be typed again. */
   readonly fieldsOf: (name: string) => readonly [Field, ...Field[]];
@@ -25,6 +26,7 @@ export function SetForm({
   readonly isBusy: boolean;
   /** Whether it was taken: then the fields are empty again. Those that were left out are not in `typed`. */
   readonly save: (name: string, typed: Typed) => Promise<boolean>;
+  readonly right?: "operate" | "operate cluster";
 }) {
   const [typed, setTyped] = useState<Typed>({});
   const [first, ...others] = fieldsOf((typed["name"] ?? "").trim());
@@ -34,7 +36,7 @@ export function SetForm({
   }
   return (
     <form className="filters" autoComplete="off" onSubmit={(event) => (event.preventDefault(), void submit())}>
-      <Allowed to="operate">
+      <Allowed to={right}>
         {[first, ...others].map((field) => (
           <input
             key={field.name}

@@ -1,0 +1,85 @@
+"""Two teams with the same names on one cluster of real processes."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import hmac
+import json
+import sys
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.cluster.cluster import Cluster, titan
+from titan.sdk import AsyncClient, pipeline
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+
+PIPELINE = f"""
+name: etl
+project: false
+triggers:
+  push: {{webhook: github, secret: PW}}
+jobs:
+  - id: load
+    env: {{PW: "${{{{ secrets.PW }}}}"}}
+    command: echo in $TITAN_NAMESPACE; {sys.executable} -m titan store set got "$PW"
+"""
+
+
+async def test_two_teams_use_the_same_names_through_a_failover(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "etl.yaml"
+    file.write_text(PIPELINE)
+    at = ("--masters", ",".join(cluster.addresses))
+    async with AsyncClient(cluster.addresses, namespace="research") as research:
+        clients = (research, cluster.client)
+        for client in clients:
+            await client.set_secret("PW", f"secret of {client.namespace}")
+            code, *said = await titan("deploy", str(file), "--namespace", client.namespace, *at)
+            assert code == 0, said
+        watches = [client.watch("") for client in clients]
+        changes = [asyncio.ensure_future(anext(watch)) for watch in watches]
+        dead = await cluster.kill_leader()
+        leader = await cluster.leader(unlike=dead.address)
+        follower = next(one for one in cluster.masters if one not in (dead, leader))
+
+        for client, change, watch in zip(clients, changes, watches, strict=True):
+            secret = f"secret of {client.namespace}"
+            (trigger,) = await client.list_triggers()
+            run = await push(f"http://{follower.http}{trigger.path}", secret)
+            await client.wait_for("got", secret, timeout=60)
+            assert secret in repr(await change)
+            await watch.aclose()
+            assert [one.id for one in await client.list_runs()] == [run]
+        assert await research.fetch_logs("load") == "in research\n"
+
+        monkeypatch.syspath_prepend(str(Path(__file__).parent / "functions"))
+        import many
+
+        for client in (*clients, research):  # a function's process serves one job after the other
+            with pipeline("many") as calls:
+                many.count("calls")
+            assert await (await client.submit_pipeline(calls)).wait(60) == "COMPLETED"
+        assert [await client.store_get("calls") for client in clients] == ["2", "1"]
+
+    monkeypatch.setenv("TITAN_NAMESPACE", "research")
+    assert "it is in the namespace default" in str(await titan("status", run, *at))
+    listed = json.loads((await titan("namespaces", "--json", *at))[1])
+    assert {one["name"]: one["holds"]["runs"] for one in listed} == {"default": 2, "research": 3}
+
+
+async def push(address: str, secret: str) -> str:
+    """Tell a web hook as GitHub does; answers the run."""
+    signature = hmac.new(secret.encode(), b"{}", hashlib.sha256).hexdigest()
+    headers = {
+        "X-Hub-Signature-256": f"sha256={signature}",
+        "X-GitHub-Event": "push",
+        "X-GitHub-Delivery": "1",
+    }
+    async with aiohttp.request("POST", address, data=b"{}", headers=headers) as answer:
+        assert answer.status == 200, await answer.text()
+        return str((await answer.json())["run"])

@@ -1,0 +1,67 @@
+// Which namespace the pages show. A cluster that has only the default one shows no chooser.
+
+import { useEffect, useState } from "react";
+import { useLocation } from "wouter";
+import { ApiError } from "../api/client";
+import { DEFAULT, NAMESPACE, inNamespace } from "../api/namespace";
+import { ROOT } from "../api/root";
+import type { Page } from "../api/types";
+import { useLive } from "../state/live";
+import { useMe } from "./who";
+
+const PERIOD_MS = 30_000; // a master counts all that namespaces hold for each answer
+
+export function NamespaceChooser() {
+  const { names, problem } = useNames();
+  const [place] = useLocation();
+  const isKeptOut = useMe()?.rights.length === 0;
+  const first = names[0];
+  useEffect(() => {
+    // Who has no rights in the default one begins in the first of their own.
+    if (isKeptOut && NAMESPACE === DEFAULT && first !== undefined && first !== DEFAULT) window.location.replace(addressIn(first, place));
+  }, [isKeptOut, first, place]);
+  const all = names.includes(NAMESPACE) ? names : [...names, NAMESPACE];
+  if (all.length === 1 && NAMESPACE === DEFAULT) return null;
+  return (
+    <span className="namespace">
+      <label htmlFor="namespace">Namespace</label>
+      <select id="namespace" value={NAMESPACE} onChange={(event) => window.location.assign(addressIn(event.target.value, place))}>
+        {all.map((name) => (
+          <option key={name}>{name}</option>
+        ))}
+      </select>
+      {(isKeptOut || problem !== "") && <strong>{problem || "You have no rights here."}</strong>}
+    </span>
+  );
+}
+
+/** The same list in another namespace: the run or pipeline that is open is not there. */
+function addressIn(namespace: string, place: string): string {
+  const section = place.split("/")[1] ?? "";
+  const list = section === "dags" ? place : section === "triggers" ? "/schedules" : `/${section}`;
+  return inNamespace(ROOT + list, namespace);
+}
+
+function useNames(): { readonly names: readonly string[]; readonly problem: string } {
+  const { client } = useLive();
+  const [held, setHeld] = useState({ names: [] as string[], problem: "" });
+  useEffect(() => {
+    const ask = () => {
+      if (document.hidden) return;
+      client.get<Page<{ readonly name: string }>>("/api/v1/namespaces").then(
+        (page) => setHeld({ names: page.items.map((one) => one.name), problem: "" }),
+        (error: unknown) => {
+          if (error instanceof ApiError && error.status === 400) setHeld({ names: [DEFAULT], problem: error.message });
+        },
+      );
+    };
+    ask();
+    const timer = setInterval(ask, PERIOD_MS);
+    window.addEventListener("focus", ask);
+    return () => {
+      clearInterval(timer);
+      window.removeEventListener("focus", ask);
+    };
+  }, [client]);
+  return held;
+}
