@@ -212,6 +212,7 @@ LEND_AFTER_JOBS_S: Final = 0.02  # what is waited for may need this very slot
 LEND_AFTER_S: Final = 0.1  # signals, keys, sleeps
 LEND_AFTER_LOCK_S: Final = 1.0  # whoever gets a lock and no slot holds up the others
 LEND_AGAIN_S: Final = 1.0  # until a loan or a suspension is asked for again
+LEND_AGAIN_LAST_S: Final = 60.0  # the pause doubles up to this
 LENDERS_PER_SLOT_MAX: Final = 32  # waiting processes; beyond it a worker takes only their children
 WAITS_MAX: Final = 64  # that one task names at once
 WAIT_JOBS_MAX: Final = 16  # named of one wait; the others in their turn

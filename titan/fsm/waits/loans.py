@@ -42,7 +42,9 @@ def needs_lent_cards(state: State, worker: Worker, attempt: Attempt) -> bool:
 def count_returns(state: State, query: CountReturns) -> int | None:
     """Answer `CountReturns`."""
     attempt = state.attempts.get(query.attempt)
-    return None if attempt is None or state.version < LendSlot.since else attempt.returns
+    if attempt is None or state.version < LendSlot.since:
+        return None
+    return None if attempt.job in state.runs[attempt.run].services else attempt.returns
 
 
 def _may_share(state: State, attempt: Attempt, other: Attempt) -> bool:

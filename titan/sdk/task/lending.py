@@ -18,7 +18,13 @@ from typing import TYPE_CHECKING, Final
 from titan.api.waits import CountReturns, LendSlot, RecallSlot, SuspendAttempt, Wait
 from titan.errors import Conflict, TitanError, UnknownOutcome
 from titan.ids import AttemptId
-from titan.limits import LEND_AGAIN_S, RESUMED_LOOK_S, SUSPENDED_MS_MAX, WAITS_MAX
+from titan.limits import (
+    LEND_AGAIN_LAST_S,
+    LEND_AGAIN_S,
+    RESUMED_LOOK_S,
+    SUSPENDED_MS_MAX,
+    WAITS_MAX,
+)
 from titan.sdk.task.context import shared_by
 
 if TYPE_CHECKING:
@@ -79,20 +85,24 @@ class Lender:
                     return
 
     async def _lend(self) -> None:
+        """Never gives up: a slot that stays taken may be the one that ends the wait."""
+        pause_s = LEND_AGAIN_S
         while self._waits:
             if not await _is_idle_for(min(one.grace_s for one in self._waits)):
                 continue
             try:
-                # Asked first: a write that masters cannot read yet is repeated until its deadline.
-                asked = CountReturns(attempt=self.attempt)
-                if await self._client._read(asked, int | None) is None:  # type: ignore[arg-type]
-                    return
-                await self._lend_once()
+                if await self._may_lend():
+                    await self._lend_once()
+                    continue
             except TitanError as error:
                 _log.debug("the task waits with its slot: %s", error)
-                if not error.retryable:
-                    return  # a service, or a cluster that is older
-                await asyncio.sleep(LEND_AGAIN_S)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, LEND_AGAIN_LAST_S)
+
+    async def _may_lend(self) -> bool:
+        """Asked first: a write that masters cannot read yet would be repeated until its deadline."""
+        query = CountReturns(attempt=self.attempt)
+        return await self._client._read(query, int | None) is not None  # type: ignore[arg-type]
 
     async def _lend_once(self) -> None:
         """Until another part of the task has taken the slot back."""
