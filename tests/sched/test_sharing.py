@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import cProfile
+import pstats
 import random
 from collections import Counter
 from typing import Any
@@ -219,6 +221,30 @@ def test_a_waiting_task_lends_its_quota_and_is_first_to_get_it_back() -> None:
     validate(world.state)
     world.end(run, "parent")
     assert world.plan() == [("y", "w")]
+
+
+def test_an_urgent_job_under_a_quota_passes_the_jobs_of_all_teams() -> None:
+    world = Busy(slots=1)
+    world.quota("a", "slots=5")
+    world.flood("a", count=9)
+    world.flood("b", count=9, priority=2)
+    world.work(1000)
+    world.submit(job("urgent", priority=3), team="a")
+    assert world.plan() == [("urgent", "w")]
+
+
+def test_a_job_under_several_limits_costs_the_same_however_many_wait() -> None:
+    def calls(count: int) -> int:
+        world = Busy(slots=4)
+        world.quota("a", "slots=2")
+        world.flood("a", ms=100, count=count, rates=read_rates({"x": "5/s", "y": "8/2s"}))
+        world.flood("b", ms=500, count=count)
+        world.work(1)
+        with cProfile.Profile() as profile:
+            world.work(10_000)
+        return pstats.Stats(profile).total_calls
+
+    assert calls(3000) < 1.05 * calls(300)
 
 
 def _meddle(world: Busy, dice: random.Random) -> None:

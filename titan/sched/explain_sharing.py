@@ -41,10 +41,13 @@ class Sharing:
             return None
         if text := quotas.why_not(state, run, job):
             return self._quota(queued[0], text)
-        for cost in rates.costs_of(state, run, job):
-            text = rates.why_not(state, [cost], now_ms=self._now_ms)
-            if text or queued[1].limit == cost.window:
-                return self._rate(queued[0], cost, text or f"it waits for rate '{cost.window[1]}'")
+        entry, lane = queued
+        costs = rates.costs_of(state, run, job)
+        for cost in costs:
+            if text := rates.why_not(state, [cost], now_ms=self._now_ms):
+                return self._rate(entry, cost, text)
+        if costs and lane.limit and lane.passed is None and self._planner.queue.head(lane) != entry:
+            return self._rate(entry, costs[0], "a job before it waits for more units of its rates")
         return None
 
     def with_turn(self, why: Why, entry: ReadyJob, lane: Lane) -> Why:
@@ -54,7 +57,7 @@ class Sharing:
         scarce = lane.need.shape[1] if why.code == "resources" else ("slots",)
         lanes = [
             other
-            for other in queue.lanes.values()
+            for other in queue.for_workers()
             if any(map(other.need.demand.of, scarce))
             and not workers.isdisjoint(fleet.pool(other.need.shape).members)
         ]
@@ -85,7 +88,7 @@ class Sharing:
         raised = f"a larger quota (titan teams set {name} --quota …)"
         if counted(self._job.demand.resources)[scarce] > state.teams[name].quota[scarce]:
             return self._answer("quota", text, Remedy(kind="quota", text=raised))
-        lanes = [*queue.lanes.values(), *queue.throttled.get(name, {}).values()]
+        lanes = [*queue.lanes.values(), *(one for one, _ in queue.throttled_lanes())]
         jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))
         own = {run.id for run in state.runs.values() if run.namespace == name}
         ahead = self._outlook.ahead_of(entry, (one for one in jobs if one.run in own))
@@ -100,7 +103,11 @@ class Sharing:
 
     def _rate(self, entry: ReadyJob, cost: rates.Cost, text: str) -> Why:
         queue, now_ms, units = self._planner.queue, self._now_ms, max(1, cost.units)
-        waiting = queue.jobs_in(queue.throttled.get(cost.window, {}).values())
+        waiting = queue.jobs_in(
+            one
+            for one, limit in queue.throttled_lanes()
+            if isinstance(limit, tuple) and cost.window in limit
+        )
         ahead = len(self._outlook.ahead_of(entry, waiting))
         periods, rest = divmod(ahead, cost.limit // units)
         free_ms = rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=rest * units)

@@ -195,7 +195,7 @@ class Planner:
         stale = 0
         while len(proposals) < limit:
             if self.queue.eased:
-                self._throttle.let_return(now_ms=now_ms)
+                self._throttle.let_through(now_ms=now_ms)
             lane = self.queue.best()
             if lane is None:
                 break
@@ -283,7 +283,7 @@ class Planner:
         """Lanes, each with the number of its jobs that lack nothing else."""
         return [
             *((lane, lane.size) for lane in self.queue.lanes.values()),
-            *self._throttle.fitting(),
+            *self._throttle.fitting(now_ms=self._now_ms),
         ]
 
     def proposed_to(self, run: RunId, job: JobId) -> WorkerId | None:
@@ -402,14 +402,11 @@ class Planner:
             return
         turns.advance(self._now_ms)
         self.queue.fair_race.restart()
-        self._throttle.let_return(now_ms=self._now_ms)
+        self._throttle.let_through(now_ms=self._now_ms)
 
     def _keeps_back(self, lane: Lane, run: Run, job: Job) -> bool:
         """Take the job, the lane's head, out of the lane if a quota or a rate is in its way."""
-        costs = rates.costs_of(self._state, run, job)
-        limit = self._throttle.in_the_way(run, job, costs, now_ms=self._now_ms)
-        if limit is None and costs:
-            limit = self._throttle.awaited(lane, costs)
+        limit = self._throttle.in_the_way(run, job, now_ms=self._now_ms)
         if limit is None:
             return False
         if self.queue.turns is None:
@@ -421,8 +418,7 @@ class Planner:
         return bool(pause_over(self._state, run)) or claims.is_queued(self._state, run.id)
 
     def _is_limited(self, run: Run, job: Job) -> bool:
-        costs = rates.costs_of(self._state, run, job)
-        limit = self._throttle.in_the_way(run, job, costs, now_ms=self._now_ms)
+        limit = self._throttle.in_the_way(run, job, now_ms=self._now_ms)
         return limit is not None or self._is_held(run)
 
     def _on_admitted(self, event: RunAdmitted) -> None:
@@ -435,7 +431,7 @@ class Planner:
             self.queue.ease(event.namespace)
 
     def _on_refund(self, event: RateRefunded) -> None:
-        self.queue.ease((event.namespace, event.name, event.period_ms))
+        self._throttle.ease((event.namespace, event.name, event.period_ms))
 
     def _stop_counting(self, key: JobKey, *, took_us: int = 0) -> None:
         """An attempt has ended or lends its slot: it takes nothing of its team's share and quota."""
@@ -493,7 +489,11 @@ class Planner:
             self.queue.add(entry, demand=job.demand, prefers=job.worker, port=service.port)
             return
         prefers = parents_worker(run, job) if job.affinity else WorkerId("")
-        lane = self.queue.add(entry, demand=job.demand, prefers=prefers)
+        is_limited = self._state.teams or rates.RATED in job.spec
+        limit = self._throttle.limit_of(run, job) if is_limited else None
+        if limit and self.queue.turns is None:
+            self._start_turns()
+        lane = self.queue.add(entry, demand=job.demand, prefers=prefers, limit=limit)
         self._look_again(lane)
 
     def _withdraw(self, job: Job) -> None:

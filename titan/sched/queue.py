@@ -3,7 +3,7 @@
 A lane whose head finds no worker is parked by the planner and costs nothing until room appears; lanes
 that are not parked compete by their heads. Removal is lazy: an entry left in a line is stale unless
 the queue still knows it. Once jobs of several pipelines wait together these take turns (`turns.py`), and
-jobs that a quota or a rate keeps back stand apart, in throttled lanes (`throttle.py`).
+jobs under a quota or a rate stand apart, in throttled lanes (`throttle.py`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from titan.sched.priority_line import PriorityLine, ReadyJob
 from titan.sched.turns import Flow, Turns
 
 LaneKey = tuple[Demand, WorkerId, int, Borrows]
-Limit = str | WindowId  # the quota of a team, or a rate
+Limit = str | tuple[WindowId, ...]  # the quota of a team, or all rates of a job
 Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
 NO_SERVICE: Final = -1  # in place of a port
 
@@ -35,20 +35,8 @@ class Lane:
     """Ready jobs that ask for exactly the same thing, so what one cannot have none can."""
 
     __slots__ = (
-        "ahead",
-        "behind",
-        "entered",
-        "key",
-        "limit",
-        "line",
-        "need",
-        "number",
-        "parked_in",
-        "parked_with",
-        "port",
-        "prefers",
-        "returned",
-        "size",
+        "ahead", "behind", "entered", "key", "limit", "line", "need", "number", "parked_in",
+        "parked_with", "passed", "port", "prefers", "size",
     )  # fmt: skip
 
     def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
@@ -65,7 +53,7 @@ class Lane:
         self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
         self.behind: dict[int, Lane] = {}  # those that did so for this one
         self.limit: Limit | None = None  # of a throttled lane, which never competes
-        self.returned = 0  # the seq of its job that competes again; 0 when none does
+        self.passed: ReadyJob | None = None  # its job that was let through and is still queued
 
     @property
     def is_awake(self) -> bool:
@@ -119,7 +107,9 @@ class ReadyQueue:
         self.turns: Turns | None = None  # all below is empty without them
         self.fair_race = FairRace()
         self.throttled: dict[Limit, dict[LaneKey, Lane]] = {}
-        self.returned: dict[int, Lane] = {}  # seq → the throttled lane that it came from
+        self._passed: dict[
+            int, list[Lane]
+        ] = {}  # seq → the throttled lanes that have let it through
         self.eased: dict[Lane, None] = {}  # throttled lanes whose limit may have room
 
     def __len__(self) -> int:
@@ -130,7 +120,13 @@ class ReadyQueue:
         return self._where.get(seq)
 
     def add(
-        self, entry: ReadyJob, *, demand: Demand, prefers: WorkerId, port: int = NO_SERVICE
+        self,
+        entry: ReadyJob,
+        *,
+        demand: Demand,
+        prefers: WorkerId,
+        port: int = NO_SERVICE,
+        limit: Limit | None = None,
     ) -> Lane:
         """Queue a job; one that is queued already moves when its place has changed. Answers its lane."""
         borrows = Borrows.ALL if entry.height else Borrows.UNUSED
@@ -140,13 +136,15 @@ class ReadyQueue:
             if known[0] == entry and known[1].key == key:
                 return known[1]
             self.discard(entry.seq)
-        lane = self.lanes.get(key) or self._open(key)
+        lane = (
+            self._throttled(key, limit, entry) if limit else self.lanes.get(key) or self._open(key)
+        )
         is_first = lane.line.add(entry)
         lane.size += 1
         self._where[entry.seq] = (entry, lane)
         if self.turns is not None:
             self.turns.team_of(entry.run).ready += 1
-        if lane.parked_in is None and is_first:
+        if lane.parked_in is None and is_first and not limit:
             self._enter(lane)
         return lane
 
@@ -266,29 +264,51 @@ class ReadyQueue:
         self.turns, self.fair_race = None, FairRace()
 
     def throttle(self, entry: ReadyJob, limit: Limit) -> None:
-        """Let a queued job wait for the limit instead of a worker."""
-        lane = self.lane_of(entry)
-        lanes = self.throttled.setdefault(limit, {})
-        apart = lanes.get(lane.key)
-        if apart is None:
-            apart = lanes[lane.key] = Lane(lane.key, need=lane.need, number=0)
-            apart.limit, apart.line = limit, self._fair_line(apart)
-        self._move(entry, apart)
-        apart.returned = 0  # this one may go before the one that has returned
-        self.eased[apart] = None
+        """Let a queued job wait for the limit instead of a worker. One that waits for the quota keeps
+        its turn at its rates: else all jobs behind it would follow, and come back."""
+        passed = self._passed.get(entry.seq, [])
+        keeps = isinstance(limit, str) and passed and passed[0].limit != limit
+        at_rates = [passed.pop(0)] if keeps else []
+        self._move(entry, self._throttled(self.lane_of(entry).key, limit, entry))
+        if at_rates:
+            self._passed[entry.seq] = at_rates
 
-    def ease(self, limit: Limit) -> None:
-        """The limit may have more room than before."""
-        if limit in self.throttled:
-            self.eased.update(dict.fromkeys(self.throttled[limit].values()))
+    def ease(self, team: str) -> None:
+        """Its quota may have more room than before."""
+        if team in self.throttled:
+            self.eased.update(dict.fromkeys(self.throttled[team].values()))
 
-    def let_return(self, apart: Lane) -> None:
-        """The head of a throttled lane competes again."""
+    def let_through(self, apart: Lane) -> None:
+        """The head of a throttled lane competes for workers."""
         head, lane = self.head(apart), self.lanes.get(apart.key) or self._open(apart.key)
+        before = self._passed.pop(head.seq, [])
         self._move(head, lane)
-        apart.returned = head.seq
-        self.returned[head.seq] = apart
+        apart.passed = head
+        self._passed[head.seq] = [*before, apart]
         self._enter(lane)
+
+    def throttled_lanes(self) -> Iterator[tuple[Lane, Limit | None]]:
+        """Each with the limit that it waits for; None when that has room and it waits for workers."""
+        for lanes in self.throttled.values():
+            for lane in lanes.values():
+                front = lane if lane.passed is None else self.lane_of(lane.passed)
+                yield lane, front.limit if front.passed is None else None
+
+    def for_workers(self) -> list[Lane]:
+        """The lanes that no limit keeps back."""
+        return [*self.lanes.values(), *(one for one, limit in self.throttled_lanes() if not limit)]
+
+    def _throttled(self, key: LaneKey, limit: Limit, entry: ReadyJob) -> Lane:
+        """The lane that the entry is about to join."""
+        lanes = self.throttled.setdefault(limit, {})
+        lane = lanes.get(key)
+        if lane is None:
+            lane = lanes[key] = Lane(key, need=need_of(key[0], borrows=key[3]), number=0)
+            lane.limit, lane.line = limit, self._fair_line(lane)
+        if lane.passed is not None and entry.urgency < lane.passed.urgency:
+            lane.passed = None  # it need not wait until that one is placed
+        self.eased[lane] = None
+        return lane
 
     def _move(self, entry: ReadyJob, lane: Lane) -> None:
         """It joins before it leaves, so that its account never stops waiting."""
@@ -303,9 +323,10 @@ class ReadyQueue:
     def _has_left(self, entry: ReadyJob, lane: Lane) -> None:
         if lane.limit is not None:
             self.eased[lane] = None  # the next may cost less
-        elif (apart := self.returned.pop(entry.seq, None)) and apart.returned == entry.seq:
-            apart.returned = 0
-            self.eased[apart] = None
+        for apart in self._passed.pop(entry.seq, ()):
+            if apart.passed == entry:
+                apart.passed = None
+                self.eased[apart] = None
 
     def _fair_line(self, lane: Lane) -> FairLine:
         assert self.turns is not None

@@ -18,7 +18,7 @@ from titan.sched.queue import Lane
 def queues(state: State, planner: Planner) -> Queues:
     """The depths of this moment."""
     grouped: dict[tuple[str, ...], list[Lane]] = {}
-    for lane in planner.queue.lanes.values():
+    for lane in planner.queue.for_workers():
         grouped.setdefault(lane.need.requirement, []).append(lane)
     counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
     counted.sort(key=lambda pair: (-pair[0], pair[1]))
@@ -43,7 +43,7 @@ def _depth(
     state: State, planner: Planner, tags: tuple[str, ...], jobs: int, lanes: list[Lane]
 ) -> Depth:
     deepest = max(lanes, key=lambda lane: (lane.size, -lane.number))
-    code, text = binding_of_lane(state, planner, deepest)
+    code, text = binding_of_lane(state, planner, planner.queue.lanes.get(deepest.key, deepest))
     return Depth(requirement=tags, jobs=jobs, code=code, text=text)
 
 

@@ -11,6 +11,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.sharing import Team
 from titan.ids import DEFAULT_NAMESPACE
 from titan.sched.planner import Planner
+from titan.sched.throttle import team_of
 from titan.spec.sharing import written_amounts
 
 
@@ -19,9 +20,9 @@ def teams(state: State, planner: Planner) -> tuple[TeamView, ...]:
     used, ready, for_keys = quotas.in_use(state), _ready(planner), waiting_for_keys(state)
     for_quota: Counter[str] = Counter()
     for_rates: Counter[str] = Counter()
-    for limit, lanes in planner.queue.throttled.items():
-        counter, name = (for_quota, limit) if isinstance(limit, str) else (for_rates, limit[0])
-        counter[name] += sum(lane.size for lane in lanes.values())
+    for lane, limit in planner.queue.throttled_lanes():
+        if limit:
+            (for_quota if isinstance(limit, str) else for_rates)[team_of(lane)] += lane.size
     known = dict.fromkeys((DEFAULT_NAMESPACE, *state.namespaces), Team()) | state.teams
     return tuple(
         TeamView(

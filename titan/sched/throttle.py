@@ -1,8 +1,8 @@
-"""Ready jobs that a quota or a rate keeps back: they leave their lane, so that they delay nobody.
+"""Ready jobs under a quota or a rate: they wait in throttled lanes, so that they delay nobody.
 
-A job is checked when it is about to be placed. One that does not fit goes to a throttled lane.
-When the limit has room again, one job at a time returns, and the next once that one is placed: a limit that
-many wait for costs no more than one that a single job does. Counts proposals on their way beside the state.
+While its limit has room, such a lane lets one job through to compete for workers, and the next once that
+is placed: a limit that many wait for costs no more than one that a single job does. The job is checked
+again when it is about to be placed. Counts proposals on their way beside the state.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ class Throttle:
         self._units: dict[WindowId, int] = {}
         self._alarms: list[tuple[int, WindowId]] = []  # a heap: when rates have room again
         self._alarm_ms: dict[WindowId, int] = {}
+        self._short: dict[WindowId, dict[Lane, None]] = {}  # who waits for those
 
     @property
     def wake_at_ms(self) -> int | None:
@@ -52,64 +53,80 @@ class Throttle:
         for cost in costs:
             if left := self._units.pop(cost.window, 0) - cost.units:
                 self._units[cost.window] = left
-            self._queue.ease(cost.window)
+            self.ease(cost.window)
 
-    def in_the_way(
-        self, run: Run, job: Job, costs: list[rates.Cost], *, now_ms: int
-    ) -> Limit | None:
+    def ease(self, window: WindowId) -> None:
+        """The rate may have more room than before."""
+        self._queue.eased.update(self._short.pop(window, {}))
+
+    def limit_of(self, run: Run, job: Job) -> Limit | None:
+        """Where a job that becomes ready waits: at its rates, else at its quota."""
+        if costs := rates.costs_of(self._state, run, job):
+            return tuple([cost.window for cost in costs])
+        return run.namespace if quotas.has_quota(self._state, run.namespace) else None
+
+    def in_the_way(self, run: Run, job: Job, *, now_ms: int) -> Limit | None:
         """The first limit that the job does not fit."""
-        team = self._state.teams.get(run.namespace)
-        if team and quotas.lacking(team, job.demand, beside=self._amounts.get(run.namespace)):
-            return run.namespace
-        return next((cost.window for cost in costs if self._is_short_of(cost, now_ms)), None)
+        costs = rates.costs_of(self._state, run, job)
+        if any(self._free_at_ms(cost, now_ms) for cost in costs):
+            return tuple([cost.window for cost in costs])
+        return None if self._fits_quota(run.namespace, job.demand) else run.namespace
 
-    def awaited(self, lane: Lane, costs: list[rates.Cost]) -> Limit | None:
-        """A rate that a job before the lane's head waits for: cheap jobs would starve a dear one."""
-        head = self._queue.head(lane)
-        for cost in () if head.seq in self._queue.returned else costs:
-            waiting = self._queue.throttled.get(cost.window, {}).get(lane.key)
-            if waiting is not None and self._queue.head(waiting) < head:
-                return cost.window
-        return None
-
-    def let_return(self, *, now_ms: int) -> None:
-        """Send back the first job of each throttled lane whose limit has room for it by now."""
+    def let_through(self, *, now_ms: int) -> None:
+        """The first job of each throttled lane whose limit has room for it by now."""
         while self._alarms and self._alarms[0][0] <= now_ms:
             _, window = heapq.heappop(self._alarms)
             self._alarm_ms.pop(window, None)
-            self._queue.ease(window)
+            self.ease(window)
         while self._queue.eased:
             lane, _ = self._queue.eased.popitem()
-            if lane.size and not lane.returned and self._has_room(lane, now_ms):
-                self._queue.let_return(lane)
+            if lane.size and lane.passed is None and self._has_room(lane, now_ms):
+                self._queue.let_through(lane)
 
-    def fitting(self) -> Iterator[tuple[Lane, int]]:
-        """How many jobs of throttled lanes their quota has room for, beside the one that has returned."""
-        for lane in dict.fromkeys(self._queue.returned.values()):
-            if isinstance(lane.limit, str):
-                team = self._state.teams.get(lane.limit) or Team()
-                room = [
-                    (team.quota[name] - team.used.get(name, 0)) // amount - 1
-                    for name, amount in counted(lane.need.demand.resources).items()
-                    if name in team.quota
-                ]
-                if (count := min([lane.size, *room])) > 0:
-                    yield lane, count
+    def fitting(self, *, now_ms: int) -> Iterator[tuple[Lane, int]]:
+        """How many jobs of throttled lanes their limits have room for, beside the one let through."""
+        for lane, limit in self._queue.throttled_lanes():
+            if not limit and (count := min([lane.size + 1, *self._rooms(lane, now_ms)]) - 1) > 0:
+                yield lane, count
+
+    def _rooms(self, lane: Lane, now_ms: int) -> Iterator[int]:
+        """For how many jobs like the lane's head each of its limits has room."""
+        team = self._state.teams.get(team_of(lane)) or Team()
+        for name, amount in counted(lane.need.demand.resources).items():
+            if name in team.quota:
+                yield (team.quota[name] - team.used.get(name, 0)) // amount
+        for cost in self._costs(lane):
+            spent = sum(units for _, units in rates.recent(self._state, cost.window, now_ms=now_ms))
+            yield (cost.limit - spent) // max(1, cost.units)
 
     def _has_room(self, lane: Lane, now_ms: int) -> bool:
+        """When a rate has none, an alarm is set for the lane."""
         if isinstance(lane.limit, str):
-            team, beside = self._state.teams.get(lane.limit), self._amounts.get(lane.limit)
-            return team is None or not quotas.lacking(team, lane.need.demand, beside=beside)
+            return self._fits_quota(lane.limit, lane.need.demand)
+        for cost in self._costs(lane):
+            if at_ms := self._free_at_ms(cost, now_ms):
+                self._short.setdefault(cost.window, {})[lane] = None
+                if at_ms < self._alarm_ms.get(cost.window, at_ms + 1):
+                    self._alarm_ms[cost.window] = at_ms
+                    heapq.heappush(self._alarms, (at_ms, cost.window))
+                return False
+        return True
+
+    def _fits_quota(self, name: str, demand: Demand) -> bool:
+        team = self._state.teams.get(name)
+        return team is None or not quotas.lacking(team, demand, beside=self._amounts.get(name))
+
+    def _costs(self, lane: Lane) -> list[rates.Cost]:
         head = self._queue.head(lane)
         job = self._state.job(head.run, head.job)
-        costs = [] if job is None else rates.costs_of(self._state, self._state.runs[head.run], job)
-        return not any(one.window == lane.limit and self._is_short_of(one, now_ms) for one in costs)
+        return [] if job is None else rates.costs_of(self._state, self._state.runs[head.run], job)
 
-    def _is_short_of(self, cost: rates.Cost, now_ms: int) -> bool:
-        """Whether it cannot be paid now; then an alarm is set."""
+    def _free_at_ms(self, cost: rates.Cost, now_ms: int) -> int:
         beside = self._units.get(cost.window, 0)
-        at_ms = rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=beside)
-        if 0 < at_ms < self._alarm_ms.get(cost.window, at_ms + 1):
-            self._alarm_ms[cost.window] = at_ms
-            heapq.heappush(self._alarms, (at_ms, cost.window))
-        return at_ms > 0
+        return rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=beside)
+
+
+def team_of(lane: Lane) -> str:
+    """Whose jobs a throttled lane has."""
+    assert lane.limit is not None
+    return lane.limit if isinstance(lane.limit, str) else lane.limit[0][0]

@@ -33,7 +33,7 @@ class WhatIf:
         self._entry, self._key = queued
         self._now_ms = now_ms
         queue = planner.queue
-        rivals = queue.jobs_in(queue.lanes.values())
+        rivals = queue.jobs_in(queue.for_workers())
         ahead = Outlook(state, planner, now_ms=now_ms).ahead_of(self._entry, rivals)
         self.ahead_count = len(ahead)
         size = self.ahead_count + len(planner.fleet.loads) + 1
