@@ -24,6 +24,7 @@ from titan.api.mutations import MutateRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
 from titan.api.secrets import KeepSecret, RemoveSecret
 from titan.api.states import JobState
+from titan.api.teams import SetTeam
 from titan.api.workers import ExpireWorker, JoinWorker
 from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import JobReady, RunChanged, RunSettled
@@ -82,7 +83,9 @@ class Twins:
                 continue  # nor may a sub-run that starts a little later find others
             if isinstance(proposal.command, SetChannel | RemoveChannel | TryChannel):
                 continue  # nor is what follows from each step told in the same order
-            command = proposal.command
+            if isinstance(proposal.command, SetTeam):
+                continue  # a quota comes free as a lock does
+            command = without_keys(proposal.command)
             if isinstance(command, MutateRun):  # sub-runs do not have the same revisions
                 command = msgspec.structs.replace(command, if_revision=0)
             alone = Proposal(command, attempt=proposal.attempt)
@@ -152,6 +155,18 @@ class Twins:
                 assert one == self.fast.state.runs[run.id].jobs[one.id]
             assert run == self.fast.state.runs[run.id]
         assert essence(self.slow.state) == essence(self.fast.state)
+
+
+def without_keys(declared: Any) -> Any:
+    """Concurrency keys go to whoever asks first, and a run that is not settled asks a little later.
+    `test_sharing.py` holds them to their invariants in small steps."""
+    if type(declared) is tuple:
+        return tuple(map(without_keys, declared))
+    if not isinstance(declared, msgspec.Struct):
+        return declared
+    fields = msgspec.structs.asdict(declared).items()
+    bare = {name: () if name == "concurrency" else without_keys(one) for name, one in fields}
+    return msgspec.structs.replace(declared, **bare)
 
 
 def race(state: State) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.fsm.driver import MachineDriver, call, gate, job
+from tests.fsm.logs import long_log, steps_at_most
 from titan import limits
 from titan.api.budgets import Spend
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
@@ -14,6 +15,7 @@ from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun, RetryJob, SubmitRun
 from titan.api.teams import RemoveTeam, SetTeam
 from titan.fsm.invariants import validate
+from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId, RunId, WorkerId
 from titan.master.metrics.teams import team_figures
@@ -177,6 +179,18 @@ def test_a_job_gives_its_key_to_a_parent_that_runs_again(machine: MachineDriver)
     machine.do(RetryJob(run=run, job=JobId("a")))
     machine.wait(0)
     machine.run_job(run, "a")
+
+
+def test_no_key_leaks_while_effects_take_many_entries() -> None:
+    met = 0
+    for seed in range(6):
+        replica = Machine()
+        with steps_at_most(1):
+            for index, entry in enumerate(long_log(seed, steps=200, steps_each=1, upgrade_at=0), 1):
+                replica.apply(index, entry)
+                validate(replica.state)
+                met += bool(replica.state.key_claims and replica.state.unsettled)
+    assert met
 
 
 # --- rates ----------------------------------------------------------------------------------------

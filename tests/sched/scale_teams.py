@@ -1,12 +1,15 @@
 """Prints what a job costs with 100 teams and 1,000 keys: `python -m tests.sched.scale_teams`.
 
 The same number of jobs is placed and ended while 1,000, 10,000 or 100,000 wait. Times are those of the
-processor inside the planner, and inside the state machine, which hands on the keys.
+processor inside the planner, and inside the state machine, which hands on the keys. Calls are
+those of both, and the same on any machine.
 """
 
 from __future__ import annotations
 
+import cProfile
 import gc
+import pstats
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -54,18 +57,23 @@ def work(world: World, *, jobs: int) -> None:
 
 
 def main() -> None:
-    sys.stdout.write("case               waiting  planner µs/job  state machine µs/job\n")
+    sys.stdout.write(
+        "case               waiting  planner µs/job  state machine µs/job  calls/job\n"
+    )
     gc.disable()  # the cost of collecting the state's objects is not the planner's
     for name, fields in CASES.items():
         for size in SIZES:
-            world = crowded(size + PLACED, fields)
+            world = crowded(size + 2 * PLACED, fields)
+            with cProfile.Profile() as profile:
+                work(world, jobs=PLACED)
+            calls = pstats.Stats(profile).total_calls // PLACED
             planning, applying = Clock(), Clock()
             for method in ("plan", "observe", "settled"):
                 planning.measure(world.planner, method)
             applying.measure(world.machine, "apply")
             work(world, jobs=PLACED)
             planned, applied = (one.total_ns / 1000 / PLACED for one in (planning, applying))
-            sys.stdout.write(f"{name:<18} {size:>7} {planned:15.0f} {applied:21.0f}\n")
+            sys.stdout.write(f"{name:<18} {size:>7} {planned:15.0f} {applied:21.0f} {calls:10}\n")
             gc.collect()
 
 

@@ -126,6 +126,13 @@ def test_shares_hold_between_different_demands_and_across_elections() -> None:
         world.planner = world.rebuilt()
 
 
+def test_long_jobs_are_not_queued_for_the_short_ones_of_a_namesake_in_another_team() -> None:
+    world = Busy(slots=1)
+    world.work(100, world.flood("a", name="main", ms=5, count=3))
+    world.flood("b", name="main", ms=60_000)
+    assert len(world.plan()) == 1
+
+
 def test_people_of_a_team_take_turns_and_so_do_their_pipelines() -> None:
     world = Busy(slots=8)
     flows = (("a", "ann", "x"), ("a", "ann", "y"), ("a", "bob", "x"), ("b", "ann", "x"))

@@ -1,11 +1,12 @@
 """How long jobs of a run usually take, from their recent ends: integers only.
 
-Kept by name of run, because that is what outlives a run and what its jobs have in common. Not kept by
+Kept by namespace and name of run, which outlive a run and which its jobs have in common. Not kept by
 worker: one long job would stop a worker from queueing short ones long after it has ended.
 """
 
 from __future__ import annotations
 
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import (
     DEEP_PREFILL_COVER_US,
     DEEP_PREFILL_JOB_US_MAX,
@@ -24,20 +25,22 @@ class Durations:
     """
 
     def __init__(self) -> None:
-        self._average_us: dict[str, int] = {}
+        self._average_us: dict[tuple[str, str], int] = {}
 
-    def observe(self, name: str, duration_us: int) -> None:
+    def observe(self, name: str, duration_us: int, *, team: str = DEFAULT_NAMESPACE) -> None:
         """A job took this long; 0 means that it never started and says nothing."""
         if duration_us <= 0:
             return
-        before = self._average_us.pop(name, None)
-        self._average_us[name] = duration_us if before is None else _blend(before, duration_us)
+        before = self._average_us.pop((team, name), None)
+        self._average_us[team, name] = (
+            duration_us if before is None else _blend(before, duration_us)
+        )
         if len(self._average_us) > DURATIONS_REMEMBERED_MAX:
             del self._average_us[next(iter(self._average_us))]
 
-    def typical_us(self, name: str) -> int | None:
+    def typical_us(self, name: str, *, team: str = DEFAULT_NAMESPACE) -> int | None:
         """The average, or None when no job of that name has ended yet."""
-        return self._average_us.get(name)
+        return self._average_us.get((team, name))
 
 
 def _blend(before: int, sample: int) -> int:

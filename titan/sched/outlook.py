@@ -32,7 +32,9 @@ class Outlook:
     def typical_ms(self, run: RunId) -> float:
         """How long jobs of the run take; 0 when that is not known."""
         known = self._state.runs.get(run)
-        return (self._planner.durations.typical_us(known.name) or 0) / 1000 if known else 0
+        if known is None:
+            return 0
+        return (self._planner.durations.typical_us(known.name, team=known.namespace) or 0) / 1000
 
     def ahead_of(self, entry: ReadyJob, rivals: Iterable[ReadyJob]) -> list[ReadyJob]:
         """Those that go first, in no order."""

@@ -316,7 +316,9 @@ class Planner:
         head = self.queue.head(lane)
         is_rated = rates.RATED in job.spec  # it is to start when it has paid, not later with others
         typical_us = (
-            None if lane.is_of_services or is_rated else self.durations.typical_us(run.name)
+            None
+            if lane.is_of_services or is_rated
+            else self.durations.typical_us(run.name, team=run.namespace)
         )
         near = nearest(self._state, run, job)
         load = self._placement.choose(lane, head, typical_us=typical_us, near=near)
@@ -344,7 +346,12 @@ class Planner:
         self, key: JobKey, load: WorkerLoad, need: Need, *, run_name: str, is_pinned: bool = False
     ) -> AssignAttempt:
         """Count a proposal for a job that will be ready (`lookahead.py`) until it is `settled`."""
-        is_quick = is_short(self.durations.typical_us(run_name))
+        # Of a run that is not there yet the namespace is known only while there is just one.
+        is_quick = is_short(
+            self._typical_us(key[0])
+            if self._state.namespaces
+            else self.durations.typical_us(run_name)
+        )
         return self._propose(load, Reservation(key, need, is_quick, is_pinned))
 
     def _propose(self, load: WorkerLoad, hold: Reservation) -> AssignAttempt:
@@ -376,7 +383,9 @@ class Planner:
 
     def _typical_us(self, run: RunId) -> int | None:
         found = self._state.runs.get(run)
-        return None if found is None else self.durations.typical_us(found.name)
+        return (
+            None if found is None else self.durations.typical_us(found.name, team=found.namespace)
+        )
 
     # --- turns and limits ----------------------------------------------------------------------
 
@@ -526,7 +535,7 @@ class Planner:
     def _on_finished(self, event: AttemptFinished) -> None:
         run = self._state.runs.get(event.run)
         if run is not None and event.job not in run.services:
-            self.durations.observe(run.name, event.duration_us)
+            self.durations.observe(run.name, event.duration_us, team=run.namespace)
         self._on_ended(event)
 
     def _on_revoked(self, event: AttemptRevoked) -> None:
@@ -540,13 +549,13 @@ class Planner:
         if live is None or (hold := self._hold_of(live)) is None:
             return
         # Jobs of this name are not queued on workers for now: each might become a waiting process.
-        self.durations.observe(self._state.runs[live.run].name, 4 * PREFILL_COVER_US)
+        run = self._state.runs[live.run]
+        self.durations.observe(run.name, 4 * PREFILL_COVER_US, team=run.namespace)
         self.fleet.release(live.worker, live.id)
         self.fleet.hold(live.worker, live.id, hold)
         self.started(live.id)
         self._stop_counting(hold.job)
         if hold.is_recalled:  # quota that comes free is kept for it
-            run = self._state.runs[live.run]
             self._throttle.reserve(run, run.jobs[live.job], [])
         if self.queue.turns is not None:
             self.queue.turns.charge(hold, live.worker)
@@ -587,7 +596,7 @@ class Planner:
         if run is None or job is None:
             return None
         is_service = job.id in run.services
-        short = not is_service and is_short(self.durations.typical_us(run.name))
+        short = not is_service and is_short(self.durations.typical_us(run.name, team=run.namespace))
         return Reservation(
             job=(run.id, job.id),
             need=need_of(job.demand),

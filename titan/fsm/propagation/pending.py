@@ -16,7 +16,7 @@ Two kinds, so that the end is always what an unbounded budget would have led to 
   that people or commands could build on.
 
 One thing depends on the budget all the same: of several runs that wait for what one budget of jobs has left
-(`payments.py`), one that is not settled is paid after those that are.
+(`payments.py`), one that is not settled is paid after those that are. So it is with concurrency keys.
 
 Whatever needs the run settled is refused with `settling`, an answer for the leader alone: it holds the
 command back and proposes it again when the run is settled. Of a lock inside the log and a queue of

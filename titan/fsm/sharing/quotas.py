@@ -35,6 +35,8 @@ def why_not(state: State, run: Run, job: Job) -> str:
     (unit, most), (_, used), (_, needed) = (written_amounts({name: n}).popitem() for n in amounts)
     if needed > most:
         return f"it needs {needed} {unit}, and the quota of {run.namespace} is {most}"
+    if most == 1 and unit in ("slots", "gpus", "cpus"):
+        unit = unit.removesuffix("s")
     if used == most:
         return f"{run.namespace} has its {most} {unit}"
     return f"{run.namespace} has {used} of its {most} {unit}, and it needs {needed}"

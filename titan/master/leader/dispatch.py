@@ -43,6 +43,8 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
     declared = _decode_spec(job.spec)
     if declared.expressions:
         declared = filled_spec(state, run, declared)
+    if declared.concurrency or declared.rates:  # the masters have seen to them
+        declared = msgspec.structs.replace(declared, concurrency=(), rates=())
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
         part = newest_part(declared).part

@@ -22,10 +22,12 @@ export function pythonOf(pipeline: Pipeline): string {
   });
   const parameters = asRecord(pipeline.root["parameters"]);
   const more = Object.keys(parameters).length > 0 ? `, parameters=${literal(parameters)}` : "";
+  const concurrency = pipeline.root["concurrency"] ?? null;
+  const limit = concurrency === null ? "" : `, concurrency=${literal(concurrency)}`;
   return (
     "from titan.sdk import TitanClient, TitanJob\n\n" +
     `jobs = [\n${jobs.join("")}]\n\n` +
-    `run = TitanClient().submit_dag(${literal(pipeline.name || "my-pipeline")}, jobs${more})\n` +
+    `run = TitanClient().submit_dag(${literal(pipeline.name || "my-pipeline")}, jobs${more}${limit})\n` +
     "print(run)\nprint(run.wait())\n"
   );
 }
