@@ -31,7 +31,7 @@ V1_TOOLS = {
     "deploy_script",
 }
 DECIDING = {"approve_hitl_gate", "reject_hitl_gate"}
-FAILING = "echo begun; echo 'ValueError: no column rows' >&2; echo bye; exit 3"
+FAILING = "${MENDED:+exit 0}; echo begun; echo 'ValueError: no column rows' >&2; echo bye; exit 3"
 
 
 def served(cluster: Cluster, *options: str) -> StdioServerParameters:
@@ -78,6 +78,10 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert "  2: ValueError: no column rows" in why
 
         changes = [{"add_yaml": "jobs: [{id: load2, command: 'echo 7 rows'}]"}, {"rerun": "load"}]
+        changes += [{"set": "load", "env": {"MENDED": "1"}}]
+        assert "before its set" in await refused(
+            client, "plan_change", run=run, changes=changes[2:]
+        )
         plan = await say(client, "plan_change", run=run, changes=changes)
         assert 'new jobs: "load2"' in plan
         assert {job.id for job in await single.client.list_jobs(run)} == {"load", "report", "watch"}
@@ -85,6 +89,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert "done" in await say(client, "apply_change", plan=name)
         assert "there is no plan" in await refused(client, "apply_change", plan=name)
         assert (await single.client.get_job("load2", run)).id == "load2"
+        assert await single.client.wait_job("report", run, timeout=30) == "COMPLETED"
 
         half = [{"add_yaml": "jobs: [{id: never, command: 'rm -r x'}]"}, {"rerun": "DAG-watch"}]
         plan = await say(client, "plan_change", run=run, changes=half)

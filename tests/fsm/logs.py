@@ -548,6 +548,10 @@ def _mutate(state: State, dice: Dice) -> Command:
     if run is None:
         return MutateRun(run=RUNS[0], edits=(mutation.RerunFailed(),))
     edits = tuple(_edit(run, dice) for _ in range(dice.choice([1, 1, 2, 3])))
+    last = edits[-1]
+    is_failed = isinstance(last, mutation.Rerun) and run.jobs[last.job].state in ("FAILED", "DEAD")
+    if is_failed and state.version >= 6 and len(run.jobs) % 2:  # a repair
+        edits += (mutation.ChangeEdit(job=last.job, set=mutation.Fields(priority=2, resources={})),)
     revision = dice.choice([0, 0, run.revision, run.revision - 1])
     return MutateRun(run=run.id, edits=edits, if_revision=revision, by="me", note="why")
 

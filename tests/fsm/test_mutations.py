@@ -98,6 +98,18 @@ def test_what_has_not_started_gets_other_fields_and_the_planner_hears_of_it(
     assert machine.state.workers["gpu"].used == {"gpus": 1}  # type: ignore[index]
 
 
+def test_a_failed_job_runs_again_with_other_fields_in_one_change(machine: MachineDriver) -> None:
+    run = machine.submit([job("a", retries=0), job("b", "a"), job("c")])
+    machine.run_job(run, "a", exit_code=1)
+    again, mended = Rerun(job=J("a")), change("a", env={"X": "1"}, requirement=("GPU",))
+    assert refuse(machine, run, mended) == "already_over"
+    assert refuse(machine, run, again, change("a", depends_on=("c",))) == "already_over"
+    mutate(machine, run, again, mended)
+    assert decode_spec(machine.job(run, "a")).env == {"X": "1"}
+    assert machine.view(run, "a").reason == "waits for a worker with GPU"
+    assert machine.view(run, "b").state == "PENDING"
+
+
 @pytest.mark.parametrize(
     ("edit", "code"),
     [

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from titan.api.jobs import GetJobSpec, JobView
+from titan.api.mutations import Rerun
 from titan.api.runs import RunView
 from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.ids import strip_v1_prefix
@@ -76,7 +77,7 @@ class ChangeTools(Tools):
         "resources", "parents", "retries", "timeout"} for a job that has not started; {"skip": JOB};
         {"cancel": JOB}; {"rerun": JOB}; {"reroute": JOB, "requirement": …, "restart": true};
         {"add_yaml": "jobs: …"}, new jobs as in a pipeline file; {"cancel_run": true}.
-        To repair a failed job: rerun it, then set what is to differ.
+        To repair a failed job: rerun it, then set what is to differ. "env" replaces all its variables.
         """
         if not changes:
             raise InvalidSpec("no change is asked for", hint=", ".join(_ACTIONS))
@@ -167,6 +168,12 @@ def _job_named(name: str, jobs: list[JobView]) -> JobView:
 def _edit(edits: RunEdits, action: str, view: JobView, rest: dict[str, Any]) -> str:
     job, state = view.id, view.state
     wanted = "; ".join(f"{name} = {value!r}" for name, value in rest.items())
+    is_rerun = state in ("FAILED", "DEAD") and Rerun(job=job) in edits.edits
+    if state != "PENDING" and (action == "skip" or (action == "set" and not is_rerun)):
+        raise InvalidSpec(
+            f"{action} is for jobs that have not started, and {job!r} is {state}",
+            hint='to repair a failed job, put {"rerun": JOB} before its set',
+        )
     if action == "set":
         edits.set(job, **rest)
         return f"- {job} ({state}): {wanted}"

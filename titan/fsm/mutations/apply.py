@@ -115,7 +115,8 @@ def _carry_out(turn: Turn, draft: Draft, *, reason: str) -> None:
         if run.jobs[name].state is JobState.PENDING and not run.jobs[name].waiting_for
     ]
     for name, made in draft.made.items():
-        _redeclare(turn, run, run.jobs[name], made, is_back=draft.fates.get(name) == "restart")
+        is_back = draft.fates.get(name) in ("restart", "rerun")
+        _redeclare(turn, run, run.jobs[name], made, is_back=is_back)
     grow(turn.state, run, draft.new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in draft.new)
     edges.relink(run, draft.parents)

@@ -43,6 +43,7 @@ from titan.spec.job_texts import edited
 from titan.spec.model import JobSpec
 
 _FAILED: Final = (JobState.FAILED, JobState.DEAD)
+_REPAIR_SINCE: Final = 6  # the version of the cluster from which a rerun may have other fields
 
 
 class Draft:
@@ -99,6 +100,8 @@ class Draft:
             why = f"job '{job.id}' has its instances already: change those, or cancel it"
             return Rejected("already_started", why)
         match edit:
+            case ChangeEdit() if self._is_repair(job, edit.set):
+                return self.change(job, edit.set)
             case ChangeEdit():
                 return _why_begun(job, "be changed") or self.change(job, edit.set)
             case Skip():
@@ -109,6 +112,12 @@ class Draft:
                 return self._take_reroute(job, edit)
             case Rerun():
                 return self._take_rerun(job, edit)
+
+    def _is_repair(self, job: Job, to: Fields) -> bool:
+        """Whether an earlier edit of the batch runs this failed job again, below the same parents."""
+        is_rerun = job.state in _FAILED and self.fates.get(job.id) == "rerun"
+        is_plain = to.depends_on is None and job.id not in self.run.services
+        return self.state.version >= _REPAIR_SINCE and is_rerun and is_plain
 
     def _take_reroute(self, job: Job, edit: Reroute) -> Rejected | None:
         if edit.requirement is None and edit.affinity is None and not edit.restart:
