@@ -198,7 +198,8 @@ def show_job(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
     used_mb = max((attempt.memory_mb for attempt in view.history), default=0)
     if view.memory_mb and used_mb:
         output.say(f"it asked for {view.memory_mb:,} MB of memory and used {used_mb:,}")
-    say_steps(steps)
+    attempts = [*(one.attempt for one in view.history), view.live]
+    say_steps(steps, numbers={one: number for number, one in enumerate(attempts, start=first)})
 
 
 def _used(attempt: AttemptRecord) -> tuple[str, str]:

@@ -2,28 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 
 from titan.api.steps import StepView
 from titan.cli import output
 
 
-def say_steps(steps: Sequence[StepView]) -> None:
-    """The table, if there are any."""
+def say_steps(steps: Sequence[StepView], *, numbers: Mapping[int, int]) -> None:
+    """The table, if there are any. `numbers`: which of the job's attempts each id is."""
     if steps:
+        spent = _spent(steps)
         output.print_table(
             ("step", "took", "spent", "#attempt"),
             [
                 (
                     "  " * depth + step.name,
                     output.took(1, 1 + step.duration_ms),
-                    ", ".join(f"{amount} {unit}" for unit, amount in step.units.items()) or "-",
-                    str(step.attempt),
+                    ", ".join(f"{amount:,} {unit}" for unit, amount in spent[step.key].items())
+                    or "-",
+                    str(numbers.get(step.attempt, "-")),
                 )
                 for depth, step in as_tree(steps)
             ],
             empty="",
         )
+
+
+def _spent(steps: Sequence[StepView]) -> dict[str, Counter[str]]:
+    """By each step and those inside of it."""
+    spent = {step.key: Counter(step.units) for step in steps}
+    for depth, step in reversed(list(as_tree(steps))):
+        if depth:
+            spent[step.above].update(spent[step.key])
+    return spent
 
 
 def as_tree(steps: Sequence[StepView]) -> Iterator[tuple[int, StepView]]:

@@ -1,72 +1,113 @@
 // What a job has worked out so far, as a tree with time and cost: later attempts do not pay for it again.
 
-import { useEffect, useState } from "react";
+import { useEffect, useMemo, useState } from "react";
 import type { JobView, Page, StepView } from "../api/types";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
 import { Empty } from "../ui/parts";
 import { duration } from "../ui/time";
+import { asTree, type StepNode, spentBy } from "./step-tree";
+import "../styles/steps.css";
 
-interface Placed {
-  readonly step: StepView;
-  readonly depth: number;
-}
+const AGAIN_MS = 1000;
 
-export function asTree(steps: readonly StepView[]): Placed[] {
-  const known = new Set(steps.map((step) => step.key));
-  const inside = new Map<string, StepView[]>();
-  const began = (step: StepView) => step.ended_ms - step.duration_ms;
-  for (const step of [...steps].sort((a, b) => began(a) - began(b))) {
-    const above = known.has(step.above) ? step.above : "";
-    inside.set(above, [...(inside.get(above) ?? []), step]);
-  }
-  const below = (above: string, depth: number): Placed[] =>
-    (inside.get(above) ?? []).flatMap((step) => [{ step, depth }, ...below(step.key, depth + 1)]);
-  return below("", 0);
-}
-
-export function Steps({ job }: { readonly job: JobView }) {
+/** All pages of them, then the new ones for as long as the job runs. */
+function useSteps(job: JobView) {
   const { client } = useLive();
   const [steps, setSteps] = useState<readonly StepView[] | null>(null);
   const [problem, setProblem] = useState("");
   const path = `/api/v1/runs/${encodeURIComponent(job.run)}/jobs/${encodeURIComponent(job.id)}/steps`;
+  const isRunning = job.state === "RUNNING";
   useEffect(() => {
     let isHere = true;
-    client.get<Page<StepView>>(path).then(
-      (page) => isHere && setSteps(page.items),
-      (error: unknown) => isHere && setProblem(wordsOf(error)),
-    );
+    let timer = 0;
+    let known: readonly StepView[] = [];
+    async function more(): Promise<void> {
+      try {
+        const page = await client.get<Page<StepView>>(`${path}?after=${encodeURIComponent(known.at(-1)?.key ?? "")}`);
+        if (!isHere) return;
+        if (page.items.length > 0) known = [...known, ...page.items];
+        setSteps(known);
+        setProblem("");
+        if (page.next) return more();
+      } catch (error) {
+        if (!isHere) return;
+        setProblem(wordsOf(error));
+      }
+      if (isRunning) timer = window.setTimeout(more, AGAIN_MS);
+    }
+    void more();
     return () => {
       isHere = false;
+      window.clearTimeout(timer);
     };
-  }, [client, path]);
+  }, [client, path, isRunning]);
+  return { steps, problem };
+}
+
+export function Steps({ job }: { readonly job: JobView }) {
+  const { steps, problem } = useSteps(job);
+  const tree = useMemo(() => asTree(steps ?? []), [steps]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (steps === null) return <Empty>…</Empty>;
-  if (steps.length === 0) return <Empty>It has committed no steps. Code in a job does by current().step(…).</Empty>;
+  if (steps.length === 0) return <Empty>No steps yet. Code in a job makes one with titan.sdk.step(…).</Empty>;
+  const longestMs = Math.max(1, ...steps.map((step) => step.duration_ms));
   return (
-    <table className="rows" aria-label={`Steps of ${job.id}`}>
+    <table className="rows step-tree" aria-label={`Steps of ${job.id}`}>
       <thead>
         <tr>
           <th>step</th>
           <th className="number">took</th>
-          <th>spent</th>
+          <th className="number">spent</th>
         </tr>
       </thead>
       <tbody>
-        {asTree(steps).map(({ step, depth }) => (
-          <tr key={step.key}>
-            <td style={{ paddingLeft: `${0.6 + depth * 1.2}rem` }} title={step.work}>
-              {step.name}
-            </td>
-            <td className="number">{duration(step.duration_ms)}</td>
-            <td>
-              {Object.entries(step.units)
-                .map(([unit, amount]) => `${amount} ${unit}`)
-                .join(", ")}
-            </td>
-          </tr>
-        ))}
+        <Rows nodes={tree} depth={0} longestMs={longestMs} />
       </tbody>
+      <tfoot>
+        <tr>
+          <td>together</td>
+          <td className="number">{duration(tree.reduce((sum, node) => sum + node.step.duration_ms, 0))}</td>
+          <td className="number">{inWords(spentBy(tree))}</td>
+        </tr>
+      </tfoot>
     </table>
   );
+}
+
+interface Place {
+  readonly depth: number;
+  readonly longestMs: number;
+}
+
+function Rows({ nodes, ...place }: Place & { readonly nodes: readonly StepNode[] }) {
+  return nodes.map((node) => <Row key={node.step.key} node={node} {...place} />);
+}
+
+function Row({ node: { step, inside, spent }, depth, longestMs }: Place & { readonly node: StepNode }) {
+  const [isOpen, setOpen] = useState(true);
+  return (
+    <>
+      <tr>
+        <td style={{ paddingLeft: `${1.4 + depth * 1.2}rem` }} title={step.work}>
+          {inside.length === 0 ? (
+            step.name
+          ) : (
+            <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+              {step.name}
+            </button>
+          )}
+        </td>
+        <td className="number step-time" style={{ backgroundSize: `${(100 * step.duration_ms) / longestMs}% 3px` }}>
+          {duration(step.duration_ms)}
+        </td>
+        <td className="number">{inWords(spent)}</td>
+      </tr>
+      {isOpen && <Rows nodes={inside} depth={depth + 1} longestMs={longestMs} />}
+    </>
+  );
+}
+
+function inWords(spent: ReadonlyMap<string, number>): string {
+  return [...spent].map(([unit, amount]) => `${amount.toLocaleString("en")} ${unit}`).join(", ");
 }

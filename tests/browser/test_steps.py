@@ -1,0 +1,45 @@
+"""The steps of a running job, in the dashboard and in the terminal."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.browser.test_dashboard import base, expect_text
+from tests.cluster.cluster import Cluster
+from titan.cli.steps import say_steps
+from titan.sdk import TitanJob
+
+if TYPE_CHECKING:
+    from playwright.async_api import Page
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+AGENT = """
+from titan.sdk import current, step
+me = current()
+step("plan", lambda: [step("<b>ask</b>", me.spend, "tokens", n) for n in (700, 500)])
+me.wait_signal("more")
+step("write", me.spend, "tokens", 34)
+me.wait_signal("never")
+"""
+
+
+async def test_the_tree_grows_while_the_job_runs_and_adds_up_what_is_spent(
+    cluster: Cluster, page: Page, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = await cluster.client.submit_job(TitanJob("agent", script_content=AGENT))
+    await page.goto(f"{base(cluster)}/runs/{run}?job=agent")
+    await page.get_by_role("tab", name="steps").click()
+    await expect_text(page, ".step-tree tbody tr:first-child", "1,200 tokens")
+    await run.signal("more")
+    await expect_text(page, ".step-tree tfoot", "1,234 tokens")
+    names = page.locator(".step-tree tbody td:first-child")
+    assert await names.all_inner_texts() == ["plan", "<b>ask</b>", "<b>ask</b>", "write"]
+    await names.get_by_role("button", name="plan").click()
+    assert await names.all_inner_texts() == ["plan", "write"]
+
+    say_steps(await cluster.client.job_steps("agent", run), numbers={})
+    assert re.search(r"plan .* 1,200 tokens", capsys.readouterr().out)
+    await run.cancel()
