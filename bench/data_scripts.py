@@ -13,6 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from bench import offline
 from bench.preparing import ROOT, environment
 
 SCRIPT = Path(__file__).parent / "peers" / "data_script.py"
@@ -31,11 +32,10 @@ PACKAGES = (
 def main() -> int:
     python = environment("data", (*PACKAGES, f"--editable={ROOT}"))
     with tempfile.TemporaryDirectory(prefix="titan-bench-") as folder:
-        script = shutil.copy(SCRIPT, folder)  # alone in its folder, which travels
-        # Without this file Ray asks the metadata services of clouds, even with its statistics off.
-        Path(folder, "ray_bootstrap_config.yaml").write_text("{}")
-        env = {**os.environ, "HOME": folder, "RAY_USAGE_STATS_ENABLED": "0"}
-        env["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # keeps it on loopback, on Linux too
+        project = Path(folder, "project")  # it travels, so the script lies there alone
+        project.mkdir()
+        script = shutil.copy(SCRIPT, project)
+        env = os.environ | offline.environment(Path(folder))
         return subprocess.run([python, script], cwd=folder, env=env, check=False).returncode
 
 
