@@ -108,7 +108,7 @@ CLIENT = {
     "concurrency=None",
     "submit": "task, /, *args, **kwargs",
     "map": "task, *iterables, timeout=None, return_exceptions=False",
-    "submit_pipeline": "graph, *, labels=None",
+    "submit_pipeline": "graph, *, labels=None, budget=None",
     "get_result": "run, job, timeout=None",
     "get_results": "run, nodes, timeout=None",
     "submit_each": "job, items, *, labels=None, project=None",

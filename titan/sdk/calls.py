@@ -21,6 +21,7 @@ from titan.api.waits import Wait
 from titan.errors import ConnectionLost, InvalidSpec, TimedOut, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id
 from titan.limits import CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX, RESULTS_WATCHED_MAX, WAIT_JOBS_MAX
+from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.caller import labels_of, owner
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node
@@ -125,10 +126,14 @@ class CallsApi(RunsApi):
         return [found[node.id] for node in nodes]
 
     async def submit_pipeline(
-        self, graph: Pipeline, *, labels: Mapping[str, str] | None = None
+        self,
+        graph: Pipeline,
+        *,
+        labels: Mapping[str, str] | None = None,
+        budget: Budget | None = None,
     ) -> AsyncRunHandle:
         """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels."""
+        which takes no labels and no budget. `budget` is as in `submit_dag`."""
         tags = labels_of(labels)
         main_guard.refuse_while_importing()
         for home in graph.roots():
@@ -139,12 +144,17 @@ class CallsApi(RunsApi):
                 "labels: the jobs would join this task's own run, whose labels do not change",
                 hint="label the run when it is submitted",
             )
+        if budget is not None and attempt_id(os.environ):
+            raise UserError(
+                "budget: the jobs would join this task's own run, and be paid from its budget",
+                hint="give the run a budget when it is submitted",
+            )
         specs = checked(graph.name, graph.specs(), open_world=bool(attempt_id(os.environ)))
         bundle = await self._bundle_of(graph)
         await self._store_blobs(graph.blobs())
         if attempt_id(os.environ):
             return await self._add_children(graph, specs, bundle)
-        declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags)
+        declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags, budget=budget_of(budget))
         command = run_command(declared, run=new_run_id(), bundle=bundle, owner=owner())
         started = await self._submit(command)
         return self._handle(started.id, graph)

@@ -336,11 +336,15 @@ class TitanClient(ClientBase):
         )
 
     def submit_pipeline(
-        self, graph: Pipeline, *, labels: Mapping[str, str] | None = None
+        self,
+        graph: Pipeline,
+        *,
+        labels: Mapping[str, str] | None = None,
+        budget: Budget | None = None,
     ) -> RunHandle:
         """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels."""
-        made = self._call(self._there().submit_pipeline(graph, labels=labels))
+        which takes no labels and no budget. `budget` is as in `submit_dag`."""
+        made = self._call(self._there().submit_pipeline(graph, labels=labels, budget=budget))
         return RunHandle(self, made.id, made._nodes)
 
     def wait_job(

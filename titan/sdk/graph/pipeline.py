@@ -18,6 +18,7 @@ from titan.sdk.task.context import attempt_id
 
 if TYPE_CHECKING:
     from titan.ids import Digest
+    from titan.sdk.budgets import Budget
     from titan.sdk.sync_client import RunHandle, TitanClient
     from titan.spec.model import BlobRef, JobSpec
 
@@ -164,14 +165,19 @@ class Pipeline:
         return child_id(spec, task.job_name, attempt=self._attempt, pickled=pickled)
 
     def submit(
-        self, client: TitanClient | None = None, *, labels: Mapping[str, str] | None = None
+        self,
+        client: TitanClient | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        budget: Budget | None = None,
     ) -> RunHandle:
-        """Start a run of it; inside of a task, add its jobs to the task's own run, which takes no labels.
+        """Start a run of it; inside of a task, add its jobs to the task's own run, which takes no labels
+        and no budget.
 
         Repeated inside through failovers, it takes effect once.
         """
         chosen = client if client is not None else default_client(os.getpid())
-        return chosen.submit_pipeline(self, labels=labels)
+        return chosen.submit_pipeline(self, labels=labels, budget=budget)
 
     # --- for the client -------------------------------------------------------------------------
 
