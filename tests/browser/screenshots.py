@@ -241,8 +241,7 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     await page.goto(f"{base}/runs")
     await page.get_by_role("link", name="nightly-etl").wait_for()
     await shoot(page, folder, "runs")
-    await page.goto(f"{base}/runs/{run}")
-    await page.locator(".react-flow__node[data-id=fetch-eu]").click()
+    await page.goto(f"{base}/runs/{run}?job=fetch-eu")
     await page.get_by_text("part 40 of 40").wait_for()
     await shoot(page, folder, "run")
     await page.get_by_role("tab", name="gantt").click()
@@ -288,6 +287,38 @@ async def work_tour(page: Page, base: str, folder: Path) -> None:
     await shoot(page, folder, "pipeline")
 
 
+LOAD = """\
+for batch in range(1, 1801):
+    print(f"\\x1b[32mINFO\\x1b[0m batch {batch}: 500 orders written", flush=True)
+order = {"amount": 12, "currency": "EUR"}
+print("converted to", order["%s"])
+"""
+
+
+async def failure_tour(page: Page, scene: Scene, folder: Path) -> None:
+    """A run that has failed after a good one."""
+    jobs = [
+        {"id": "extract", "command": "sleep 0.4; echo $TITAN_PARAM_day.csv > $TITAN_OUTPUT"},
+        {"id": "load-orders", "file": "load.py", "depends_on": ["extract"], "retries": 0},
+        {"id": "load-rates", "command": "sleep 0.2", "depends_on": ["extract"]},
+        {"id": "report", "command": "true", "depends_on": ["load-orders", "load-rates"]},
+    ]
+    for day, column in (("monday", "currency"), ("tuesday", "currency_code")):
+        pipeline = {"name": "shop-orders", "parameters": {"day": day}, "jobs": jobs}
+        body = {"yaml": json.dumps(pipeline), "files": {"load.py": LOAD % column}, "owner": "ada"}
+        run = (await scene.change("POST", "/api/v1/runs", body))["run"]
+        await page.goto(f"{scene.base}/runs/{run}")
+        await page.locator(".run-origin", has_text="took").wait_for()
+    note = {"text": "The shop renames this column next week, not today.", "by": "ada"}
+    await scene.change("POST", f"/api/v1/runs/{run}/notes", note)
+    await page.locator(".notes article").wait_for()
+    await page.locator(".log .is-current time").wait_for()
+    await shoot(page, folder, "failure")
+    await page.get_by_role("tab", name="compare").click()
+    await page.locator("[aria-label=Files] ins").wait_for()
+    await shoot(page, folder, "compare")
+
+
 async def clock_tour(page: Page, base: str, folder: Path) -> None:
     """Schedules, and what has died."""
     await page.goto(f"{base}/schedules")
@@ -315,6 +346,7 @@ async def main(folder: Path) -> None:
                 page = await browser.new_page(viewport=SIZE)
                 page.set_default_timeout(10_000)
                 await tour(page, scene, run, folder)
+                await failure_tour(page, scene, folder)
         finally:
             await cluster.stop()
 

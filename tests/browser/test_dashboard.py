@@ -30,6 +30,7 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
     cluster: Cluster, page: Page
 ) -> None:
     await page.goto(f"{base(cluster)}/dags/new")
+    await page.get_by_role("button", name="Start empty").click()
     await page.get_by_role("button", name="Task").click()
     await page.get_by_label("id", exact=True).fill("first")
     await page.get_by_label("id", exact=True).press("Enter")
@@ -55,7 +56,7 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
     await page.keyboard.press("Control+End")
     await page.keyboard.type("  - id: typed\ncomand: x\n")
     await expect_text(page, ".flaws", "unknown field")
-    assert await page.get_by_role("button", name="Deploy").is_disabled()
+    assert await page.get_by_role("button", name="Run", exact=True).is_disabled()
     await page.locator(".react-flow__node[data-id=typed]").wait_for()
     await editor.click()
     await page.keyboard.press("Control+a")
@@ -68,13 +69,13 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
     await page.reload()  # the draft is in the cluster
     await page.locator(".react-flow__node[data-id=last]").wait_for()
     await expect_text(page, ".flaws", "it can run")
-    await page.get_by_role("button", name="Deploy").click()
+    await page.get_by_role("button", name="Run", exact=True).click()
     await page.wait_for_url("**/runs/r-*")
     await expect_text(page, ".run-head .badge", "completed")
     await page.locator(".react-flow__node[data-id=first]").click()
     await expect_text(page, ".log .line", "<b>one</b>")
 
-    await page.get_by_role("button", name="Redeploy").click()
+    await page.get_by_role("button", name="Run again").click()
     await page.locator(".react-flow__node[data-id=first].selected").wait_for(state="detached")
     await expect_text(page, ".run-head .badge", "completed")
     runs = await cluster.client.list_runs()
@@ -83,8 +84,8 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
 
 async def draw(page: Page, source: str, target: str) -> None:
     """An edge by the mouse, from one handle to another."""
-    start = page.locator(f".react-flow__node[data-id={source}] .react-flow__handle-right")
-    end = page.locator(f".react-flow__node[data-id={target}] .react-flow__handle-left")
+    start = page.locator(f".react-flow__node[data-id={source}] .react-flow__handle.source")
+    end = page.locator(f".react-flow__node[data-id={target}] .react-flow__handle.target")
     await start.hover()
     await page.mouse.down()
     await end.hover()
@@ -94,6 +95,7 @@ async def draw(page: Page, source: str, target: str) -> None:
 async def test_two_tabs_do_not_overwrite_each_others_draft(cluster: Cluster, page: Page) -> None:
     url = f"{base(cluster)}/dags/new?draft=shared"
     await page.goto(url)
+    await page.get_by_role("button", name="Start empty").click()
     await page.get_by_role("button", name="Task").click()
     await expect_text(page, "[role=status]", "draft saved")
     other = await page.context.new_page()
@@ -122,7 +124,7 @@ async def test_a_page_goes_on_at_another_master_without_a_reload(
     await page.goto(f"{typed}/runs/{run}")
     await page.locator(".react-flow__node[data-id=talks]").click()
     await page.evaluate("window.sameDocument = true")
-    await expect_text(page, ".log .line", "line 10")
+    await expect_text(page, ".log .line", "0")  # ten lines or more, whichever are in sight
     kill(leader)
     await expect_text(page, ".log .line", "line 60")
     await expect_text(page, ".run-head .badge", "completed")
@@ -189,7 +191,8 @@ async def test_a_live_run_grows_by_a_job_from_the_page(cluster: Cluster, page: P
     await page.locator(".gantt canvas").wait_for()
     await page.get_by_role("tab", name="list").click()
     await expect_text(page, ".job-row", "after-quick")
-    await page.get_by_role("button", name="Stop").click()
+    await page.get_by_role("button", name="Cancel run").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Cancel run").click()
     await cluster.wait_over(run, timeout_s=20)
 
 
@@ -247,10 +250,10 @@ async def test_a_thousand_jobs_are_drawn_as_they_finish(cluster: Cluster, page: 
     await page.mouse.move(x, y)
     await page.locator(".react-flow[title=hold]").wait_for()
     await page.mouse.click(x, y)
-    await page.get_by_role("complementary", name="Job hold").wait_for()
+    await page.get_by_role("region", name="Job hold").wait_for()
     await page.locator(".react-flow__node[data-id=hold]").wait_for()  # near enough to be read
     await page.get_by_role("tab", name="gantt").click()
-    await expect_text(page, ".gantt-words", "1001 jobs")
+    await expect_text(page, ".gantt-words", "1,001 jobs")
 
 
 def _shares(spans: list[float]) -> str:

@@ -418,7 +418,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await page.locator("[role=tab][aria-selected=true]").filter(has_text="list").wait_for()
     await press_until(page, "Tab", "mortal")
     await page.keyboard.press("Enter")
-    await page.get_by_role("button", name="Replay job").wait_for()
+    await page.get_by_role("button", name="Re-run from here").wait_for()
 
     await page.goto(f"{base(cluster)}/schedules/daily")
     await press_until(page, "Tab", "Pause")

@@ -75,7 +75,8 @@ async def test_the_graph_of_a_live_run_is_changed_in_one_piece_and_back(
     assert after["fresh"].depends_on == ("long",)
 
     await _look_back_and_undo(cluster, page, run)
-    await page.get_by_role("button", name="Stop").click()
+    await page.get_by_role("button", name="Cancel run").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Cancel run").click()
     await cluster.wait_over(run, timeout_s=20)
 
 
@@ -122,8 +123,8 @@ async def test_what_a_job_printed_put_out_and_left_is_looked_at_and_never_run(
     await expect_text(page, ".log .ansi-red", "red")  # it follows to the end
     await expect_text(page, ".log-state", "100001 lines, complete")
     assert await page.locator(".log .line").count() < 200, "only what is seen is drawn"
-    await page.get_by_label("Search in the output").fill("line 777 ")
-    await expect_text(page, ".log-state", "1 of 100001")
+    await page.get_by_label("Search this log").fill("line 777 ")
+    await expect_text(page, ".log-tools output", "1 of 1")
     async with page.expect_download() as saved:
         await panel.get_by_role("link", name="download").click()
     path = await (await saved.value).path()
@@ -145,7 +146,7 @@ async def test_what_a_job_printed_put_out_and_left_is_looked_at_and_never_run(
         await panel.get_by_role("row", name="page.html").get_by_role("link").click()
     assert (await saved.value).suggested_filename == "page.html"
     await panel.get_by_role("tab", name="attempts").click()
-    await expect_text(page, ".job-panel tbody tr", "done")
+    await expect_text(page, ".job-panel tbody tr", "exit 0")
 
     await page.locator(".react-flow__node[data-id=large]").click()
     await panel.get_by_role("tab", name="output").click()
@@ -153,4 +154,5 @@ async def test_what_a_job_printed_put_out_and_left_is_looked_at_and_never_run(
     await page.locator(".react-flow__node[data-id=waits]").click()
     await panel.get_by_role("button", name="Why does it wait?").click()
     await expect_text(page, ".why", "GPU")
-    await page.get_by_role("button", name="Stop").click()
+    await page.get_by_role("button", name="Cancel run").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Cancel run").click()

@@ -35,6 +35,7 @@ async def test_typing_copying_and_deciding(cluster: Cluster, page: Page) -> None
 
 async def a_field_keeps_the_focus_when_its_job_is_renamed(cluster: Cluster, page: Page) -> None:
     await page.goto(f"{base(cluster)}/dags/new?draft=typed")
+    await page.get_by_role("button", name="Start empty").click()
     for _ in range(3):
         await page.get_by_role("button", name="Task").click()
     name, command = page.get_by_label("id", exact=True), page.get_by_label("command", exact=True)
@@ -74,6 +75,10 @@ async def keys_meant_for_a_panel_delete_no_job(page: Page) -> None:
     await page.locator(NODES).first.wait_for(state="detached")
     await page.get_by_role("button", name="Undo").click()
     await page.locator(NODES).nth(2).wait_for()
+    await expect_text(page, "[role=status]", "draft saved")
+    await page.get_by_role("button", name="Task").click()
+    await page.keyboard.press("Control+z")  # back at what is saved, before the next save
+    await page.locator(NODES).nth(3).wait_for(state="detached")
     await expect_text(page, "[role=status]", "draft saved")
 
 
@@ -148,6 +153,7 @@ async def copied_log_lines_are_lines(cluster: Cluster, page: Page) -> None:
 
 async def the_last_change_of_a_draft_is_kept_when_one_leaves(cluster: Cluster, page: Page) -> None:
     await page.goto(f"{base(cluster)}/dags/new?draft=left")
+    await page.get_by_role("button", name="Start empty").click()
     await page.locator(".cm-content").click()
     await page.keyboard.press("Control+Home")
     await page.keyboard.insert_text("# the last word\n")

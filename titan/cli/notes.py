@@ -35,16 +35,18 @@ def note(
         if text:
             await client.add_note(run, " ".join(text))
         if remove and not await client.remove_note(run, remove):
-            raise NotFound(f"run {run} has no note {remove}")
+            raise NotFound(f"run {run} has no note {remove}", hint=f"`titan note {run}` lists them")
         return await client.list_notes(run)
 
-    notes = ask.run(masters, about(Target(run, ""), work))
+    notes = ask.run(masters, work if remove else about(Target(run, ""), work))
     if as_json:
         output.print_json(msgspec.to_builtins(notes))
         return
     if not notes:
         output.say(f"run {run} has no notes")
     for one in notes:
-        output.say(Styled(f"{one.number}. {one.by or 'somebody'}, {output.ago(one.at_ms)}", "dim"))
+        output.say(
+            Styled(f"{one.number}. {one.by or 'somebody'}, {output.ago(one.at_ms)} ago", "dim")
+        )
         for line in one.text.splitlines():
             output.say(f"   {line}")

@@ -13,6 +13,7 @@ import "./styles/frame.css";
 import "./styles/parts.css";
 import "./styles/build.css";
 import "./styles/run.css";
+import "./styles/log.css";
 import "./styles/activity.css";
 import "./styles/narrow.css";
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { closesCycle, edited, EMPTY, parse } from "../src/build/document";
+import { edited, EMPTY, parse, whyNoEdge } from "../src/build/document";
 import { begin, stepped, type Snapshot } from "../src/build/history";
 import { literal, pythonOf } from "../src/build/python";
 import { fieldsOf } from "../src/build/schema";
@@ -104,12 +104,12 @@ test("an edge that would close a circle is refused while it is drawn", () => {
     { id: "c", parents: ["b"] },
     { id: "d", parents: [] },
   ];
-  expect(closesCycle(jobs, "c", "a")).toBe(true);
-  expect(closesCycle(jobs, "a", "a")).toBe(true);
-  expect(closesCycle(jobs, "a", "c")).toBe(false);
-  expect(closesCycle(jobs, "d", "a")).toBe(false);
+  expect(whyNoEdge(jobs, "c", "a")).toBe("c → a would close a circle: a → b → c → a");
+  expect(whyNoEdge(jobs, "a", "a")).toBe("a cannot wait for itself");
+  expect(whyNoEdge(jobs, "a", "c")).toBe("");
+  expect(whyNoEdge(jobs, "d", "a")).toBe("");
   const deep = Array.from({ length: 50_000 }, (_, n) => ({ id: `${n}`, parents: n > 0 ? [`${n - 1}`] : [] }));
-  expect(closesCycle(deep, "49999", "0")).toBe(true);
+  expect(whyNoEdge(deep, "49999", "0")).toContain("circle");
 });
 
 describe("undo and redo", () => {

@@ -5,19 +5,30 @@ import { rowsOf, spanOf, ticksOf } from "../src/gantt/layout";
 function job(id: string, state: string, more: Partial<JobView> = {}): JobView {
   return {
     run: "r", id, state, reason: "", worker: "w", attempts: 1, retries_used: 0, exit_code: null, parents: [],
-    started_ms: 0, ended_ms: 0, live: 0, history: [], ...more,
+    started_ms: 0, ended_ms: 0, live: 0, history: [], decisions: [], ...more,
   } as JobView;
 }
 
+const byId = (jobs: readonly JobView[]) => new Map(jobs.map((each) => [each.id, each]));
+
+test("the waits at a gate and in the queue have bars", () => {
+  const gate = job("gate", "COMPLETED", { attempts: 0, started_ms: 100, ended_ms: 900, decisions: [{}] as never });
+  const after = job("after", "RUNNING", { parents: ["gate"], started_ms: 2000, live: 7 });
+  const queued = job("queued", "PENDING", { attempts: 0, parents: ["gate"] });
+  const held = job("held", "PENDING", { attempts: 0, parents: ["after"] });
+  const bars = rowsOf(byId([gate, after, queued, held]), 100).map((row) => row.bars.map((bar) => `${bar.state} ${bar.fromMs}-${bar.toMs}`));
+  expect(bars).toEqual([["WAITING 100-900"], ["PENDING 900-2000", "RUNNING 2000-0"], ["PENDING 900-0"], []]);
+});
+
 test("rows stand in the order in which jobs began, with a bar per attempt", () => {
-  const rows = rowsOf([
+  const rows = rowsOf(byId([
     job("waits", "PENDING"),
     job("late", "RUNNING", { started_ms: 300, live: 7 }),
     job("first", "COMPLETED", {
       history: [[1, "w1", 100, 150, 3, "", "", 0], [2, "w2", 200, 260, 0, "", "", 0]] as never,
     }),
     job("also waits", "PENDING"),
-  ]);
+  ]), 100);
   expect(rows.map((row) => row.job)).toEqual(["first", "late", "waits", "also waits"]);
   expect(rows[0]?.bars.map((bar) => [bar.fromMs, bar.toMs, bar.state])).toEqual([
     [100, 150, "FAILED"],

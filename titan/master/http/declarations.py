@@ -18,7 +18,7 @@ from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.runs import Changed
 from titan.master.http.yaml_bodies import Draft, Packed, looked_at, packed
 from titan.spec.json_schema import json_schema
-from titan.spec.model import Scalar
+from titan.spec.model import Input, Scalar
 from titan.spec.problems import Problem
 
 
@@ -26,6 +26,7 @@ class Check(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A declaration to look at. With `run`, its jobs are to join that run."""
 
     run: str = ""
+    with_inputs: bool = False  # the answer has its parameters as declared, for a form
 
 
 class Submit(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -61,6 +62,7 @@ class Checked(msgspec.Struct, frozen=True, omit_defaults=True):
 
     problems: list[ProblemView]
     notes: list[ProblemView] = []
+    inputs: dict[str, Input] = {}
 
 
 class Submitted(msgspec.Struct, frozen=True):
@@ -89,7 +91,11 @@ async def check(api: Api, call: Call) -> Checked:
         found, noted = await asyncio.to_thread(looked_at, draft, open_world=bool(draft.run))
     except LimitExceeded as error:
         return Checked([ProblemView(str(error), "", 0, 0)])
-    return Checked(list(map(_view, found)), list(map(_view, noted)))
+    inputs: dict[str, Input] = {}
+    if draft.with_inputs and not found:
+        ready = await asyncio.to_thread(packed, draft, open_world=bool(draft.run))
+        inputs = ready.loaded.spec.inputs
+    return Checked(list(map(_view, found)), list(map(_view, noted)), inputs)
 
 
 def _view(one: Problem) -> ProblemView:

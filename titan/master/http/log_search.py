@@ -114,7 +114,9 @@ async def _search(api: Api, run: RunId, job: JobId, text: str) -> JobHits:
     finder, problem = Finder(text), ""
     try:
         async with asyncio.timeout(_LOG_TIMEOUT_S):
-            await api.gateway.channel(ReadLog(run=run, job=job), finder, forwarded=False)
+            await api.gateway.channel(
+                api.admitted(ReadLog(run=run, job=job)), finder, forwarded=False
+            )
         finder.close()
     except TitanError as error:
         problem = str(error)

@@ -87,7 +87,7 @@ async def read_times(api: Api, call: Call) -> LogTimes:
         offset=_BEYOND,  # so that such a worker does not send the log instead
         times_from=query.offset,
     )
-    end = await api.gateway.channel(message, Sink(), forwarded=False)
+    end = await api.gateway.channel(api.admitted(message), Sink(), forwarded=False)
     samples = read_samples(end.times) if isinstance(end, LogEnd) else []
     return LogTimes([one.at_ms for one in samples], [one.size for one in samples])
 

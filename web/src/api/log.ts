@@ -11,23 +11,22 @@ export interface LogSource {
   readonly attempt: number; // 0: the newest
 }
 
-export function logPath({ run, job, attempt }: LogSource): string {
-  return `/api/v1/runs/${encodeURIComponent(run)}/jobs/${encodeURIComponent(job)}/log?attempt=${attempt}`;
+export function logPath({ run, job, attempt }: LogSource, below = ""): string {
+  return `/api/v1/runs/${encodeURIComponent(run)}/jobs/${encodeURIComponent(job)}/log${below}?attempt=${attempt}`;
 }
 
-/** Call `onText` with each piece until the job has ended or `signal` says stop. Throws `ApiError`. */
+/** Call `onBytes` with each piece, marks included, until the job has ended or `signal` says stop. Throws `ApiError`. */
 export async function followLog(
   client: Client,
   source: LogSource,
-  onText: (text: string) => void,
+  onBytes: (bytes: Uint8Array) => Promise<void>,
   signal: AbortSignal,
 ): Promise<void> {
-  const decoder = new TextDecoder("utf-8", { fatal: false });
   let offset = 0;
   while (!signal.aborted) {
     const base = client.masters.base;
     try {
-      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true`), { signal });
+      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true&marks=true`), { signal });
       if (!response.ok) throw await refusal(response);
       if (response.body !== null) {
         const reader = response.body.getReader();
@@ -35,10 +34,9 @@ export async function followLog(
           const { done, value } = await reader.read();
           if (done) break;
           offset += value.length;
-          onText(decoder.decode(value, { stream: true }));
+          await onBytes(value);
         }
       }
-      onText(decoder.decode());
       return;
     } catch (error) {
       if (signal.aborted) return;

@@ -10,7 +10,6 @@ import {
   Position,
   ReactFlow,
   SelectionMode,
-  type Connection,
   type Edge,
   type Node,
   type NodeChange,
@@ -18,9 +17,12 @@ import {
 } from "@xyflow/react";
 import { memo, useEffect, useMemo, useRef, useState, type DragEvent, type ReactNode } from "react";
 import { aim, CROWD } from "../graph/aim";
-import { layOut, NODE_HEIGHT, NODE_WIDTH, type Spot } from "../graph/layout";
+import { NODE_HEIGHT, NODE_WIDTH, shapeOf, type Spot } from "../graph/layout";
+import type { Usual } from "../run/usual";
 import { Icon, type IconName } from "../ui/icon";
-import { closesCycle, type BuildJob } from "./document";
+import { duration } from "../ui/time";
+import { whyNoEdge, type BuildJob } from "./document";
+import { isLaidOut, spotsOf, type Sight } from "./placing";
 
 const ICONS: Readonly<Record<string, IconName>> = { run: "task", service: "service", gate: "gate", pipeline: "pipeline" };
 
@@ -35,24 +37,21 @@ interface Props {
   readonly spots: Readonly<Record<string, Spot>>;
   readonly chosen: ReadonlySet<string>;
   readonly flawed: ReadonlySet<string>;
+  readonly usual: Usual;
+  readonly loads: number; // when it is another, all jobs are brought into sight
   readonly isMeant: boolean; // by the keys that delete
   readonly onChosen: (ids: ReadonlySet<string>) => void;
   readonly onMoved: (spots: Readonly<Record<string, Spot>>) => void;
   readonly onConnect: (parent: string, child: string) => void;
   readonly onDelete: (jobs: readonly string[], edges: readonly (readonly [string, string])[]) => void;
   readonly onDrop: (type: string, at: Spot) => void;
-  readonly children: ReactNode; // laid over it
+  readonly children: (sight: () => Sight) => ReactNode; // laid over it
 }
 
-type BuildNode = Node<{ job: BuildJob; isFlawed: boolean }, "build">;
-
-export function spotsOf(jobs: readonly BuildJob[], placed: Readonly<Record<string, Spot>>): Record<string, Spot> {
-  const laid = layOut(jobs);
-  return Object.fromEntries(jobs.map((job) => [job.id, placed[job.id] ?? laid.get(job.id) ?? { x: 0, y: 0 }]));
-}
+type BuildNode = Node<{ job: BuildJob; isFlawed: boolean; usualMs: number | undefined }, "build">;
 
 export function Canvas(props: Props) {
-  const { jobs, spots, chosen, flawed, isMeant, onChosen, onMoved, onConnect, onDelete, onDrop } = props;
+  const { jobs, spots, chosen, flawed, usual, loads, isMeant, onChosen, onMoved, onConnect, onDelete, onDrop } = props;
   const flow = useRef<ReactFlowInstance<BuildNode> | null>(null);
   const placed = useMemo(() => spotsOf(jobs, spots), [jobs, spots]);
   const wanted = useMemo<BuildNode[]>(
@@ -64,24 +63,30 @@ export function Canvas(props: Props) {
         selected: chosen.has(job.id),
         width: NODE_WIDTH,
         height: NODE_HEIGHT,
-        data: { job, isFlawed: flawed.has(job.id) },
+        ariaLabel: flawed.has(job.id) ? `${job.id}, has a problem` : job.id,
+        data: { job, isFlawed: flawed.has(job.id), usualMs: usual.get(job.id) },
       })),
-    [jobs, placed, chosen, flawed],
+    [jobs, placed, chosen, flawed, usual],
   );
   const box = useRef<HTMLDivElement>(null);
   const [isPart, setPart] = useState(false);
+  function paletteBottom(): number {
+    const palette = box.current?.querySelector<HTMLElement>(".palette");
+    return palette == null ? 0 : palette.offsetTop + palette.offsetHeight;
+  }
   // What is seen first can be read; the button shows the whole. The palette lies over the upper edge.
   const show = () => {
-    const [instance, own, palette] = [flow.current, box.current, box.current?.querySelector<HTMLElement>(".palette")];
+    const [instance, own, top] = [flow.current, box.current, paletteBottom()];
     if (instance === null || own === null) return;
-    const top = palette == null ? 0 : palette.offsetTop + palette.offsetHeight;
     const first = wanted.length > CROWD ? (wanted[0]?.id ?? "") : "";
     const found = aim(wanted, { width: own.clientWidth, height: own.clientHeight - top }, first, "LR");
     void instance.setViewport({ ...found.viewport, y: found.viewport.y + top });
     setPart(found.isPart);
   };
   const isEmpty = jobs.length === 0;
-  useEffect(show, [isEmpty]);
+  const laidOut = isLaidOut(jobs, spots) ? shapeOf(jobs) : ""; // by typing or by Tidy, never by a hand on the canvas
+  useEffect(show, [loads]);
+  useEffect(() => void (laidOut !== "" && show()), [laidOut]);
   const [nodes, setNodes] = useState(wanted);
   useEffect(() => setNodes(wanted), [wanted]);
   const [chosenEdges, setChosenEdges] = useState<ReadonlySet<string>>(new Set());
@@ -118,10 +123,16 @@ export function Canvas(props: Props) {
     const at = flow.current.screenToFlowPosition({ x: event.clientX, y: event.clientY });
     onDrop(type, { x: Math.round(at.x - NODE_WIDTH / 2), y: Math.round(at.y - NODE_HEIGHT / 2) });
   }
-  const isAllowed = ({ source, target }: Connection | Edge) =>
-    source !== target && !closesCycle(jobs, source, target) && !jobs.find((job) => job.id === target)?.parents.includes(source);
+  const [refusal, setRefusal] = useState("");
+  useEffect(() => setRefusal(""), [jobs]);
+  /** Without what the palette and the controls cover. */
+  function sight(): Sight {
+    const { x, y, zoom } = flow.current?.getViewport() ?? { x: 0, y: 0, zoom: 1 };
+    const at = (left: number, top: number) => ({ x: (left - x) / zoom, y: (top - y) / zoom });
+    return [at(56, paletteBottom() + 12), at((box.current?.clientWidth ?? 0) - 16, (box.current?.clientHeight ?? 0) - 16)];
+  }
   return (
-    <div className="build-canvas" ref={box} onDragOver={(event) => event.preventDefault()} onDrop={dropped}>
+    <div className="build-canvas" ref={box} onDragOver={(event) => event.preventDefault()} onDrop={dropped} onPointerDownCapture={() => setRefusal("")}>
       <ReactFlow
         nodes={nodes}
         edges={edges}
@@ -136,7 +147,19 @@ export function Canvas(props: Props) {
         onNodeDragStop={(_, __, dragged) => moved(dragged)}
         onSelectionDragStop={(_, dragged) => moved(dragged)}
         onConnect={({ source, target }) => onConnect(source, target)}
-        isValidConnection={isAllowed}
+        isValidConnection={({ source, target }) => whyNoEdge(jobs, source, target) === ""}
+        onConnectEnd={(event, { fromHandle, toNode, isValid }) => {
+          const other = toNode?.id ?? (event.target as Element).closest?.<HTMLElement>(".react-flow__node")?.dataset["id"];
+          if (isValid || fromHandle === null || other === undefined) return;
+          const [parent, child] = fromHandle.type === "source" ? [fromHandle.nodeId, other] : [other, fromHandle.nodeId];
+          const why = whyNoEdge(jobs, parent, child);
+          if (why === "") onConnect(parent, child); // let go on the box rather than on its handle
+          else setRefusal(why);
+        }}
+        onNodeClick={(event, node) => event.shiftKey || event.ctrlKey || event.metaKey || onChosen(new Set([node.id]))}
+        autoPanOnConnect={false}
+        autoPanOnNodeDrag={false}
+        aria-label="Graph of the pipeline"
         onDelete={({ nodes: gone, edges: cut }) =>
           onDelete(
             gone.map((node) => node.id),
@@ -159,7 +182,12 @@ export function Canvas(props: Props) {
         <Controls showInteractive={false} fitViewOptions={FIT} />
         {isPart && <MiniMap pannable zoomable style={MAP} />}
       </ReactFlow>
-      {props.children}
+      {props.children(sight)}
+      {refusal !== "" && (
+        <p className="problem refusal" role="alert">
+          {refusal}
+        </p>
+      )}
       {isEmpty && (
         <p className="build-hint">Drag a task here, or click it in the palette. Draw from the right side of one job to another to connect them.</p>
       )}
@@ -168,7 +196,7 @@ export function Canvas(props: Props) {
 }
 
 const BuildBox = memo(function BuildBox({ data, selected }: { data: BuildNode["data"]; selected?: boolean }) {
-  const { job, isFlawed } = data;
+  const { job, isFlawed, usualMs } = data;
   const what = String(job.fields["file"] ?? job.fields["command"] ?? job.fields["hitl_message"] ?? job.fields["pipeline"] ?? "");
   return (
     <div className={`node build type-${job.type}${selected ? " is-chosen" : ""}${isFlawed ? " is-flawed" : ""}`} title={what}>
@@ -180,6 +208,7 @@ const BuildBox = memo(function BuildBox({ data, selected }: { data: BuildNode["d
         {job.id}
         {what !== "" && <small>{what}</small>}
       </span>
+      {usualMs !== undefined && <span className="usual">usually {duration(usualMs)}</span>}
       <Handle type="source" position={Position.Right} />
     </div>
   );

@@ -1,7 +1,8 @@
 // A pipeline's YAML as the constructor sees it. The text is the only truth: the graph is read from it, and
 // every edit of the graph changes the document's own nodes, so that comments and order stay where they are.
 
-import { isMap, isScalar, isSeq, LineCounter, parseDocument, YAMLMap, YAMLSeq, type Document } from "yaml";
+import { isMap, isScalar, isSeq, LineCounter, parseDocument, YAMLMap, YAMLSeq, type Document, type ErrorCode } from "yaml";
+import { emptyDraft, whyNotDrawn } from "../graph/edits";
 import { hidden, mapped, shown } from "./expressions";
 import { freshId } from "./ids";
 
@@ -53,9 +54,10 @@ export const EMPTY = "name: my-pipeline\njobs: []\n";
 export function parse(text: string): Pipeline {
   const counter = new LineCounter();
   const doc = parseDocument(hidden(text), { lineCounter: counter, prettyErrors: false });
-  const flaws: Flaw[] = doc.errors.map((error) => {
+  // The first alone: the parser stumbles over what follows it.
+  const flaws: Flaw[] = doc.errors.slice(0, 1).map((error) => {
     const { line, col } = counter.linePos(error.pos[0]);
-    return { message: shown(error.message), field: "", line, column: col };
+    return { message: syntaxWords(error.code, shown(error.message)), field: "", line, column: col };
   });
   if (flaws.length > 0 || !(doc.contents === null || isMap(doc.contents))) {
     if (flaws.length === 0) flaws.push({ message: "must be a mapping with the key 'jobs'", field: "", line: 1, column: 1 });
@@ -81,6 +83,25 @@ export function parse(text: string): Pipeline {
     return { isReadable: false, name: "", root: {}, jobs: [], flaws: [{ message: String(error), field: "", line: 0, column: 0 }] };
   }
   return { isReadable: true, name: String(root["name"] ?? ""), root, jobs, flaws };
+}
+
+const NO_COLON = "a field is written `name: value`, with a space after the colon; or this line is indented wrongly";
+const SYNTAX: Partial<Record<ErrorCode, string>> = {
+  BLOCK_AS_IMPLICIT_KEY: "a value with `: ` in it needs quotes around all of it; or the next line is indented too far",
+  BAD_INDENT: "this line is not indented like the others of its list or job",
+  TAB_AS_INDENT: "indent with spaces, not with tabs",
+  DUPLICATE_KEY: "this field is there twice; a new job begins with `- `",
+  MULTILINE_IMPLICIT_KEY: NO_COLON,
+  MISSING_CHAR: NO_COLON,
+  BAD_SCALAR_START: "a value that begins with this sign needs quotes",
+  BAD_DQ_ESCAPE: "in double quotes a backslash is written twice; single quotes take it as it is",
+  UNEXPECTED_TOKEN: "this cannot stand here: check its indentation, or put the whole value in quotes",
+  MULTIPLE_DOCS: "a file holds one pipeline: remove the `---`",
+};
+
+function syntaxWords(code: ErrorCode, message: string): string {
+  const unclosed = /(?:end with a |Missing closing )([\]}"'])/.exec(message)?.[1];
+  return unclosed === undefined ? (SYNTAX[code] ?? message) : `a closing ${unclosed} is missing before this place`;
 }
 
 function readJob(node: YAMLMap, doc: Document, counter: LineCounter): BuildJob | null {
@@ -266,17 +287,7 @@ function is(value: unknown, id: string): boolean {
   return String(value).replace(/^DAG-/, "") === id;
 }
 
-/** Whether an edge from `parent` to `child` would close a circle. */
-export function closesCycle(jobs: readonly Pick<BuildJob, "id" | "parents">[], parent: string, child: string): boolean {
-  const above = new Map(jobs.map((job) => [job.id, job.parents]));
-  const queue = [parent];
-  const seen = new Set<string>();
-  while (queue.length > 0) {
-    const id = queue.pop() as string;
-    if (id === child) return true;
-    if (seen.has(id)) continue;
-    seen.add(id);
-    queue.push(...(above.get(id) ?? []));
-  }
-  return false;
+/** Why there cannot be an edge from `parent` to `child`, in the words of a live graph; "" when there can. */
+export function whyNoEdge(jobs: readonly Pick<BuildJob, "id" | "parents">[], parent: string, child: string): string {
+  return whyNotDrawn(emptyDraft(0), new Map(jobs.map((job) => [job.id, { id: job.id, parents: [...job.parents], state: "PENDING" }])), { parent, child });
 }

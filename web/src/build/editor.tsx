@@ -1,6 +1,7 @@
 // The text of the pipeline in CodeMirror, in a chunk of its own. The parent owns the text: what is typed is told
 // at once, and what comes from the graph replaces only the lines that differ, so that the cursor stays.
 
+import { acceptCompletion, autocompletion, type CompletionContext } from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap, indentWithTab } from "@codemirror/commands";
 import { python } from "@codemirror/lang-python";
 import { yaml } from "@codemirror/lang-yaml";
@@ -10,6 +11,7 @@ import { Annotation, EditorState } from "@codemirror/state";
 import { Decoration, EditorView, highlightActiveLine, keymap, lineNumbers, MatchDecorator, ViewPlugin, type ViewUpdate } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useEffect, useRef } from "react";
+import { completionsAt, type Names } from "./completion";
 import type { Flaw } from "./document";
 
 interface Props {
@@ -17,6 +19,7 @@ interface Props {
   readonly language: "yaml" | "python" | "text";
   readonly text: string;
   readonly flaws: readonly Flaw[];
+  readonly names?: Names; // of a pipeline, to be completed
   readonly onText: ((text: string) => void) | null; // null: for reading only
 }
 
@@ -31,6 +34,7 @@ const LOOK = EditorView.theme({
   },
   ".cm-expression, .cm-expression *": { color: "var(--accent)" },
   ".cm-tooltip": { background: "var(--surface)", border: "1px solid var(--line)", color: "var(--text)" },
+  ".cm-tooltip-autocomplete ul li[aria-selected]": { background: "var(--link)", color: "var(--surface)" },
   "&.cm-focused": { outline: "2px solid var(--focus)", outlineOffset: "-2px" },
 });
 const COLOURS = HighlightStyle.define([
@@ -53,11 +57,13 @@ const EXPRESSIONS = ViewPlugin.define(
   { decorations: (plugin) => plugin.marks },
 );
 
-export default function TextEditor({ label, language, text, flaws, onText }: Props) {
+export default function TextEditor({ label, language, text, flaws, names, onText }: Props) {
   const place = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView | null>(null);
   const told = useRef(onText);
   told.current = onText;
+  const known = useRef(names);
+  known.current = names;
 
   useEffect(() => {
     if (place.current === null) return;
@@ -73,13 +79,14 @@ export default function TextEditor({ label, language, text, flaws, onText }: Pro
           highlightActiveLine(),
           lintGutter(),
           language === "yaml" ? EXPRESSIONS : [],
+          autocompletion({ icons: false, override: [(context) => completed(context, known.current)] }),
           LOOK,
           syntaxHighlighting(COLOURS),
           language === "yaml" ? yaml() : language === "python" ? python() : [],
           EditorView.lineWrapping,
-          EditorView.contentAttributes.of({ "aria-label": label }),
+          EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
           EditorState.readOnly.of(onText === null),
-          keymap.of([...defaultKeymap, ...historyKeymap, indentWithTab]),
+          keymap.of([...defaultKeymap, ...historyKeymap, { key: "Tab", run: acceptCompletion }, indentWithTab]),
           EditorView.updateListener.of((update) => {
             const isTyped = update.docChanged && update.transactions.some((each) => each.annotation(FromOutside) !== true);
             if (isTyped) told.current?.(update.state.doc.toString());
@@ -114,6 +121,14 @@ export default function TextEditor({ label, language, text, flaws, onText }: Pro
   }, [flaws, text]);
 
   return <div className="text-editor" ref={place} />;
+}
+
+/** Unasked only within a word, and not once it is whole: Enter must stay a new line. */
+function completed({ state, pos, explicit }: CompletionContext, names: Names | undefined) {
+  if (names === undefined) return null;
+  const found = completionsAt(state.sliceDoc(0, pos), names);
+  const word = state.sliceDoc(found.from, pos);
+  return explicit || (word !== "" && !found.options.some((option) => (option.apply ?? option.label) === word)) ? found : null;
 }
 
 const FromOutside = Annotation.define<boolean>();

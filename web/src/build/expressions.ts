@@ -23,3 +23,8 @@ export function mapped(value: unknown, change: (text: string) => string): unknow
   if (value === null || typeof value !== "object") return value;
   return Object.fromEntries(Object.entries(value).map(([key, each]) => [change(key), mapped(each, change)]));
 }
+
+/** How an expression names a parameter or a job's output: `outputs.load`, `outputs["load-orders"]`. */
+export function member(of: "params" | "outputs", name: string): string {
+  return /^[A-Za-z_]\w*$/.test(name) ? `${of}.${name}` : `${of}[${JSON.stringify(name)}]`;
+}

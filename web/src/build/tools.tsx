@@ -37,6 +37,19 @@ export function Palette({ types, onAdd }: { readonly types: readonly string[]; r
   );
 }
 
+export function Help() {
+  return (
+    <dl className="build-help">
+      <dt>Add</dt>
+      <dd>Click or drag a task. It comes after the chosen job.</dd>
+      <dt>Connect</dt>
+      <dd>Draw from the right side of a job to the one that waits for it.</dd>
+      <dt>Write</dt>
+      <dd>The YAML is the same pipeline. Ctrl+Space offers fields and names.</dd>
+    </dl>
+  );
+}
+
 interface Props {
   readonly name: string;
   readonly labels: Readonly<Record<string, string>>;
@@ -54,7 +67,7 @@ interface Props {
   readonly onTidy: () => void;
   readonly onLoad: () => void;
   readonly onSave: () => void;
-  readonly onDeploy: () => void;
+  readonly onRun: () => void;
 }
 
 const WAYS: readonly (readonly [Way & IconName, string])[] = [
@@ -105,10 +118,10 @@ export function Toolbar(props: Props) {
           type="button"
           className="primary"
           disabled={props.isBusy || props.flaws === null || props.flaws > 0}
-          onClick={props.onDeploy}
+          onClick={props.onRun}
           title={props.flaws ? "Mend the problems first" : "Start a run of it"}
         >
-          Deploy
+          Run
         </button>
       </Allowed>
     </header>

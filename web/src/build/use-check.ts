@@ -4,7 +4,7 @@ import { useEffect, useState } from "react";
 import type { Client } from "../api/client";
 import type { Checked } from "../api/types";
 import { wordsOf } from "../ui/act";
-import type { Flaw } from "./document";
+import { EMPTY, type Flaw } from "./document";
 import type { Snapshot } from "./history";
 
 const CHECK_MS = 350;
@@ -16,6 +16,7 @@ export interface Checking {
 export function useCheck(client: Client, { text, files, binary }: Snapshot): Checking {
   const [flaws, setFlaws] = useState<readonly Flaw[] | null>(null);
   useEffect(() => {
+    if (text === EMPTY) return setFlaws(null); // nobody has done anything wrong yet
     let isNewest = true;
     const timer = setTimeout(() => {
       client

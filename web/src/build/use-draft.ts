@@ -77,7 +77,8 @@ export function useDraft({ client, name, now, isTouched, onLoad }: Options): Dra
     }
   }
   useEffect(() => {
-    if (!isTouched || state === "loading" || state === "conflict" || saved.current === now) return;
+    if (!isTouched || state === "loading" || state === "conflict") return;
+    if (saved.current === now) return void save(); // undone before it was saved: only the state is left to mend
     setState("unsaved");
     const timer = setTimeout(() => void save(), SAVE_MS);
     return () => clearTimeout(timer);

@@ -3,6 +3,7 @@
 
 import { useEffect, useMemo, useRef, useState, type KeyboardEvent, type MouseEvent } from "react";
 import type { JobView } from "../api/types";
+import { countOf } from "../ui/count";
 import { signOf } from "../ui/states";
 import { duration } from "../ui/time";
 import { rowsOf, spanOf, ticksOf, type Row, type Span } from "./layout";
@@ -14,19 +15,20 @@ const LIVE_MS = 100; // between two frames while something runs
 
 interface Props {
   readonly jobs: ReadonlyMap<string, JobView>;
+  readonly submittedMs: number;
   readonly chosen: string;
   readonly filter: string;
   readonly onChoose: (job: string) => void;
 }
 
-export function Gantt({ jobs, chosen, filter, onChoose }: Props) {
+export function Gantt({ jobs, submittedMs, chosen, filter, onChoose }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const canvas = useRef<HTMLCanvasElement>(null);
   const [words, setWords] = useState("");
   const rows = useMemo(() => {
-    const all = rowsOf(jobs.values());
+    const all = rowsOf(jobs, submittedMs);
     return filter === "" ? all : all.filter((row) => row.state === filter);
-  }, [jobs, filter]);
+  }, [jobs, submittedMs, filter]);
   const isRunning = rows.some((row) => row.bars.some((bar) => bar.toMs === 0));
 
   useEffect(() => {
@@ -88,7 +90,7 @@ export function Gantt({ jobs, chosen, filter, onChoose }: Props) {
         className="gantt-box"
         ref={box}
         tabIndex={0}
-        role="listbox"
+        role="application"
         aria-label="Jobs by time; arrow keys choose one"
         onKeyDown={move}
         onMouseMove={tell}
@@ -99,7 +101,7 @@ export function Gantt({ jobs, chosen, filter, onChoose }: Props) {
         <div style={{ height: Math.max(1, rows.length * ROW + HEAD) }} />
       </div>
       <p className="gantt-words" aria-live="polite">
-        {words === "" ? `${rows.length} jobs` : words}
+        {words === "" ? `${countOf(rows.length, "job")}. A thin line: its parents had ended, and it had not started yet.` : words}
       </p>
     </div>
   );
@@ -165,7 +167,8 @@ function paint(surface: HTMLCanvasElement, { rows, chosen, top, width, height }:
       const to = bar.toMs === 0 ? x(Math.max(nowMs, bar.fromMs)) : x(bar.toMs);
       context.fillStyle = colour(`s-${bar.state.toLowerCase()}`);
       context.beginPath();
-      context.roundRect(from, y + 5, Math.max(2, to - from), ROW - 10, 3);
+      const margin = bar.state === "PENDING" ? 11 : 5;
+      context.roundRect(from, y + margin, Math.max(2, to - from), ROW - 2 * margin, 3);
       context.fill();
     }
     const end = row.bars.at(-1);

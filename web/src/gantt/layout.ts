@@ -1,7 +1,7 @@
 // When each attempt ran, as rows and bars: pure numbers, drawn by `gantt.tsx`.
 
 import type { JobView } from "../api/types";
-import { isOver } from "../ui/states";
+import { attemptsOf } from "../run/attempts";
 
 export interface Bar {
   readonly fromMs: number;
@@ -23,8 +23,8 @@ export interface Span {
 }
 
 /** One row per job, in the order in which they began; those that wait come last. */
-export function rowsOf(jobs: Iterable<JobView>): readonly Row[] {
-  const rows = [...jobs].map(rowOf);
+export function rowsOf(jobs: ReadonlyMap<string, JobView>, submittedMs: number): readonly Row[] {
+  const rows = [...jobs.values()].map((job) => withWait(job, jobs, submittedMs));
   return rows
     .map((row, at) => ({ row, at }))
     .sort((a, b) => compare(a.row.startMs, b.row.startMs) || a.at - b.at)
@@ -44,16 +44,23 @@ function rowOf(job: JobView): Row {
 }
 
 function made(job: JobView): Row {
-  const bars: Bar[] = job.history.map(([attempt, worker, fromMs, toMs, exitCode, cause]) => ({
-    fromMs: Number(fromMs),
-    toMs: Number(toMs),
-    state: cause === "" && exitCode === 0 ? "COMPLETED" : cause === "cancelled" ? "CANCELLED" : "FAILED",
-    words: `attempt ${attempt} on ${worker}: ${cause || `exit ${exitCode}`}`,
-  }));
-  if (job.live !== 0 && job.started_ms > 0 && !isOver(job.state)) {
-    bars.push({ fromMs: job.started_ms, toMs: 0, state: job.state, words: `runs on ${job.worker}` });
+  const bars: Bar[] = attemptsOf(job).map(({ number, fromMs, toMs, state, end }) => ({ fromMs, toMs, state, words: `attempt ${number}: ${end}` }));
+  if (bars.length === 0 && job.started_ms > 0) {
+    const isGate = job.state === "WAITING" || job.decisions.length > 0;
+    bars.push({ fromMs: job.started_ms, toMs: job.ended_ms, state: isGate ? "WAITING" : job.state, words: isGate ? "waiting for a decision" : job.state.toLowerCase() });
   }
   return { job: job.id, state: job.state, bars, startMs: bars[0]?.fromMs ?? Infinity };
+}
+
+const WAIT_MS_MIN = 100; // a shorter one is no gap that wants explaining
+
+/** With a bar for the time between the end of its parents and its start. */
+function withWait(job: JobView, jobs: ReadonlyMap<string, JobView>, submittedMs: number): Row {
+  const row = rowOf(job);
+  const fromMs = job.parents.reduce((latest, parent) => Math.max(latest, jobs.get(parent)?.ended_ms || Infinity), submittedMs);
+  const hasWaited = row.bars.length === 0 ? job.state === "PENDING" && fromMs < Infinity : row.startMs - fromMs >= WAIT_MS_MIN;
+  if (!hasWaited || job.attempts > row.bars.length) return row; // or its first attempts are forgotten
+  return { ...row, bars: [{ fromMs, toMs: row.bars[0]?.fromMs ?? 0, state: "PENDING", words: "not started yet" }, ...row.bars] };
 }
 
 /** From the first beginning to the last end, or to now while something runs. Never empty. */

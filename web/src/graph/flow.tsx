@@ -90,6 +90,12 @@ function FlowCanvas({ nodes, edges, isCrowd, isEditing, lines, shape, way, chose
       nodeTypes={NODE_TYPES}
       onInit={(instance) => ((flow.current = instance), showNow.current())}
       onNodeClick={(_, node) => acts.current.onChoose(node.id)}
+      onKeyDown={({ key, target }) => {
+        const job = target instanceof HTMLElement ? target.dataset["id"] : undefined;
+        if (job !== undefined && (key === "Enter" || key === " ")) acts.current.onChoose(job);
+      }}
+      aria-label="Graph of the run"
+      ariaLabelConfig={HELP}
       onPaneClick={(event) => acts.current.onChoose(jobUnder(event))}
       onPaneMouseMove={(event) => {
         if (box.current !== null) box.current.title = jobUnder(event);
@@ -131,6 +137,7 @@ function FlowCanvas({ nodes, edges, isCrowd, isEditing, lines, shape, way, chose
   );
 }
 
+const HELP = { "node.a11yDescription.keyboardDisabled": "Enter opens the job.", "node.a11yDescription.default": "Enter opens the job." };
 const NO_NODES: JobNode[] = [];
 const never = () => false; // what is drawn becomes an edge by the run's change, not by React Flow
 const SMALL = 500;

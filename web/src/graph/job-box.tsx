@@ -3,8 +3,11 @@
 import { Handle, Position, useStore, type MiniMapNodeProps } from "@xyflow/react";
 import { createContext, memo, useContext, useMemo } from "react";
 import type { JobView } from "../api/types";
+import type { Usual } from "../run/usual";
+import { useNow } from "../state/now";
 import { Store, useJobOf, useWorld } from "../state/store";
 import { classOf, signOf } from "../ui/states";
+import { duration, roughly } from "../ui/time";
 import { NODE_HEIGHT, NODE_WIDTH, type Way } from "./layout";
 
 const FAR = 0.5; // of the natural size: 13 px are 6 on the screen
@@ -43,10 +46,11 @@ export interface Seen {
   readonly store: Store;
   readonly way: Way; // where edges come in and go out
   readonly filter: string;
+  readonly usual: Usual;
   readonly marks: ReadonlyMap<string, string>; // what is to become of jobs: new, skip, cancel, other
 }
 
-export const SeenContext = createContext<Seen>({ store: new Store(), way: "LR", filter: "", marks: new Map() });
+export const SeenContext = createContext<Seen>({ store: new Store(), way: "LR", filter: "", usual: new Map(), marks: new Map() });
 
 interface Looked {
   readonly job: JobView | undefined;
@@ -89,10 +93,30 @@ function NearBox({ id, isChosen }: { readonly id: string; readonly isChosen: boo
       <span className="sign" aria-hidden="true">
         {job === undefined ? "+" : signOf(state)}
       </span>
-      <span className="label">{id}</span>
+      <span className="label">
+        {id}{" "}
+        <small>
+          {job === undefined ? "to be added" : state === "RUNNING" ? <Running job={job} /> : state.toLowerCase()}
+          {job !== undefined && job.started_ms > 0 && job.ended_ms > 0 && ` · ${duration(job.ended_ms - job.started_ms)}`}
+        </small>
+      </span>
       {job !== undefined && job.attempts > 1 && <span className="tries">×{job.attempts}</span>}
       <Handle type="source" position={sides.source} />
     </div>
+  );
+}
+
+/** For how long, with a bar: how far the task says it is, else how much of its usual time has passed. */
+function Running({ job }: { readonly job: JobView }) {
+  const usualMs = useContext(SeenContext).usual.get(job.id);
+  const ms = Math.max(0, useNow(1000) - job.started_ms);
+  const share = job.progress ?? (usualMs === undefined ? 0 : Math.min(1, ms / usualMs));
+  return (
+    <>
+      running {roughly(ms)}
+      {usualMs !== undefined && ` of ~${roughly(usualMs)}`}
+      <i className="elapsed" style={{ scale: `${share} 1` }} />
+    </>
   );
 }
 

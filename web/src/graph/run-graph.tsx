@@ -3,6 +3,7 @@
 import type { Edge } from "@xyflow/react";
 import { memo, useEffect, useMemo, useRef, useState, type RefObject } from "react";
 import type { JobView } from "../api/types";
+import type { Usual } from "../run/usual";
 import { useWorld, withFrame, type Store } from "../state/store";
 import { sizeOf, type Arrow, type Draft } from "./edits";
 import { CROWD } from "./aim";
@@ -18,6 +19,7 @@ interface Props extends Acts {
   readonly jobs: ReadonlyMap<string, JobView>;
   readonly chosen: string;
   readonly filter: string;
+  readonly usual: Usual;
   readonly draft: Draft | null; // what is about to be changed
   readonly past: readonly Vertex[] | null; // the graph of an earlier revision, instead of now's
   readonly onLevel: (jobs: ReadonlySet<string>) => void; // those of a level, to be looked at
@@ -40,10 +42,10 @@ const JobGraph = memo(function JobGraph(props: JobsProps) {
   );
 });
 
-function Jobs({ store, chosen, filter, draft, past, room, ...others }: JobsProps & { readonly room: Room }) {
+function Jobs({ store, chosen, filter, usual, draft, past, room, ...others }: JobsProps & { readonly room: Room }) {
   const vertices = useVertices(store, draft, past);
   const way = useMemo(() => wayFor(vertices, room), [vertices, room]);
-  const seen = useMemo<Seen>(() => ({ store, way, filter, marks: marksOf(draft) }), [store, way, filter, draft]);
+  const seen = useMemo<Seen>(() => ({ store, way, filter, usual, marks: marksOf(draft) }), [store, way, filter, usual, draft]);
   // Nodes and edges depend on the shape alone. A change of state does not pass through React Flow: each box looks
   // at its own job, so that a batch costs what changed, not what there is.
   const spots = useMemo(() => layOut(vertices, way), [vertices, way]);
@@ -82,7 +84,7 @@ function Jobs({ store, chosen, filter, draft, past, room, ...others }: JobsProps
   );
 }
 
-const PANEL = 494; // how wide a job's panel is at most, with the gap before it
+const BESIDE_PANEL = 0.39; // the share of the width that a job's panel leaves
 const SIDE_BY_SIDE = 900; // a narrower window has it below
 
 /** What the canvas has once a job's panel is open, whether it is or not: opening it must not turn the graph. Measured
@@ -95,7 +97,7 @@ function useRoom(frame: RefObject<HTMLDivElement | null>): Room | null {
       const [own, all] = [frame.current, frame.current?.closest(".split")];
       if (own === null || own.clientHeight === 0) return;
       const isBeside = window.innerWidth > SIDE_BY_SIDE && all != null;
-      setRoom({ width: isBeside ? Math.max(320, all.clientWidth - PANEL) : own.clientWidth, height: own.clientHeight });
+      setRoom({ width: isBeside ? Math.max(320, all.clientWidth * BESIDE_PANEL) : own.clientWidth, height: own.clientHeight });
     };
     withFrame(measure);
     window.addEventListener("resize", measure);

@@ -47,7 +47,7 @@ export function Artifacts({ job }: { readonly job: JobView }) {
             <th>file</th>
             <th className="number">size</th>
             <th>digest</th>
-            <th />
+            <td />
           </tr>
         </thead>
         <tbody>

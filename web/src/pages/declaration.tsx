@@ -21,7 +21,7 @@ export default function Declaration({ job }: { readonly job: JobView }) {
     };
   }, [client, job.run, job.id]);
   if (problem !== "") return <p className="problem">{problem}</p>;
-  return <pre className="declaration">{spec === null ? "…" : stringify(readable(spec), { lineWidth: 0 })}</pre>;
+  return <pre className="declaration" tabIndex={0}>{spec === null ? "…" : stringify(readable(spec), { lineWidth: 0 })}</pre>;
 }
 
 /** Commands travel as bytes, in base64; people read them as text. */

@@ -8,7 +8,7 @@ import { useLive } from "../state/live";
 import { useAct, wordsOf } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Empty } from "../ui/parts";
-import { dateTime } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
 
 interface Props {
   readonly run: string;
@@ -35,7 +35,7 @@ export function History({ run, thing, revision, onLook }: Props) {
   }, [client, path, revision]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (found === null) return <Empty>…</Empty>;
-  if (found.length === 0) return <Empty>Nobody has changed this run's graph.</Empty>;
+  if (found.length === 0) return <Empty>Nobody has changed this run's graph. Added jobs, changed edges and replays are listed here, with who asked for them.</Empty>;
   const first = found.at(-1);
   const by = name();
   const undo = (each: number) =>
@@ -50,14 +50,16 @@ export function History({ run, thing, revision, onLook }: Props) {
             <th>when</th>
             <th>who</th>
             <th>what</th>
-            <th />
+            <td />
           </tr>
         </thead>
         <tbody>
           {found.map((each) => (
             <tr key={each.revision}>
               <td className="number">{each.revision}</td>
-              <td>{dateTime(each.at_ms)}</td>
+              <td>
+                <RelativeTime ms={each.at_ms} />
+              </td>
               <td>{each.by || "–"}</td>
               <td>
                 {each.edits.map((line, at) => (

@@ -1,55 +1,105 @@
-// The job that was clicked: why it waits or how it ended, what it printed and put out, the files it left, its
-// attempts, what it was declared to be.
+// The chosen job: why it waits or how it ended, what it printed and put out, the files it left, its attempts, what it
+// was declared to be.
 
-import { lazy, Suspense, useState, type ReactNode } from "react";
+import { lazy, Suspense, type ReactNode } from "react";
 import { Link } from "wouter";
 import type { Thing } from "../api/rights";
 import type { JobView } from "../api/types";
+import { LogView } from "../log/log-view";
+import { linkWith, move, TABS, type Address } from "../run/address";
+import { AttemptTable, megabytes } from "../run/attempt-table";
+import { attemptsOf, hasFailed } from "../run/attempts";
+import { JobActions } from "../run/job-actions";
 import { useAnswer } from "../state/refetched";
+import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
-import { LogView } from "../ui/log-view";
+import { Icon } from "../ui/icon";
 import { Empty, StateBadge } from "../ui/parts";
+import { isOver } from "../ui/states";
+import { Tabs } from "../ui/tabs";
 import { Artifacts } from "./artifacts";
 import { Output } from "./output";
 import { Steps } from "./steps";
 import { WhyNot } from "./why";
-import { isOver } from "../ui/states";
-import { Tabs } from "../ui/tabs";
-import { clock, duration } from "../ui/time";
 
 interface Props {
   readonly job: JobView;
   readonly thing: Thing; // its run
+  readonly address: Address;
   readonly onClose: () => void;
-  readonly onAct: (path: string) => Promise<void>;
   readonly children?: ReactNode; // what can be changed of it, while the graph is edited
 }
 
-const megabytes = (mb: number) => `${mb.toLocaleString("en")} MB`;
 const Declaration = lazy(() => import("./declaration"));
-const TABS = ["log", "output", "steps", "artifacts", "attempts", "declaration"] as const;
 
-export function JobPanel({ job, thing, onClose, onAct, children }: Props) {
-  const [tab, setTab] = useState<(typeof TABS)[number]>("log");
-  const [attempt, setAttempt] = useState(0);
-  const path = `jobs/${encodeURIComponent(job.id)}`;
+export function JobPanel({ job, thing, address, onClose, children }: Props) {
+  const act = useAct();
+  const { tab, wide } = address;
+  const attempts = attemptsOf(job);
   const stamp = `${job.attempts}/${job.state}`; // what it has put out is asked for again when this is another one
-  const command = useAnswer<JobView>(`/api/v1/runs/${encodeURIComponent(job.run)}/${path}`).answer?.command ?? "";
-  const usedMb = Math.max(0, ...job.history.map((one) => one[9]));
-  const isBroken = job.state === "DEAD" || job.state === "FAILED";
+  const openAttempt = (attempt: number) => move({ tab: "log", attempt, line: null });
   return (
-    <aside className="job-panel" aria-label={`Job ${job.id}`}>
+    <section className="job-panel" aria-label={`Job ${job.id}`} tabIndex={-1} ref={reveal}>
       <header>
         <h2>{job.id}</h2>
         <StateBadge state={job.state} />
         <span className="spacer" />
-        <button type="button" className="quiet" onClick={onClose} aria-label="Close">
+        {!children && (
+          <div className="actions">
+            <Allowed to="submit" thing={thing}>
+              <JobActions job={job} act={act} onAgain={() => move({ attempt: 0, line: null })} />
+            </Allowed>
+          </div>
+        )}
+        <button type="button" className="quiet widen" aria-pressed={wide} onClick={() => move({ wide: !wide })} aria-label="Full width" title="Full width (f)">
+          <Icon name={wide ? "shrink" : "widen"} />
+        </button>
+        <button type="button" className="quiet" onClick={onClose} aria-label="Close" title="Close (Escape)">
           ✕
         </button>
       </header>
-      {job.reason !== "" && <p className="reason">{job.reason}</p>}
+      {act.problem !== "" && <p className="problem">{act.problem}</p>}
+      <Summary job={job} />
+      {children}
+      <div className="job-tabs">
+        <Tabs label="About the job" names={TABS} chosen={tab} onChoose={(next) => move({ tab: next })} />
+        {tab === "log" && attempts.length > 1 && (
+          <select aria-label="Attempt" value={address.attempt || job.attempts} onChange={(event) => openAttempt(Number(event.target.value))}>
+            {attempts.map((each) => (
+              <option key={each.id} value={each.number}>
+                attempt {each.number}: {each.end}
+              </option>
+            ))}
+          </select>
+        )}
+      </div>
+      {tab === "log" && <JobLog job={job} address={address} />}
+      {tab === "output" && <Output key={stamp} job={job} />}
+      {tab === "steps" && <Steps key={stamp} job={job} />}
+      {tab === "artifacts" && <Artifacts key={stamp} job={job} />}
+      {tab === "attempts" && <AttemptTable attempts={attempts} onOpen={openAttempt} />}
+      {tab === "declaration" && (
+        <Suspense fallback={<Empty>…</Empty>}>
+          <Declaration job={job} />
+        </Suspense>
+      )}
+    </section>
+  );
+}
+
+/** On a phone the head of the run fills the first screen. */
+function reveal(panel: HTMLElement | null): void {
+  panel?.scrollIntoView({ block: "nearest" });
+}
+
+function Summary({ job }: { readonly job: JobView }) {
+  const command = useAnswer<JobView>(`/api/v1/runs/${encodeURIComponent(job.run)}/jobs/${encodeURIComponent(job.id)}`).answer?.command ?? "";
+  const usedMb = Math.max(0, ...attemptsOf(job).map((each) => each.memoryMb));
+  return (
+    <>
+      {job.reason !== "" && <p className={hasFailed(job) ? "reason is-failure" : "reason"}>{job.reason}</p>}
       {command !== "" && (
-        <pre className="command" title="What it runs, with its values once they are known">
+        <pre className="command" tabIndex={0} title="What it runs, with its values once they are known">
           {command}
         </pre>
       )}
@@ -59,120 +109,30 @@ export function JobPanel({ job, thing, onClose, onAct, children }: Props) {
         </p>
       )}
       {job.state === "PENDING" && <WhyNot key={job.reason} job={job} />}
-      {job.subrun !== undefined && job.subrun !== "" && (
+      {job.subrun && (
         <p className="reason">
           runs as <Link href={`/runs/${job.subrun}`}>{job.subrun}</Link>
         </p>
       )}
-      {!children && (
-        <div className="actions">
-          <Allowed to="submit" thing={thing}>
-            {isOver(job.state) ? (
-              <button
-                type="button"
-                onClick={() => void onAct(`${path}/retry`)}
-                title="Run this job again, and with it what ended because of it"
-              >
-                {isBroken ? "Replay job" : "Re-run from here"}
-              </button>
-            ) : (
-              <button type="button" className="danger" onClick={() => void onAct(`${path}/cancel`)}>
-                Cancel job
-              </button>
-            )}
-          </Allowed>
-        </div>
-      )}
-      {children}
-      <Tabs label="About the job" names={TABS} chosen={tab} onChoose={setTab} />
-      {tab === "log" && (
-        <>
-          {attempt !== 0 && (
-            <p className="reason">
-              The log of attempt {attempt}.{" "}
-              <button type="button" className="quiet" onClick={() => setAttempt(0)}>
-                the newest
-              </button>
-            </p>
-          )}
-          <LogView key={`${job.attempts}/${attempt}`} source={{ run: job.run, job: job.id, attempt }} />
-        </>
-      )}
-      {tab === "output" && <Output key={stamp} job={job} />}
-      {tab === "steps" && <Steps key={stamp} job={job} />}
-      {tab === "artifacts" && <Artifacts key={stamp} job={job} />}
-      {tab === "attempts" && <Attempts job={job} onOpen={(each) => (setAttempt(each), setTab("log"))} />}
-      {tab === "declaration" && (
-        <Suspense fallback={<Empty>…</Empty>}>
-          <Declaration job={job} />
-        </Suspense>
-      )}
-    </aside>
+    </>
   );
 }
 
-function Attempts({ job, onOpen }: { readonly job: JobView; readonly onOpen: (attempt: number) => void }) {
-  const now = job.live !== 0;
-  if (job.history.length === 0 && !now) return <Empty>It has not been tried yet.</Empty>;
+function JobLog({ job, address }: Pick<Props, "job" | "address">) {
+  const attempts = attemptsOf(job);
+  if (attempts.length === 0) return <Empty>{isOver(job.state) ? "No worker has run it, so it has no log." : "Its log appears here once a worker runs it."}</Empty>;
+  const shown = address.attempt === 0 ? attempts.at(-1) : attempts.find((each) => each.number === address.attempt);
+  if (shown === undefined) return <Empty>Attempt {address.attempt} is not among those that are kept; the tab “attempts” lists them.</Empty>;
+  const attempt = shown.number; // a link to a line names it: the job may run again
   return (
-    <table className="rows">
-      <thead>
-        <tr>
-          <th>attempt</th>
-          <th>worker</th>
-          <th>from</th>
-          <th className="number">took</th>
-          <th className="number">exit</th>
-          <th>end</th>
-        </tr>
-      </thead>
-      <tbody>
-        {job.history.map((attempt) => (
-          <AttemptRow key={String(attempt[0])} attempt={attempt} onOpen={onOpen} />
-        ))}
-        {now && (
-          <tr>
-            <td>
-              <button type="button" className="quiet" onClick={() => onOpen(job.live)} title="Its log">
-                {job.live}
-              </button>
-            </td>
-            <td>{job.worker}</td>
-            <td>{clock(job.started_ms)}</td>
-            <td className="number">…</td>
-            <td />
-            <td>runs</td>
-          </tr>
-        )}
-      </tbody>
-    </table>
-  );
-}
-
-/** One that is over: its number, worker, beginning, end, exit code, what ended it, more words, and what it used. */
-function AttemptRow({ attempt, onOpen }: { readonly attempt: JobView["history"][number]; readonly onOpen: (attempt: number) => void }) {
-  const [number, worker, fromMs, toMs, exit, cause, words, , cpuMs, memoryMb] = attempt;
-  return (
-    <tr>
-      <td>
-        <button type="button" className="quiet" onClick={() => onOpen(Number(number))} title="Its log">
-          {String(number)}
-        </button>
-      </td>
-      <td>{String(worker)}</td>
-      <td>{clock(Number(fromMs))}</td>
-      <td className="number">{duration(Number(toMs) - Number(fromMs))}</td>
-      <td className="number">{exit === null ? "–" : String(exit)}</td>
-      <td>
-        {String(cause || (exit === 0 ? "done" : "failed"))}
-        {words !== undefined && words !== "" && <small> {String(words)}</small>}
-        {memoryMb > 0 && (
-          <small title="Processor time and peak memory">
-            {" "}
-            {duration(cpuMs)} CPU, {megabytes(memoryMb)}
-          </small>
-        )}
-      </td>
-    </tr>
+    <LogView
+      key={shown.id}
+      source={{ run: job.run, job: job.id, attempt: shown.id }}
+      hasFailed={shown.state === "FAILED"}
+      search={address.view === "search" ? address.q : ""}
+      marked={address.line}
+      linkTo={(line) => linkWith({ attempt, line })}
+      onMark={(line) => move({ attempt, line })}
+    />
   );
 }

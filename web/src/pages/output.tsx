@@ -4,16 +4,12 @@
 import { useEffect, useState } from "react";
 import { inNamespace } from "../api/namespace";
 import type { JobView, OutputView } from "../api/types";
+import { member } from "../build/expressions";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
 import { Empty } from "../ui/parts";
 import { sizeWords } from "../ui/size";
 import { isOver } from "../ui/states";
-
-/** How a job below names it. */
-function expressionOf(job: string): string {
-  return /^[A-Za-z_]\w*$/.test(job) ? `outputs.${job}` : `outputs[${JSON.stringify(job)}]`;
-}
 
 export function Output({ job }: { readonly job: JobView }) {
   const { client } = useLive();
@@ -41,15 +37,15 @@ export function Output({ job }: { readonly job: JobView }) {
           {found.is_cut && "; its beginning"}
         </span>
         <a href={inNamespace(`${client.masters.base}${path}/raw`)} download={`${job.id}-output`}>
-          download
+          Download
         </a>
       </p>
       {!found.is_cut && found.kind !== "bytes" && (
         <p className="empty">
-          Jobs below take it by <code>{`\${{ ${expressionOf(job.id)} }}`}</code>
+          Jobs below take it by <code>{`\${{ ${member("outputs", job.id)} }}`}</code>
         </p>
       )}
-      {found.kind !== "bytes" && <pre className="value">{found.text}</pre>}
+      {found.kind !== "bytes" && <pre className="value" tabIndex={0}>{found.text}</pre>}
     </section>
   );
 }

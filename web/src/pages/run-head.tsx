@@ -1,46 +1,45 @@
 // The head of a run's page: its numbers, and what can be done with the run as a whole.
 
+import { useState } from "react";
 import { Link, useLocation } from "wouter";
 import type { RunView, Submitted } from "../api/types";
 import { PauseButton } from "./pause-bar";
+import { pipelinePath, runPath } from "../paths";
+import { AddNote } from "../run/notes";
 import { Labels } from "../runs/labels";
 import { useLive } from "../state/live";
-import type { Act } from "../ui/act";
+import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
+import { Confirm } from "../ui/confirm";
 import { Progress, StateBadge } from "../ui/parts";
-import { dateTime, duration } from "../ui/time";
+import { RelativeTime } from "../ui/relative-time";
+import { duration } from "../ui/time";
 
 interface Props {
   readonly view: RunView;
-  readonly act: Act;
   readonly isEditing: boolean;
   readonly onAdd: () => void;
   readonly onEdit: () => void;
-  readonly onStop: () => void;
 }
 
-export function RunHead({ view, act, isEditing, onAdd, onEdit, onStop }: Props) {
+export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
   const { client } = useLive();
   const [, go] = useLocation();
-  async function redeploy() {
+  const act = useAct();
+  const [dialog, setDialog] = useState<"note" | "cancel" | null>(null);
+  async function runAgain() {
     const made = await act.run(() => client.change<Submitted>("POST", `/api/v1/runs/${view.id}/redeploy`));
-    if (made !== undefined) go(`/runs/${made.run}`);
+    if (made !== undefined) go(runPath(made.run));
   }
   return (
     <header className="run-head">
-      <div>
-        <h1>{view.name}</h1>
-        <small className="id">{view.id}</small>
-      </div>
+      <h1>
+        <Link href={pipelinePath(view.name)} title="All runs of this pipeline">
+          {view.name}
+        </Link>
+      </h1>
       <StateBadge state={view.state} />
       <Progress counts={view.jobs} />
-      <span className="word">
-        {dateTime(view.created_ms)} · {view.over ? duration(view.ended_ms - view.created_ms) : "live"}
-      </span>
-      {view.agent_run_id !== "" && (
-        <Link href={`/agents?run=${encodeURIComponent(view.agent_run_id)}`}>agent run {view.agent_run_id}</Link>
-      )}
-      <Labels labels={view.labels} />
       <span className="spacer" />
       <div className="actions">
         <Allowed to="submit" thing={{ kind: "submit", name: view.name, labels: view.labels }}>
@@ -55,19 +54,45 @@ export function RunHead({ view, act, isEditing, onAdd, onEdit, onStop }: Props) 
                 </button>
               )}
               {view.pause == null && <PauseButton run={view.id} />}
-              <button type="button" className="danger" onClick={onStop}>
-                Stop
+              <button type="button" className="danger" onClick={() => setDialog("cancel")}>
+                Cancel run
               </button>
             </>
           )}
-          <button type="button" onClick={() => void redeploy()} disabled={act.isBusy} title="The same jobs as a new run">
-            Redeploy
+          <button type="button" onClick={() => setDialog("note")}>
+            Note…
+          </button>
+          <button type="button" onClick={() => void runAgain()} disabled={act.isBusy} title="The same jobs as a new run">
+            Run again
           </button>
         </Allowed>
         <Link className="button" href={`/dags/new?run=${view.id}`} title="Edit a copy in the constructor">
           Edit
         </Link>
       </div>
+      <Origin view={view} />
+      {act.problem !== "" && <p className="problem">{act.problem}</p>}
+      {dialog === "note" && <AddNote run={view.id} onClose={() => setDialog(null)} />}
+      {dialog === "cancel" && (
+        <Confirm title={`Cancel ${view.name}?`} verb="Cancel run" refusal="Keep it" act={() => client.change("POST", `/api/v1/runs/${view.id}/cancel`)} onClose={() => setDialog(null)}>
+          Jobs that run are ended, and no others start. What has completed stays.
+        </Confirm>
+      )}
     </header>
+  );
+}
+
+function Origin({ view }: { readonly view: RunView }) {
+  return (
+    <div className="run-origin">
+      <span>
+        started <RelativeTime ms={view.created_ms} />
+        {view.owner !== "" && ` by ${view.owner}`}
+        {view.over && `, took ${duration(view.took_ms)}`}
+      </span>
+      <span className="id">{view.id}</span>
+      {view.agent_run_id !== "" && <Link href={`/agents?run=${encodeURIComponent(view.agent_run_id)}`}>agent run {view.agent_run_id}</Link>}
+      <Labels labels={view.labels} />
+    </div>
   );
 }

@@ -1,7 +1,7 @@
-// One run: its numbers, the live graph, the same by time and as a list, how it has changed, and the job that was
-// clicked.
+// One run: the live graph, the same by time and as a list, a search of its logs, what differs from another run, how it
+// has changed, and the chosen job.
 
-import { useCallback, useState } from "react";
+import { lazy, Suspense, useCallback, useState } from "react";
 import { AddJob } from "./add-job";
 import { EditBar } from "./edit-bar";
 import { GateBanners } from "./gate-banner";
@@ -14,17 +14,22 @@ import { RunHead } from "./run-head";
 import { Gantt } from "../gantt/gantt";
 import type { Vertex } from "../graph/layout";
 import { RunGraph } from "../graph/run-graph";
-import { useFollowed, useLive } from "../state/live";
+import { RunSearch } from "../log/run-search";
+import { addressOf, move, VIEWS, type Address } from "../run/address";
+import { Notes } from "../run/notes";
+import { useChoice } from "../run/use-choice";
+import { useUsual } from "../run/usual";
+import { useFollowed } from "../state/live";
+import { useParams } from "../state/params";
 import { useWorld } from "../state/store";
 import { useEdits } from "../state/use-edits";
 import { Allowed, useWhyNot } from "../ui/allowed";
-import { useAct } from "../ui/act";
 import { JobList } from "../ui/job-list";
 import { Empty, Pills } from "../ui/parts";
 import { Tabs } from "../ui/tabs";
+import { useTitle } from "../ui/title";
 
-const VIEWS = ["graph", "gantt", "list", "history"] as const;
-type View = (typeof VIEWS)[number];
+const Compare = lazy(() => import("../run/compare"));
 
 interface Looked {
   readonly revision: number;
@@ -32,50 +37,40 @@ interface Looked {
 }
 
 export function RunPage({ run }: { readonly run: string }) {
-  const { client } = useLive();
   const store = useFollowed(`run=${encodeURIComponent(run)}`);
   const view = useWorld(store, (world) => world.runs.get(run));
   const jobs = useWorld(store, (world) => world.jobs);
   const index = useWorld(store, (world) => world.index);
-  const act = useAct();
   const editing = useEdits(run, view?.revision ?? 0, jobs);
-  const [chosen, setChosen] = useState(() => new URLSearchParams(window.location.search).get("job") ?? "");
-  const [filter, setFilter] = useState("");
-  const [shown, setShown] = useState<View>("graph");
+  const address = addressOf(useParams());
+  const { job: chosen, state: filter, view: shown } = address;
+  const { choose, open, close } = useChoice(address, view?.state === "FAILED" && editing.draft === null ? jobs : null);
+  const usual = useUsual(view?.over === false ? view.name : "");
+  useTitle([view?.name ?? run, chosen].filter(Boolean).join(" › "), view?.state);
   const [level, setLevel] = useState<ReadonlySet<string> | null>(null); // only these jobs are listed
   const [looked, setLooked] = useState<Looked | null>(null);
   const [grows, setGrows] = useState<string | null>(null); // the parent of a job to be added
   const thing = view && ({ kind: "submit", name: view.name, labels: view.labels } as const);
   const whyNot = useWhyNot("submit", thing);
-  const listLevel = useCallback((found: ReadonlySet<string>) => (setLevel(found), setShown("list")), []);
+  const listLevel = useCallback((found: ReadonlySet<string>) => (setLevel(found), show("list")), []);
 
   if (view === undefined || thing === undefined) {
     return <Empty>{index === 0 ? "Loading…" : `There is no run ${run}.`}</Empty>;
   }
-  async function post(path: string) {
-    await act.run(() => client.change("POST", `/api/v1/runs/${run}/${path}`));
-  }
   function look(revision: number | null) {
     setLooked(revision === null ? null : { revision, vertices: null });
-    setShown("graph");
+    show("graph");
   }
   const { draft } = editing;
   const job = jobs.get(chosen);
   const isNew = draft?.added.some((each) => each.id === chosen) === true;
   const isSplit = job !== undefined || isNew;
-  const same = { jobs, chosen, filter, onChoose: setChosen };
+  const same = { jobs, chosen, filter, onChoose: open };
   const edits = draft !== null && isSplit && <JobEdits key={chosen} id={chosen} run={run} jobs={jobs} draft={draft} editing={editing} />;
   return (
     <div className="run-page">
-      <RunHead
-        view={view}
-        act={act}
-        isEditing={draft !== null}
-        onAdd={() => setGrows(chosen)}
-        onEdit={() => (look(null), editing.begin())}
-        onStop={() => void post("cancel")}
-      />
-      {act.problem !== "" && <p className="problem">{act.problem}</p>}
+      <RunHead view={view} isEditing={draft !== null} onAdd={() => setGrows(chosen)} onEdit={() => (look(null), editing.begin())} />
+      {view.notes > 0 && <Notes run={run} store={store} thing={thing} />}
       {!view.over && <RunPause run={run} />}
       <Allowed to="submit" thing={thing}>
         <GateBanners run={run} jobs={jobs} />
@@ -91,20 +86,21 @@ export function RunPage({ run }: { readonly run: string }) {
         />
       )}
       <div className="run-tools">
-        <Tabs label="View" names={VIEWS} chosen={shown} onChoose={setShown} />
-        <Pills counts={view.jobs} chosen={filter} onChoose={setFilter} />
+        <Tabs label="View" names={VIEWS} chosen={shown} onChoose={show} />
+        <Pills counts={view.jobs} chosen={filter} onChoose={(state) => move({ state, view: shown === "graph" || shown === "gantt" ? shown : "list" })} />
         {shown === "list" && level !== null && (
           <button type="button" className="pill" onClick={() => setLevel(null)} title="List all jobs again">
             {level.size} jobs of a level ✕
           </button>
         )}
       </div>
-      <div className={isSplit ? "split" : "split is-whole"}>
+      <div className={`split view-${shown}${!isSplit ? " is-whole" : address.wide ? " is-wide" : ""}`}>
         <div className="canvas">
           {shown === "graph" && (
             <RunGraph
               {...same}
               store={store}
+              usual={usual}
               draft={draft}
               past={looked?.vertices ?? null}
               onGrow={view.over || looked !== null || whyNot !== "" ? null : setGrows}
@@ -113,24 +109,44 @@ export function RunPage({ run }: { readonly run: string }) {
               onLevel={listLevel}
             />
           )}
-          {shown === "gantt" && <Gantt {...same} />}
+          {shown === "gantt" && <Gantt {...same} submittedMs={view.created_ms} onChoose={choose} />}
           {shown === "list" && <JobList {...same} only={level} />}
+          {shown === "search" && (
+            <RunSearch
+              run={run}
+              text={address.q}
+              job={chosen}
+              line={address.line?.[0] ?? 0}
+              onText={(q) => move({ q })}
+              onOpen={(id, line) => move({ job: id, tab: "log", attempt: 0, line: [line, line] })}
+            />
+          )}
+          {shown === "compare" && (
+            <Suspense fallback={<Empty>…</Empty>}>
+              <Compare run={view} store={store} base={address.base} onBase={(base) => move({ base })} onChoose={open} />
+            </Suspense>
+          )}
           {shown === "history" && <History run={run} thing={thing} revision={view.revision} onLook={look} />}
         </div>
         {job && (
-          <JobPanel key={job.id} job={job} thing={thing} onClose={() => setChosen("")} onAct={post}>
+          <JobPanel key={job.id} job={job} thing={thing} address={address} onClose={close}>
             {edits}
           </JobPanel>
         )}
         {isNew && (
-          <aside className="job-panel" aria-label={`Job ${chosen}`}>
+          <section className="job-panel" aria-label={`Job ${chosen}`}>
             <h2>{chosen}</h2>
             <p className="reason">It is added when the changes are applied.</p>
             {edits}
-          </aside>
+          </section>
         )}
       </div>
       {grows !== null && <AddJob run={run} parent={grows} jobs={jobs} editing={editing} onClose={() => setGrows(null)} />}
     </div>
   );
+}
+
+/** A comparison needs the room that the job has. */
+function show(view: Address["view"]): void {
+  move({ view, wide: false, ...(view === "compare" && { job: "", tab: "log", attempt: 0, line: null }) });
 }

@@ -35,13 +35,14 @@ export interface Editing {
 export function useEdits(run: string, revision: number, jobs: ReadonlyMap<string, JobView>): Editing {
   const { client } = useLive();
   const act = useAct();
-  const [draft, setDraft] = useState<Draft | null>(null);
+  const [draft, setDraft] = useState(() => restored(run));
+  useEffect(() => keep(run, draft), [run, draft]);
   const [refusal, setRefusal] = useState("");
   const [news, setNews] = useState<readonly string[]>([]);
   const path = `/api/v1/runs/${encodeURIComponent(run)}/changes`;
 
   useEffect(() => {
-    if (draft === null || act.isBusy || (revision <= draft.base && !isStale(draft, jobs))) return;
+    if (draft === null || jobs.size === 0 || act.isBusy || (revision <= draft.base && !isStale(draft, jobs))) return;
     const isEmpty = sizeOf(draft) === 0;
     const next = rebased(draft, jobs, Math.max(revision, draft.base));
     setDraft(next.draft);
@@ -93,6 +94,17 @@ export function useEdits(run: string, revision: number, jobs: ReadonlyMap<string
       if ((await act.run(() => client.change<Revised>("POST", path, body))) !== undefined) end();
     },
   };
+}
+
+/** Collected changes outlive a reload of the tab. */
+function keep(run: string, draft: Draft | null): void {
+  if (draft === null || sizeOf(draft) === 0) sessionStorage.removeItem(`edits/${run}`);
+  else sessionStorage.setItem(`edits/${run}`, JSON.stringify({ ...draft, wishes: [...draft.wishes], fates: [...draft.fates] }));
+}
+
+function restored(run: string): Draft | null {
+  const kept = JSON.parse(sessionStorage.getItem(`edits/${run}`) ?? "null");
+  return kept && { ...kept, wishes: new Map(kept.wishes), fates: new Map(kept.fates) };
 }
 
 export function wordsOf({ revision, by, edits, note }: RevisionView): string {

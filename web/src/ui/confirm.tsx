@@ -7,6 +7,7 @@ import { Dialog } from "./dialog";
 interface Props {
   readonly title: string;
   readonly verb: string;
+  readonly refusal?: string; // the other button, where "Cancel" would be taken for the verb
   readonly children: ReactNode;
   readonly act: () => Promise<unknown>;
   readonly onClose: () => void;
@@ -15,7 +16,7 @@ interface Props {
   readonly isReady?: boolean;
 }
 
-export function Confirm({ title, verb, children, act, onClose, onDone, isDanger = true, isReady = true }: Props) {
+export function Confirm({ title, verb, refusal = "Cancel", children, act, onClose, onDone, isDanger = true, isReady = true }: Props) {
   const state = useAct();
   async function go() {
     const done = await state.run(async () => {
@@ -36,7 +37,7 @@ export function Confirm({ title, verb, children, act, onClose, onDone, isDanger 
             {verb}
           </button>
           <button type="button" data-first onClick={onClose}>
-            Cancel
+            {refusal}
           </button>
         </div>
       </form>

@@ -20,6 +20,8 @@ const PATHS = {
   redo: "m15 7 5 5-5 5M20 12H10a5 5 0 0 0 0 10h2",
   copy: "M9 9h11v11H9zM5 15H4V4h11v1",
   remove: "M5 7h14M10 7V4h4v3M7 7l1 13h8l1-13",
+  widen: "M14 4h6v6M20 4l-6 6M10 20H4v-6M4 20l6-6",
+  shrink: "M20 10h-6V4M20 4l-6 6M4 14h6v6M4 20l6-6",
   left: "M4 3v18M8 7h12M8 16h7",
   top: "M3 4h18M7 8v12M16 8v7",
   row: "M3 9h4v6H3zM10 9h4v6h-4zM17 9h4v6h-4z",

@@ -1,21 +1,35 @@
 // Text that arrives in pieces, as lines: bounded, and with carriage returns treated as a terminal would.
 
 export const LINES_MAX = 200_000;
+const CHARS_MAX = 50_000_000; // of all lines
+const LINE_CHARS_MAX = 20_000;
 
 export class Lines {
   readonly lines: string[] = [];
   dropped = 0; // of the oldest
+  private chars = 0;
   private rest = "";
 
   push(text: string): void {
     const parts = (this.rest + text).split("\n");
-    this.rest = parts.pop() ?? "";
-    for (const part of parts) this.lines.push(settled(part));
-    if (this.lines.length > LINES_MAX) {
-      const extra = this.lines.length - LINES_MAX;
-      this.lines.splice(0, extra);
-      this.dropped += extra;
+    const rest = parts.pop() ?? "";
+    this.rest = settled(rest) + (rest.endsWith("\r") ? "\r" : "");
+    for (const line of parts.map(settled)) {
+      this.lines.push(line);
+      this.chars += line.length;
     }
+    let extra = 0;
+    for (; this.lines.length - extra > LINES_MAX || this.chars > CHARS_MAX; extra += 1) this.chars -= this.lines[extra]?.length ?? 0;
+    this.lines.splice(0, extra);
+    this.dropped += extra;
+  }
+
+  get unfinished(): string {
+    return settled(this.rest);
+  }
+
+  get isNearlyFull(): boolean {
+    return this.lines.length > 0.8 * LINES_MAX || this.chars > 0.8 * CHARS_MAX;
   }
 
   /** All lines, the unfinished last one too. */
@@ -27,6 +41,6 @@ export class Lines {
 /** What a terminal would show of a line that goes back to its beginning: progress bars, mostly. */
 function settled(line: string): string {
   const plain = line.endsWith("\r") ? line.slice(0, -1) : line;
-  const at = plain.lastIndexOf("\r");
-  return at < 0 ? plain : plain.slice(at + 1);
+  const last = plain.slice(plain.lastIndexOf("\r") + 1);
+  return last.length > LINE_CHARS_MAX ? `${last.slice(0, LINE_CHARS_MAX)} … (the download has the rest)` : last;
 }

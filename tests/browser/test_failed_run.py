@@ -1,0 +1,191 @@
+"""The morning after a run has failed, and a first pipeline in the constructor."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.browser.axe import findings
+from tests.browser.test_dashboard import HOSTILE, base, draw, expect_text
+from tests.cluster.cluster import Cluster, running, titan
+from tests.cluster.pipelines import deploy, write_pipeline
+
+if TYPE_CHECKING:
+    from playwright.async_api import Locator, Page
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+FAILS = "seq -f 'row %g' 1801; echo 'ERROR no such table'; seq -f 'undo %g' 600; echo Table gone; exit 3"
+PLACES = "nodes => nodes.map(node => node.getBoundingClientRect()).map(box => [box.x, box.y])"
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with running(Cluster(tmp_path / "cluster", masters=1, workers=1, slots=4)) as ready:
+        yield ready
+
+
+def button(where: Page | Locator, name: str) -> Locator:
+    return where.get_by_role("button", name=name, exact=True)
+
+
+async def nightly(cluster: Cluster, load: str, *, day: str) -> str:
+    waits = f"echo table read; until test -e {cluster.data}/{day}; do sleep 0.05; done; echo done"
+    jobs = [
+        {"id": "extract", "command": waits},
+        {"id": "load", "command": load, "depends_on": ["extract"], "retries": 0},
+        {"id": "report", "command": "true", "depends_on": ["load"]},
+    ]
+    return await deploy(
+        cluster, write_pipeline(cluster.data / "nightly.yaml", jobs, parameters={"day": day})
+    )
+
+
+async def sees_line(page: Page, text: str) -> None:
+    from playwright.async_api import expect
+
+    await expect(page.locator(".log .is-current", has_text=text)).to_be_in_viewport(timeout=20_000)
+
+
+async def time_of(page: Page, text: str) -> datetime:
+    line = page.locator(".log .line", has_text=text)
+    return datetime.fromisoformat(await line.locator("time").get_attribute("datetime") or "")
+
+
+async def test_a_failure_is_read_shared_compared_noted_and_run_again(
+    cluster: Cluster, page: Page
+) -> None:
+    await page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    good = await nightly(cluster, "true", day="mon")
+    await lines_keep_their_times(cluster, page, good)
+    (cluster.data / "tue").touch()
+    run = await nightly(cluster, FAILS, day="tue")
+    await page.goto(f"{base(cluster)}/runs/{run}")
+    await sees_line(page, "ERROR no such table")
+    await time_of(page, "row 1801")
+    assert await page.title() == "✕ nightly › load · Titan"
+    await notes_come_and_go(cluster, page, run)
+    link = await lines_are_shared(page)
+    await words_are_found(page)
+    await page.get_by_role("tab", name="compare").click()
+    await expect_text(page, "[aria-label=Parameters] del", "day: mon")
+    await expect_text(page, "[aria-label=Declaration] ins", "exit 3")
+    assert await findings(page) == []
+    await keys_open_and_close_a_job(page)
+    await button(page, "Re-run from here").click()
+    await page.get_by_role("option", name="attempt 2: exit 3").wait_for(state="attached")
+    await page.goto(link)
+    await sees_line(page, "row 1800")
+    assert await page.get_by_label("Attempt", exact=True).input_value() == "1"
+    await page.goto(f"{base(cluster)}/runs/{run}?view=gantt&job=load&tab=attempts")
+    await button(page, "Attempt 2").wait_for()
+    assert await findings(page) == []
+
+
+async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None:
+    """Told by the worker while the job runs, and by the masters after its end."""
+    await page.goto(f"{base(cluster)}/runs/{run}?job=extract")
+    first = await time_of(page, "table read")
+    await button(page, "Change graph").click()
+    await draw(page, "extract", "report")
+    await page.reload()
+    await expect_text(page, ".edit-lines", "+ extract → report")
+    await button(page, "Discard").click()
+    (cluster.data / "mon").touch()
+    await expect_text(page, ".run-head .badge", "completed")
+    await page.reload()
+    assert first == await time_of(page, "table read") < await time_of(page, "done")
+
+
+async def notes_come_and_go(cluster: Cluster, page: Page, run: str) -> None:
+    await button(page, "Note…").click()
+    await page.get_by_role("dialog").get_by_role("textbox").fill(HOSTILE)
+    await button(page, "Add note").click()
+    await expect_text(page, ".notes", HOSTILE)
+    _, out, err = await titan(
+        "note", run, "known", "fault", "--json", "--masters", cluster.addresses[0]
+    )
+    assert [one["text"] for one in json.loads(out)] == [HOSTILE, "known fault"], err
+    await expect_text(page, ".notes", "known fault")
+    assert await findings(page) == []
+    await button(page, "Delete note 1").click()
+    await button(page, "Delete").click()
+    await button(page, "Delete note 1").wait_for(state="detached")
+    assert [one.number for one in await cluster.client.list_notes(run)] == [2]
+
+
+async def lines_are_shared(page: Page) -> str:
+    await page.get_by_label("Line 1800").click()
+    await page.get_by_label("Line 1801").click(modifiers=["Shift"])
+    await button(page, "Copy marked lines").click()
+    assert await page.evaluate("navigator.clipboard.readText()") == "row 1800\nrow 1801\n"
+    assert page.url.endswith("?job=load&attempt=1&line=1800-1801")
+    return page.url
+
+
+async def words_are_found(page: Page) -> None:
+    await page.get_by_label("Search this log").fill("TABLE")
+    await expect_text(page, ".log-tools output", "1 of 2")
+    await page.keyboard.press("Enter")
+    await sees_line(page, "Table gone")
+    await expect_text(page, ".log .line", "undo 600")
+    await page.get_by_role("tab", name="search").click()
+    await page.keyboard.type("table")
+    await expect_text(page, ".run-search output", "3 hits")
+    for text in ("table read", "ERROR no such table", "Table gone"):
+        await page.keyboard.press("Enter")
+        await sees_line(page, text)
+    assert await findings(page) == []
+
+
+async def keys_open_and_close_a_job(page: Page) -> None:
+    await page.get_by_role("tab", name="graph").click()
+    await page.get_by_role("button", name="load failed").press("Enter")
+    await page.locator(".job-panel:focus").wait_for()
+    for state in ("hidden", "visible"):
+        await page.keyboard.press("f")
+        await page.locator(".canvas").wait_for(state=state)
+    await page.keyboard.press("Escape")
+    focused = page.locator(".react-flow__node[data-id=load]:focus")
+    assert await focused.evaluate("node => getComputedStyle(node).outlineStyle") == "solid"
+    await page.keyboard.press("Enter")
+
+
+async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
+    cluster: Cluster, page: Page
+) -> None:
+    await page.goto(f"{base(cluster)}/dags/new")
+    await button(page, "Run").click()
+    await expect_text(page, ".run-head .badge", "completed")
+    await page.get_by_role("link", name="Edit").click()
+    await expect_text(page, "[data-id=fetch] .usual", "usually")
+    await expect_text(page, ".build-bar [role=status]", "nothing to save yet")
+    nodes = page.locator(".react-flow__node")
+    before = await nodes.evaluate_all(PLACES)
+    await draw(page, "report", "fetch")
+    await expect_text(page, ".refusal", "would close a circle: fetch → check → report → fetch")
+    await draw(page, "check", "count")
+    await expect_text(page, ".cm-content", "check]")
+    await page.keyboard.press("Control+a")
+    await page.locator("[data-id=report].selected").click()
+    await button(page, "Task").click()
+    await page.locator(".react-flow__edge[data-id='report>task']").wait_for(state="attached")
+    assert (await nodes.evaluate_all(PLACES))[:4] == before
+    assert await findings(page) == []
+
+    text = "name: p\nparameters: {day: {required: true}}\njobs:\n  - id: a\n    command: echo ${{ "
+    await page.get_by_role("textbox", name="YAML").fill(text)
+    await page.keyboard.type("par")
+    await page.get_by_role("option", name="params.day").click()
+    await page.keyboard.type(" }}")
+    await expect_text(page, ".flaws", "it can run")
+    await button(page, "Run").click()
+    await page.get_by_role("dialog").get_by_label("day").fill("friday")
+    await page.keyboard.press("Enter")
+    await page.get_by_role("button", name="a completed").click()
+    await expect_text(page, ".log .line", "friday")

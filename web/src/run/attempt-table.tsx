@@ -1,0 +1,55 @@
+// A job's attempts: where and when each ran, how it ended and what it used.
+
+import { WorkerName } from "../ui/fact";
+import { Empty, StateBadge } from "../ui/parts";
+import { RelativeTime } from "../ui/relative-time";
+import { duration } from "../ui/time";
+import type { Attempt } from "./attempts";
+
+export const megabytes = (mb: number) => `${mb.toLocaleString("en")} MB`;
+
+export function AttemptTable({ attempts, onOpen }: { readonly attempts: readonly Attempt[]; readonly onOpen: (number: number) => void }) {
+  if (attempts.length === 0) return <Empty>It has not been tried yet.</Empty>;
+  return (
+    <table className="rows attempts cards-when-narrow">
+      <thead>
+        <tr>
+          <th>log of</th>
+          <th>worker</th>
+          <th>began</th>
+          <th className="number">took</th>
+          <th>end</th>
+        </tr>
+      </thead>
+      <tbody>
+        {attempts.map((each) => (
+          <tr key={each.id}>
+            <td>
+              <button type="button" className="quiet" onClick={() => onOpen(each.number)}>
+                Attempt {each.number}
+              </button>
+            </td>
+            <td data-label="worker">
+              <WorkerName id={each.worker} />
+            </td>
+            <td data-label="began" className="word">
+              <RelativeTime ms={each.fromMs} />
+            </td>
+            <td data-label="took" className="number">
+              {each.toMs === 0 ? "…" : duration(each.toMs - each.fromMs)}
+            </td>
+            <td data-label="end">
+              <StateBadge state={each.state} label={each.end} />
+              <small>{each.detail}</small>
+              {each.memoryMb > 0 && (
+                <small title="Processor time and peak memory">
+                  {duration(each.cpuMs)} CPU, {megabytes(each.memoryMb)}
+                </small>
+              )}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}

@@ -1,0 +1,42 @@
+// A job's attempts as people count them, and where a run began to fail.
+
+import type { JobView } from "../api/types";
+
+export interface Attempt {
+  readonly number: number; // 1 is the job's first
+  readonly id: number; // in the cluster
+  readonly worker: string;
+  readonly fromMs: number;
+  readonly toMs: number; // 0: it runs
+  readonly state: "RUNNING" | "COMPLETED" | "FAILED" | "CANCELLED";
+  readonly end: string; // "exit 3", "timeout"
+  readonly detail: string;
+  readonly cpuMs: number;
+  readonly memoryMb: number;
+}
+
+const CALLED_OFF = ["cancelled", "retracted", "superseded", "preempted"];
+
+/** Those that the masters remember, oldest first. */
+export function attemptsOf(job: JobView): readonly Attempt[] {
+  const first = job.attempts - job.history.length + (job.live === 0 ? 1 : 0);
+  const ended = job.history.map(([id, worker, fromMs, toMs, exitCode, cause, detail, , cpuMs, memoryMb], at): Attempt => {
+    const state = cause === "" && exitCode === 0 ? "COMPLETED" : CALLED_OFF.includes(cause) ? "CANCELLED" : "FAILED";
+    return { number: first + at, id, worker, fromMs, toMs, state, end: cause.replaceAll("_", " ") || `exit ${exitCode}`, detail, cpuMs, memoryMb };
+  });
+  if (job.live === 0) return ended;
+  const { attempts: number, live: id, worker, started_ms: fromMs } = job;
+  return [...ended, { number, id, worker, fromMs, toMs: 0, state: "RUNNING", end: "running", detail: "", cpuMs: 0, memoryMb: 0 }];
+}
+
+export function hasFailed(job: Pick<JobView, "state">): boolean {
+  return job.state === "FAILED" || job.state === "DEAD";
+}
+
+/** The job that failed first, and not because a parent did; "" when none has. */
+export function firstFailure(jobs: ReadonlyMap<string, JobView>): string {
+  const failed = [...jobs.values()].filter(hasFailed);
+  const ids = new Set(failed.map((job) => job.id));
+  const causes = failed.filter((job) => !job.parents.some((parent) => ids.has(parent)));
+  return causes.sort((a, b) => a.ended_ms - b.ended_ms)[0]?.id ?? "";
+}
