@@ -85,6 +85,16 @@ async def test_a_failure_is_read_shared_compared_noted_and_run_again(
     await page.goto(f"{base(cluster)}/runs/{run}?view=gantt&job=load&tab=attempts")
     await button(page, "Attempt 2").wait_for()
     assert await findings(page) == []
+    await the_gantt_view_follows_the_theme(cluster, page)
+
+
+async def the_gantt_view_follows_the_theme(cluster: Cluster, page: Page) -> None:
+    async def painted() -> int:
+        return hash(await page.locator("canvas").evaluate("canvas => canvas.toDataURL()"))
+
+    light = await painted()
+    await page.emulate_media(color_scheme="dark")
+    await cluster.wait_until(painted, lambda now: now != light, timeout_s=20)
 
 
 async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None:
@@ -125,6 +135,10 @@ async def lines_are_shared(page: Page) -> str:
     await button(page, "Copy marked lines").click()
     assert await page.evaluate("navigator.clipboard.readText()") == "row 1800\nrow 1801\n"
     assert page.url.endswith("?job=load&attempt=1&line=1800-1801")
+    await page.get_by_text("row 1799").click()
+    await page.mouse.wheel(0, 3000)
+    await page.get_by_text("undo 155").click(modifiers=["Shift"])
+    assert "\nrow 1800\nrow 1801\n" in await page.evaluate("getSelection().toString()")
     return page.url
 
 

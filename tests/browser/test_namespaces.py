@@ -41,5 +41,17 @@ async def test_pages_show_the_namespace_that_was_chosen(cluster: Cluster, page: 
     await page.locator(f'main a[href="/runs/{run}?namespace=research"]').first.click()
     await page.goto(f"{page.url}&job=fit")  # as whoever is sent the address
     await shown(page, "main", "42th")
+    for route in (
+        "jobs/fit/log/times?",
+        "log/search?text=42&",
+        "notes?",
+        f"comparison?base={run}&",
+    ):
+        for namespace, status in (("research", 200), ("default", 404)):
+            answer = await page.request.get(
+                f"{base(cluster)}/api/v1/runs/{run}/{route}namespace={namespace}"
+            )
+            assert answer.status == status, (route, namespace)
+            assert status == 404 or "there is no" not in await answer.text()
     await page.get_by_label("Namespace").select_option("default")
     await shown(page, "main", "invoices")

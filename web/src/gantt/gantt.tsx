@@ -50,12 +50,15 @@ export function Gantt({ jobs, submittedMs, chosen, filter, onChoose }: Props) {
     resized.observe(place);
     const themed = new MutationObserver(soon);
     themed.observe(document.documentElement, { attributes: true });
+    const systemTheme = matchMedia("(prefers-color-scheme: dark)");
+    systemTheme.addEventListener("change", soon);
     place.addEventListener("scroll", soon, { passive: true });
     return () => {
       cancelAnimationFrame(frame);
       clearInterval(timer);
       resized.disconnect();
       themed.disconnect();
+      systemTheme.removeEventListener("change", soon);
       place.removeEventListener("scroll", soon);
     };
   }, [rows, chosen, isRunning]);
@@ -101,7 +104,7 @@ export function Gantt({ jobs, submittedMs, chosen, filter, onChoose }: Props) {
         <div style={{ height: Math.max(1, rows.length * ROW + HEAD) }} />
       </div>
       <p className="gantt-words" aria-live="polite">
-        {words === "" ? `${countOf(rows.length, "job")}. A thin line: its parents had ended, and it had not started yet.` : words}
+        {words === "" ? `${countOf(rows.length, "job")}. Thin lines are waits before a start.` : words}
       </p>
     </div>
   );

@@ -28,7 +28,7 @@ type Goal = "start" | "first hit" | "end" | "here" | { readonly line: number };
 
 export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: Props) {
   const { client } = useLive();
-  const [log] = useState(() => new LogBuffer());
+  const [log, setLog] = useState(() => new LogBuffer());
   const [goal, setGoal] = useState<Goal>("start");
   const [text, setText] = useState(search);
   const [wraps, setWraps] = usePreference("log-wrap", true);
@@ -39,7 +39,10 @@ export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: P
 
   const clicked = useRef(0); // a line that is marked here stays under the pointer; a linked one is gone to
   useEffect(() => {
-    if (marked !== null) setGoal(marked[0] === clicked.current ? "here" : { line: marked[0] });
+    if (marked === null) return;
+    setGoal(marked[0] === clicked.current ? "here" : { line: marked[0] });
+    clicked.current = 0;
+    if (marked[0] < log.first) setLog(new LogBuffer()); // it was dropped: read from the beginning
   }, [marked?.[0]]);
   useEffect(() => setText(search), [search]);
 
@@ -49,6 +52,7 @@ export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: P
   }
   const { isComplete, problem, readOn } = useLog(log, source, currentLine);
   const [current, errorLines, hitLines] = [currentLine(), errors.lines(), hits?.lines() ?? []];
+  useEffect(() => void ((goal === "end" || current > log.last) && readOn?.()), [goal, readOn]);
   const follows = goal === "end" || (goal === "start" && current === 0);
   const linked: LineRange | null = marked ?? (current > 0 ? [current, current] : null);
   const errorAt = errorLines.indexOf(current);
@@ -81,14 +85,14 @@ export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: P
         <span className="group">
           <Toggle label="Wrap" isOn={wraps} onChange={setWraps} />
           <Toggle label="Times" isOn={hasTimes} onChange={setTimes} />
-          <Toggle label={isComplete ? "End" : "Follow"} isOn={follows} onChange={(isOn) => (setGoal(isOn ? "end" : "here"), readOn?.())} />
+          <Toggle label={isComplete ? "End" : "Follow"} isOn={follows} onChange={(isOn) => setGoal(isOn ? "end" : "here")} />
         </span>
       </div>
       {problem !== "" && <p className="problem">{problem}</p>}
       <LogRows
         {...{ log, current, follows, marked, wanted, wraps, hasTimes, linkTo }}
         turn={goal}
-        onMark={(lines) => ((clicked.current = lines?.[0] ?? 0), onMark(lines))}
+        onMark={(lines) => ((clicked.current = lines === null || lines[0] === marked?.[0] ? 0 : lines[0]), onMark(lines))}
         onLeaveEnd={() => follows && setGoal("here")}
       />
       <div className="log-foot">

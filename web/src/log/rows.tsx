@@ -87,11 +87,11 @@ export function LogRows({ log, current, turn, follows, marked, wanted, wraps, ha
   );
 }
 
-/** A selection would lose the lines that scroll out of sight. */
+/** A selection would lose the lines that scroll out of sight, and a click the place from which Shift extends it. */
 function withSelection(range: Range): number[] {
   const selection = getSelection();
   const ends = [selection?.anchorNode, selection?.focusNode]
     .map((node) => Number((node instanceof Element ? node : node?.parentElement)?.closest<HTMLElement>(".log .line")?.dataset["index"]))
-    .filter((index) => selection?.isCollapsed === false && Math.abs(index - range.startIndex) <= SELECTED_MAX);
+    .filter((index) => Math.abs(index - range.startIndex) <= SELECTED_MAX);
   return defaultRangeExtractor({ ...range, startIndex: Math.min(range.startIndex, ...ends), endIndex: Math.max(range.endIndex, ...ends) });
 }

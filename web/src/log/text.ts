@@ -32,7 +32,7 @@ export function plain(line: string): string {
 }
 
 /** Characters that would turn the text around are shown by their numbers. */
-export function inOrder(text: string): string {
+function inOrder(text: string): string {
   return text.replace(REORDERING, (sign) => `‹U+${sign.charCodeAt(0).toString(16).toUpperCase()}›`);
 }
 

@@ -19,10 +19,12 @@ export interface Reading {
   readonly readOn: (() => void) | null; // while reading rests
 }
 
+const BEGUN: Reading = { isComplete: false, problem: "", readOn: null };
+
 /** Renders again as `log` grows. Reading rests before the line that `kept` names would be pushed out. */
 export function useLog(log: LogBuffer, source: LogSource, kept: () => number): Reading {
   const { client } = useLive();
-  const [reading, setReading] = useState<Reading>({ isComplete: false, problem: "", readOn: null });
+  const [reading, setReading] = useState(BEGUN);
   const keptNow = useRef(kept);
   keptNow.current = kept;
   useEffect(() => {
@@ -39,6 +41,7 @@ export function useLog(log: LogBuffer, source: LogSource, kept: () => number): R
         tell({ readOn: null });
       }
     }
+    tell(BEGUN);
     followLog(client, source, take, abort.signal).then(
       () => tell({ isComplete: true }),
       (error: unknown) => tell({ problem: wordsOf(error) }),

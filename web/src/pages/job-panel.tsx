@@ -39,7 +39,7 @@ export function JobPanel({ job, thing, address, onClose, children }: Props) {
   const stamp = `${job.attempts}/${job.state}`; // what it has put out is asked for again when this is another one
   const openAttempt = (attempt: number) => move({ tab: "log", attempt, line: null });
   return (
-    <section className="job-panel" aria-label={`Job ${job.id}`} tabIndex={-1} ref={reveal}>
+    <section className="job-panel" aria-label={`Job ${job.id}`} tabIndex={-1} ref={job.state === "WAITING" ? null : reveal}>
       <header>
         <h2>{job.id}</h2>
         <StateBadge state={job.state} />
@@ -87,7 +87,7 @@ export function JobPanel({ job, thing, address, onClose, children }: Props) {
   );
 }
 
-/** On a phone the head of the run fills the first screen. */
+/** On a phone the head of the run fills the first screen. The form of a gate is there, though. */
 function reveal(panel: HTMLElement | null): void {
   panel?.scrollIntoView({ block: "nearest" });
 }
