@@ -291,7 +291,9 @@ LOAD = """\
 for batch in range(1, 1801):
     print(f"\\x1b[32mINFO\\x1b[0m batch {batch}: 500 orders written", flush=True)
 order = {"amount": 12, "currency": "EUR"}
-print("converted to", order["%s"])
+column = "%s"
+if column not in order:
+    raise SystemExit(f"ERROR batch 1801: no column {column}, only {list(order)}")
 """
 
 

@@ -103,6 +103,7 @@ class Operations:
             "titan_attempts_live": len(state.attempts),
             "titan_workers_online": sum(worker.online for worker in state.workers.values()),
             "titan_keys": len(state.kv),
+            "titan_run_notes": sum(len(run.notes) for run in state.runs.values()),
             "titan_trigger_events_waiting": sum(
                 len(one.waiting) for one in state.triggers.values()
             ),
