@@ -11,8 +11,10 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from mcp import Client
 
 from tests.cluster.cluster import Cluster, titan
+from tests.cluster.test_mcp import say, served
 from titan.sdk import AsyncClient, pipeline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
@@ -66,8 +68,14 @@ async def test_two_teams_use_the_same_names_through_a_failover(
             assert await (await client.submit_pipeline(calls)).wait(60) == "COMPLETED"
         assert [await client.store_get("calls") for client in clients] == ["2", "1"]
 
+    async with Client(served(cluster, "--namespace", "research")) as assistant:
+        assert "secret of research" in await say(assistant, "store_get", key="got")
+
     monkeypatch.setenv("TITAN_NAMESPACE", "research")
     assert "it is in the namespace default" in str(await titan("status", run, *at))
+    paused = (await titan("pause", "--all", *at))[1]
+    assert paused.startswith("everything in research is paused")
+    assert paused.endswith("titan resume --all --namespace research\n")
     listed = json.loads((await titan("namespaces", "--json", *at))[1])
     assert {one["name"]: one["holds"]["runs"] for one in listed} == {"default": 2, "research": 3}
 

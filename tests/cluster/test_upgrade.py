@@ -23,7 +23,8 @@ from tests.cluster.cluster import Cluster, kill, wait_until
 from titan.api import commands
 from titan.api.masters import version_of
 from titan.cli.local import Member
-from titan.sdk import TitanJob
+from titan.errors import TitanError
+from titan.sdk import AsyncClient, TitanJob
 from titan.wire.messages import LeaderNamed, SnapshotTaken, TakeSnapshot, TransferLeadership
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -108,6 +109,19 @@ async def check_ledger(cluster: Cluster, ledger: Path, submitted: Iterable[str])
     assert set(done.values()) == {1}, "none twice"
 
 
+async def a_released_master_gets_no_namespace(cluster: Cluster) -> None:
+    """It would take it for the default one."""
+    async with AsyncClient(cluster.addresses, namespace="a") as team:
+        with pytest.raises(TitanError, match="too old for namespaces"):
+            await team.store_put("counted", "0")
+
+
+async def a_released_worker_tells_the_namespace(cluster: Cluster) -> None:
+    async with AsyncClient(cluster.addresses, namespace="a") as team:
+        told = await team.submit_job(TitanJob("told", command='test "$TITAN_NAMESPACE" = a'))
+        assert await told.wait(timeout=PATIENCE_S) == "COMPLETED"
+
+
 async def test_a_cluster_goes_to_this_version_and_back_under_load(
     tmp_path: Path, released: dict[str, str]
 ) -> None:
@@ -134,6 +148,7 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
         cluster.processes.start()
         await cluster.wait_ready(timeout_s=PATIENCE_S)
         async with load(cluster, ledger, released) as report:
+            await a_released_master_gets_no_namespace(cluster)
             await each_master("--hold-version")
             await each_worker()
             info = await cluster.client.cluster_info()
@@ -165,6 +180,7 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
         assert await last.wait(timeout=PATIENCE_S) == "COMPLETED", (
             "by a worker of the released version"
         )
+        await a_released_worker_tells_the_namespace(cluster)
 
         # There is no way back any more, also when what has raised the version is in a snapshot.
         await cluster.client._ask(TakeSnapshot(), SnapshotTaken)

@@ -8,13 +8,14 @@ from tests.fsm.driver import call, gate, job
 from titan.api.budgets import SetBudget
 from titan.api.channels import SetChannel
 from titan.api.coordination import AcquireLock, KvPut, SendSignal
+from titan.api.notes import AddNote
 from titan.api.pauses import PauseStarts
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import SubmitRun
 from titan.api.schedules import SetSchedule
 from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
-from titan.spec.model import BudgetSpec, ScheduleSpec, TriggerSpec
+from titan.spec.model import BudgetSpec, Concurrency, ScheduleSpec, TriggerSpec
 
 
 def furniture(word: str) -> list[Any]:
@@ -29,7 +30,15 @@ def furniture(word: str) -> list[Any]:
         SetSchedule(name="x", pipeline="x", spec=ScheduleSpec(cron="0 0 29 2 *"), owner=word),
         SetTriggers(pipeline="x", triggers={"x": TriggerSpec(on="key", what="*")}, owner=word),
         SetBudget(budget="agent:x", limit=budget),
-        SubmitRun(run=run, name=word, jobs=jobs, agent_run_id="x", budget=budget),
+        SubmitRun(
+            run=run,
+            name=word,
+            jobs=jobs,
+            agent_run_id="x",
+            budget=budget,
+            concurrency=(Concurrency(key=word, limit=1),),
+        ),
+        AddNote(run=run, text=word),
         SendSignal(run=run, name="x", payload=f'"{word}"'.encode()),
         DeployServices(
             run=f"{run}-2", name=word, jobs=(job("x", type="service", port=80),), wait_ms=600_000

@@ -41,6 +41,7 @@ from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.pauses.standing import pause_over
 from titan.fsm.state.model import State
 from titan.fsm.views import read
+from titan.master.notices.message import compose
 from titan.spec.namespaces import MARK, qualified
 
 DIGEST = "a" * 64
@@ -108,7 +109,7 @@ def answers(state: State, namespace: str, **how: str) -> dict[str, str]:
 
 def rows(state: State, namespace: str) -> bytes:
     seen = seen_from(state, namespace)
-    tables = (*reading.BY_NAME, *reading.BY_RUN, *reading.BY_ROW)
+    tables = ("runs", *reading.BY_NAME, *reading.BY_RUN, *reading.BY_ROW)
     found = {
         name: [one for one in getattr(seen, name).items() if one[0] != "all"] for name in tables
     }
@@ -130,7 +131,7 @@ def test_every_table_says_who_sees_it() -> None:
     fields = msgspec.structs.asdict(State()).items()
     tables = [name for name, empty in fields if isinstance(empty, dict | list)]
     lists = (reading.BY_NAME, reading.BY_RUN, reading.BY_ROW, reading.SHARED, reading.HIDDEN)
-    listed = [name for each in lists for name in each]
+    listed = ["runs", *(name for each in lists for name in each)]
     assert sorted(tables) == sorted(listed), "see titan/fsm/namespaces/reading.py"
 
 
@@ -264,6 +265,10 @@ def test_channels_and_triggers_hear_of_their_namespace_alone() -> None:
         seen = seen_from(machine.state, namespace)
         assert [one.run for one in read(seen, ListNotices(channel="ops"))] == runs
         assert list(seen.triggers["x.x"].waiting) == keys
+    (notice,) = read(seen_from(machine.state, "research"), ListNotices(channel="ops"))
+    message = compose(notice, pages="/")
+    assert message.link == "/runs/r-1?namespace=research"
+    assert message.next == "titan logs r-1 a --namespace research"
 
 
 def test_a_port_is_the_machines_and_its_holder_is_not_named_to_others() -> None:

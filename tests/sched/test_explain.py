@@ -176,6 +176,14 @@ def test_resources_that_are_taken_name_the_job_that_has_them(world: World) -> No
     assert answer.workers[0].text == "has 1 of 2 gpus free, 2 needed"
 
 
+def test_a_job_of_another_namespace_is_not_named(world: World) -> None:
+    world.join("a")
+    ask(world, world.submit(job("merger"), team="legal"), "merger")
+    answer = ask(world, world.submit(job("j")), "j")
+    assert answer.change.text == "room on worker a, where jobs of another namespace run"
+    assert "merger" not in repr(answer)
+
+
 def test_slots_that_are_taken(world: World) -> None:
     world.join("a")
     run = world.submit(job("i"), job("j"), job("k"))

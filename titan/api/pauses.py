@@ -10,7 +10,8 @@ from typing import ClassVar, Final
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.ids import RunId
+from titan.ids import DEFAULT_NAMESPACE, RunId
+from titan.spec.namespaces import as_option
 
 SINCE: Final = 5  # the version of the cluster from which on every master knows pauses
 
@@ -48,21 +49,25 @@ class PauseView(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     by: str
     since_ms: int
-    namespace: str = ""  # everything in this one; "": in the whole cluster
+    namespace: str = (
+        DEFAULT_NAMESPACE  # where it was ordered; everything in `default` is the cluster
+    )
 
 
-def paused_thing(run: str, pipeline: str) -> str:
+def paused_thing(run: str, pipeline: str, namespace: str) -> str:
     """What a pause holds, in words."""
-    return f"run {run}" if run else f"pipeline {pipeline}" if pipeline else "everything"
+    everything = "everything" if namespace == DEFAULT_NAMESPACE else f"everything in {namespace}"
+    return f"run {run}" if run else f"pipeline {pipeline}" if pipeline else everything
 
 
 def pause_words(pause: PauseView) -> str:
     """`ann has paused pipeline etl: the warehouse moves`."""
-    words = f"{pause.by or 'somebody'} has paused {paused_thing(pause.run, pause.pipeline)}"
-    words += f" in {pause.namespace}" if pause.namespace else ""
+    what = paused_thing(pause.run, pause.pipeline, pause.namespace)
+    words = f"{pause.by or 'somebody'} has paused {what}"
     return f"{words}: {pause.reason}" if pause.reason else words
 
 
-def how_to_resume(run: str, pipeline: str) -> str:
+def how_to_resume(run: str, pipeline: str, namespace: str) -> str:
     """The command that ends a pause."""
-    return f"titan resume {run or (f'--pipeline {pipeline}' if pipeline else '--all')}"
+    what = run or (f"--pipeline {pipeline}" if pipeline else "--all")
+    return f"titan resume {what}{as_option(namespace)}"

@@ -129,7 +129,10 @@ async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json:
             output.say(f"{said}; it is started again", err=True)
     if view.health == "crash-loop":
         await client.cancel(run)
-        output.say(f"{job} was given up; all that it has written: titan logs {job}", err=True)
+        output.say(
+            f"{job} was given up; all that it has written: titan logs {job}{output.here()}",
+            err=True,
+        )
         return 1
     if as_json:
         output.print_json(as_printed(view))
@@ -137,6 +140,6 @@ async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json:
         return tell_end(view) or 1
     if not as_json:
         output.say(f"http://{view.address}")
-        hint = f"titan logs -f {job} · titan services stop {job}"
+        hint = f"titan logs -f {job}{output.here()} · titan services stop {job}{output.here()}"
         output.say(Styled(f"{job} answers there and is kept alive: {hint}", "dim"), err=True)
     return 0

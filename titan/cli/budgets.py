@@ -52,7 +52,9 @@ def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
     else:
         _print_budgets([one], as_json=False)
         if one.gate:
-            output.say(f"asks for more: titan approve {one.gate} --run {one.gate_run}")
+            output.say(
+                f"asks for more: titan approve {one.gate} --run {one.gate_run}{output.here()}"
+            )
 
 
 @budgets.command("set")

@@ -71,7 +71,7 @@ def set_channel(
         )
 
     ask.run(masters, work)
-    output.say(f"{name} is set; try it: titan channels test {name}")
+    output.say(f"{name} is set; try it: titan channels test {name}{output.here()}")
 
 
 _Given = TypeVar("_Given", str, str | None)

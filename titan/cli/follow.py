@@ -115,7 +115,11 @@ async def _show_log_end(client: AsyncClient, failed: list[JobView]) -> None:
             continue
         before = len(lines) - LOG_LINES_SHOWN
         what = f"the last lines of {job.id}" if before > 0 else f"{job.id} has written"
-        more = f"; `titan logs {job.id} --run {job.run}` has {before} more" if before > 0 else ""
+        more = (
+            f"; `titan logs {job.id} --run {job.run}{output.here()}` has {before} more"
+            if before > 0
+            else ""
+        )
         output.say(f"{what}{more}:")
         for line in lines[-LOG_LINES_SHOWN:]:
             output.say(f"  {line}")

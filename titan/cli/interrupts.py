@@ -89,7 +89,7 @@ async def watched(
 
 
 def _say_left(run: RunId) -> None:
-    output.say(f"run {run} goes on; `titan cancel {run}` ends it", err=True)
+    output.say(f"run {run} goes on; `titan cancel {run}{output.here()}` ends it", err=True)
 
 
 async def _is_first(event: asyncio.Event, task: asyncio.Task[int]) -> bool:

@@ -147,12 +147,12 @@ def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
         f", {output.took(view.created_ms + view.idle_ms, view.ended_ms)}",
     )
     if view.pause is not None:
-        how = how_to_resume(view.pause.run, view.pause.pipeline)
+        how = how_to_resume(view.pause.run, view.pause.pipeline, view.pause.namespace)
         output.say(f"{pause_words(view.pause)}; let it go on: {how}")
     if view.labels:
         output.say(f"labels: {labels_words(view.labels)}")
     if view.notes:
-        output.say(f"notes: {view.notes}; read them: titan note {view.id}")
+        output.say(f"notes: {view.notes}; read them: titan note {view.id}{output.here()}")
     output.print_table(JOB_COLUMNS, [job_row(job, names) for job in rows], empty="no jobs")
 
 

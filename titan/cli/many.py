@@ -214,9 +214,9 @@ async def _tell_failed(
         why = ": ".join(part for part in (job.reason, words) if part)
         output.say("  ", Styled(job.id, "dim"), "  ", Styled(short, "bold"), f"  {why}", err=True)
     if len(failed) > FAILED_SHOWN_MAX:
-        how = f"titan jobs {view.id} --state {failed[0].state}"
+        how = f"titan jobs {view.id} --state {failed[0].state}{output.here()}"
         output.say(f"  and {len(failed) - FAILED_SHOWN_MAX:,} more: {how}", err=True)
-    output.say(f"run only those again: titan rerun {view.id} --follow", err=True)
+    output.say(f"run only those again: titan rerun {view.id} --follow{output.here()}", err=True)
 
 
 def _bar(names: Mapping[str, str]) -> Progress:

@@ -17,6 +17,8 @@ import click
 
 from titan.cli.table import lay_out
 from titan.cli.text import Styled, Text, escaped, has_colours, is_screen, painted, visible
+from titan.ids import DEFAULT_NAMESPACE
+from titan.spec.namespaces import VARIABLE, as_option
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -128,6 +130,16 @@ def print_json_line(value: Any) -> None:
     click.echo(escaped(msgspec.json.encode(value).decode()))
 
 
+def namespace() -> str:
+    """Where this command works."""
+    return os.environ.get(VARIABLE) or DEFAULT_NAMESPACE
+
+
+def here() -> str:
+    """What a command in a hint needs behind it: without, it would meet the same name in `default`."""
+    return as_option(namespace())
+
+
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[Text]], *, empty: str) -> None:
     """A table without lines; `empty` is said on stderr when there are no rows.
 
@@ -136,7 +148,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[Text]], *, empty
     """
     body = list(rows)
     if not body:
-        say(empty, err=True)
+        say(f"namespace {namespace()}: {empty}" if here() else empty, err=True)
         return
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     text = lay_out(columns, body, width=width, colours=has_colours(sys.stdout))

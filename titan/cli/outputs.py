@@ -87,7 +87,10 @@ def _print(found: dict[str, Any]) -> None:
         output.print_data(f"{_text(value).rstrip(chr(10))}\n")
     for file in found["files"]:
         name = f"{job}:{file['path']}"
-        output.say(Styled(f"it has left a file: titan artifacts get {name}", "dim"), err=True)
+        output.say(
+            Styled(f"it has left a file: titan artifacts get {name}{output.here()}", "dim"),
+            err=True,
+        )
 
 
 def _text(value: Any) -> str:

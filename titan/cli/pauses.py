@@ -53,7 +53,8 @@ def pause(
         )
 
     ask.run(masters, work)
-    what, how = paused_thing(run, pipeline), how_to_resume(run, pipeline)
+    what = paused_thing(run, pipeline, output.namespace())
+    how = how_to_resume(run, pipeline, output.namespace())
     output.say(f"{what} is paused: nothing new starts; let it go on: {how}")
 
 
@@ -68,11 +69,11 @@ def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -
         return was_paused, await client.list_pauses()
 
     was_paused, others = ask.run(masters, work)
-    what = paused_thing(run, pipeline)
+    what = paused_thing(run, pipeline, output.namespace())
     output.say(f"{what} goes on" if was_paused else f"{what} was not paused")
-    for one in others if run or pipeline else ():
-        if not one.run:
-            output.say(f"{pause_words(one)}; {how_to_resume(one.run, one.pipeline)}")
+    for one in others:
+        if not one.run and (run or pipeline or not one.pipeline):
+            output.say(f"{pause_words(one)}; {how_to_resume(one.run, one.pipeline, one.namespace)}")
 
 
 def _list(masters: ask.Masters, *, as_json: bool) -> None:
@@ -87,7 +88,7 @@ def _list(masters: ask.Masters, *, as_json: bool) -> None:
         ("what", "since", "by", "reason"),
         [
             (
-                paused_thing(one.run, one.pipeline),
+                paused_thing(one.run, one.pipeline, one.namespace),
                 output.ago(one.since_ms),
                 one.by or "-",
                 one.reason,

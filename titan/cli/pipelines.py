@@ -64,7 +64,7 @@ def save(
     else:
         output.say(f"{called} version {number}")
         if spec.schedule is not None or spec.triggers:
-            output.say(f"for its schedule and triggers: titan deploy {file}")
+            output.say(f"for its schedule and triggers: titan deploy {file}{output.here()}")
 
 
 @pipelines.command("list")

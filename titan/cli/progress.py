@@ -206,7 +206,7 @@ def job_line(job: JobView, names: Mapping[str, str]) -> tuple[str | Styled, ...]
     where = f" on {names.get(job.worker, job.worker)}" if job.worker else ""
     again = f", attempt {job.attempts}" if job.attempts > 1 else ""
     why = f": {job.reason}" if job.reason else ""
-    how = f"  titan approve {job.id}" if job.state == "WAITING" else ""
+    how = f"  titan approve {job.id}{output.here()}" if job.state == "WAITING" else ""
     return (
         Styled(job.id, "bold"),
         " ",

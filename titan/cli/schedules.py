@@ -249,7 +249,8 @@ def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters)
 
     ask.run(masters, among(name, _all, work))
     output.say(
-        f"{name} makes up for {start} to {end}; titan schedules show {name} tells how far it is"
+        f"{name} makes up for {start} to {end}; "
+        f"titan schedules show {name}{output.here()} tells how far it is"
     )
 
 

@@ -258,7 +258,9 @@ def _possible_circle(state: State, run: Run, job: Job, binding: _Binding) -> str
 def _paused(pause: PauseView, *, now_ms: int) -> _Binding:
     text = f"{pause_words(pause)} for {in_words(max(0, now_ms - pause.since_ms))}"
     return _Binding(
-        "paused", text, Remedy(kind="resume", text=how_to_resume(pause.run, pause.pipeline))
+        "paused",
+        text,
+        Remedy(kind="resume", text=how_to_resume(pause.run, pause.pipeline, pause.namespace)),
     )
 
 

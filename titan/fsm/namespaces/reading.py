@@ -2,7 +2,7 @@
 
 `seen_from` answers a `State` whose tables show the rows of one namespace by their plain names. Nothing is
 copied. Queries, routes and checks of rights read that, and need to know nothing of namespaces. Every table
-of the state stands in one of the lists here; one that does not looks empty, and a test goes red.
+but `runs` stands in one of the lists here; one that does not looks empty, and a test goes red.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Any, Final
 import msgspec
 
 from titan.fsm.pauses.standing import holds_in
-from titan.fsm.state.model import State
-from titan.ids import DEFAULT_NAMESPACE
+from titan.fsm.state.model import Run, State
+from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.spec.namespaces import MARK, namespace_of, plain, prefix_of
 
 # Tables whose keys are qualified names, with the fields of their rows that are qualified as well.
@@ -33,7 +33,6 @@ BY_RUN: Final = (
 )
 # Tables whose rows tell in another way whether they are of a namespace.
 BY_ROW: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
-    "runs": lambda _state, namespace, _key, run: run.namespace == namespace,
     "attempts": lambda state, namespace, _key, row: has_run(state, namespace, row.run),
     "dead": lambda state, namespace, key, _row: has_run(state, namespace, key[0]),
     "notices": lambda _state, namespace, _key, row: namespace_of(row.channel) == namespace,
@@ -55,6 +54,7 @@ HIDDEN: Final = (
     *("stages", "timers", "log_tail", "log_packs", "troubles", "results", "listening"),
     *("blob_refs", "namespaces"),
 )
+_Order = Callable[[Any], Iterator[Any]]  # `iter` or `reversed`
 
 
 def seen_from(state: State, namespace: str) -> State:
@@ -63,6 +63,7 @@ def seen_from(state: State, namespace: str) -> State:
     if namespace == state.namespace and not state.namespaces:
         return state
     tables: dict[str, Any] = {name: kind() for name, kind in _unshared()}
+    tables["runs"] = _Runs(state.runs, namespace)
     for name, fields in BY_NAME.items():
         if rows := getattr(state, name):
             tables[name] = _Named(rows, namespace, fields)
@@ -103,12 +104,18 @@ class _Table(Mapping[Any, Any]):
     def values(self) -> ValuesView[Any]:
         return _Values(self)
 
+    def rows(self, order: _Order) -> Iterator[Any]:
+        return map(self.__getitem__, order(self))
+
 
 class _Values(ValuesView[Any]):
     _mapping: _Table
 
+    def __iter__(self) -> Iterator[Any]:
+        return self._mapping.rows(iter)
+
     def __reversed__(self) -> Iterator[Any]:
-        return map(self._mapping.__getitem__, reversed(self._mapping))
+        return self._mapping.rows(reversed)
 
 
 class _Filtered(_Table):
@@ -127,6 +134,18 @@ class _Filtered(_Table):
 
     def __reversed__(self) -> Iterator[Any]:
         return (key for key, row in reversed(self._rows.items()) if self._is_inside(key, row))
+
+
+class _Runs(_Filtered):
+    """Lists and searches go through all runs: here without a call for each."""
+
+    def __init__(self, rows: dict[RunId, Run], namespace: str) -> None:
+        super().__init__(rows, lambda _, run: run.namespace == namespace)
+        self._namespace = namespace
+
+    def rows(self, order: _Order) -> Iterator[Run]:
+        namespace = self._namespace
+        return (run for run in order(self._rows.values()) if run.namespace == namespace)
 
 
 class _Named(_Table):

@@ -39,7 +39,7 @@ def view_of(state: State, key: str) -> PauseView:
     return PauseView(
         run=RunId(name if kind == "run" else ""),
         pipeline=plain(name) if kind == "pipeline" else "",
-        namespace=name if kind == "namespace" else "",
+        namespace=namespace_of_pause(state, key),
         reason=pause.reason,
         by=pause.by,
         since_ms=pause.since_ms,

@@ -1,6 +1,7 @@
 // What is paused, by whom and why, with the way back; and the button that pauses a run.
 
 import { useState } from "react";
+import { DEFAULT, NAMESPACE } from "../api/namespace";
 import type { PauseView, RunView } from "../api/types";
 import { useLive } from "../state/live";
 import { useAnswer, useRefetched } from "../state/refetched";
@@ -15,7 +16,7 @@ export function PauseBars({ pipeline }: { readonly pipeline?: string }) {
   const pauses = useRefetched<PauseView>("/api/v1/pauses") ?? [];
   return pauses
     .filter((one) => one.run === "" && (pipeline === undefined || one.pipeline === "" || one.pipeline === pipeline))
-    .map((one) => <PauseBar key={one.pipeline} pause={one} />);
+    .map((one) => <PauseBar key={`${one.namespace}/${one.pipeline}`} pause={one} />);
 }
 
 /** The pause that holds this run: its own, or another that it is under. */
@@ -29,13 +30,15 @@ function PauseBar({ pause }: { readonly pause: PauseView }) {
   const act = useAct();
   const isRun = pause.run !== "";
   const path = isRun ? `runs/${pause.run}` : pause.pipeline === "" ? "cluster" : `pipelines/${encodeURIComponent(pause.pipeline)}`;
-  const what = isRun ? "This run" : pause.pipeline === "" ? "Everything" : `Pipeline ${pause.pipeline}`;
+  const where = pause.namespace ?? DEFAULT; // a pause of the whole cluster shows in every namespace
+  const everything = where === DEFAULT ? "Everything" : `Everything in ${where}`;
+  const what = isRun ? "This run" : pause.pipeline === "" ? everything : `Pipeline ${pause.pipeline}`;
   return (
     <p className="notice">
       {what} is paused{pause.by !== "" && ` by ${pause.by}`}, <RelativeTime ms={pause.since_ms} />
       {pause.reason !== "" && `: ${pause.reason}`}. What runs may end, nothing new starts.{" "}
-      <Allowed to={isRun ? "submit" : "operate"}>
-        <button type="button" disabled={act.isBusy} onClick={() => void act.run(() => client.change("POST", `/api/v1/${path}/resume`))}>
+      <Allowed to={isRun ? "submit" : where === NAMESPACE ? "operate" : "operate cluster"}>
+        <button type="button" disabled={act.isBusy} onClick={() => void act.run(() => client.change("POST", `/api/v1/${path}/resume${where === NAMESPACE ? "" : `?namespace=${where}`}`))}>
           Resume
         </button>
       </Allowed>
