@@ -348,7 +348,7 @@ async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Pa
     await page.set_viewport_size(PHONE)  # type: ignore[arg-type]
     places = {
         "/": long, "/runs": long, f"/runs/{run}": "ask", f"/runs/{run}?job={long}": "output",
-        f"/dags/new?run={run}": "it can run", "/schedules": "s", "/schedules/s": "Next ten",
+        f"/dags/new?run={run}": "it can run", "/schedules": "*/10", "/schedules/s": "Next ten",
         "/schedules/new": "It would fire", "/schedules/s/edit": "It would fire", "/services": "web",
         "/agents": "Agent runs", "/dead": long, "/keys": long, "/events": "run.submitted",
         "/secrets": "x-night", "/channels": "late for 1 h",

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.browser.axe import findings
 from tests.browser.chromium import chromium, why_not
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
 from tests.cluster.test_sign_in import Signing, signing  # noqa: F401  a fixture
@@ -38,6 +39,8 @@ async def test_somebody_signs_in_at_the_page_of_a_provider(signing: Signing) -> 
             await page.keyboard.press("Enter")
             await page.get_by_text(told).wait_for()
             assert page.url == f"{signing.page}/runs"
+            await page.locator("h1").wait_for(state="attached")
+            assert await findings(page) == []
         cookies = {one["name"]: one for one in await context.cookies()}
         assert cookies[COOKIE]["sameSite"] == "Strict"
 

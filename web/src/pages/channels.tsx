@@ -59,7 +59,7 @@ export function Channels() {
               <th>on</th>
               <th>when</th>
               <th>last told</th>
-              <th />
+              <td />
             </tr>
           </thead>
           <tbody>

@@ -90,14 +90,14 @@ export function DeadLetters() {
         <table className="rows cards-when-narrow">
           <thead>
             <tr>
-              <th />
+              <td />
               <th>job</th>
               <th>run</th>
               <th>why</th>
               <th className="number spare">exit</th>
               <th className="number spare">attempts</th>
               <th>died</th>
-              <th />
+              <td />
             </tr>
           </thead>
           <tbody>

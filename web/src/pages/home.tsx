@@ -32,10 +32,15 @@ export function Home() {
       {problem !== "" && <p className="problem">{problem}</p>}
       <PauseBars />
       <div className="home-panels">
-        <NeedsYou activity={activity} />
-        <Ribbon />
-        <Running activity={activity} />
-        <Slots />
+        {/* Two columns of their own: runs that come and go move nothing in the other one. */}
+        <div>
+          <NeedsYou activity={activity} />
+          {isWall ? <Slots /> : <Ribbon />}
+        </div>
+        <div>
+          {isWall ? <Ribbon /> : <Slots />}
+          <Running activity={activity} />
+        </div>
       </div>
     </div>
   );

@@ -49,7 +49,7 @@ export function Secrets() {
               <th>set</th>
               <th>by</th>
               <th>last used</th>
-              <th />
+              <td />
             </tr>
           </thead>
           <tbody>

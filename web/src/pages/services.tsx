@@ -37,7 +37,7 @@ export function Services() {
               <th className="number">restarts</th>
               <th>since</th>
               <th>run</th>
-              <th />
+              <td />
             </tr>
           </thead>
           <tbody>
