@@ -277,7 +277,7 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
 
 async def work_tour(page: Page, base: str, folder: Path) -> None:
     """Home, and a pipeline."""
-    await page.set_viewport_size({"width": SIZE["width"], "height": 1280})
+    await page.set_viewport_size({"width": SIZE["width"], "height": 1150})
     await page.goto(f"{base}/?span=4m")
     await page.locator(".last-line").first.wait_for()
     await shoot(page, folder, "home")
@@ -346,7 +346,7 @@ async def main(folder: Path) -> None:
                 scene = Scene(cluster, session)
                 run = await scene.fill()
                 page = await browser.new_page(viewport=SIZE)
-                page.set_default_timeout(10_000)
+                page.set_default_timeout(30_000)
                 await tour(page, scene, run, folder)
                 await failure_tour(page, scene, folder)
         finally:

@@ -165,3 +165,26 @@ async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
     await page.keyboard.press("Control+k")
     await shown(page, ".go-to", "worker-1")
     assert await findings(page) == []
+
+
+SET_HIDDEN = """hidden => {
+  Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+}"""  # a headless browser hides no tab by itself
+
+
+async def test_tabs_in_the_background_leave_connections_for_another(
+    cluster: Cluster, page: Page
+) -> None:
+    go_on = cluster.data / "go-on"
+    command = f"echo begun; until test -e {go_on}; do sleep 0.2; done; echo ended"
+    run = await cluster.client.submit_dag("long", [TitanJob("a", command=command)])
+    for tab in (page, await page.context.new_page(), await page.context.new_page()):
+        await tab.goto(f"{base(cluster)}/runs/{run.id}?job=a")  # three streams each
+        await shown(tab, ".log", "begun")
+        await tab.evaluate(SET_HIDDEN, True)
+    go_on.touch()
+    await page.evaluate(SET_HIDDEN, False)
+    await shown(page, ".run-head .badge", "completed")
+    await shown(page, ".log", "ended")
+    assert (await page.locator(".log").inner_text()).count("begun") == 1

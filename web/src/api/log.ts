@@ -1,6 +1,7 @@
 // Following a job's output: bytes as they come, from the offset that is already here, at whichever master answers.
 
 import { inNamespace } from "./namespace";
+import { abortWhenHidden, hasRested } from "./background";
 import { ApiError, isPassing, refusal, type Client } from "./client";
 
 const PAUSE_MS = 400;
@@ -25,8 +26,10 @@ export async function followLog(
   let offset = 0;
   while (!signal.aborted) {
     const base = client.masters.base;
+    const abort = new AbortController();
+    abortWhenHidden(abort);
     try {
-      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true&marks=true`), { signal });
+      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true&marks=true`), { signal: AbortSignal.any([signal, abort.signal]) });
       if (!response.ok) throw await refusal(response);
       if (response.body !== null) {
         const reader = response.body.getReader();
@@ -40,9 +43,12 @@ export async function followLog(
       return;
     } catch (error) {
       if (signal.aborted) return;
+      if (await hasRested(abort)) continue;
       if (error instanceof ApiError && !isPassing(error.status)) throw error;
       client.masters.failed(base);
       await new Promise((done) => setTimeout(done, PAUSE_MS));
+    } finally {
+      abort.abort();
     }
   }
 }

@@ -2,6 +2,7 @@
 // index it has seen. Views replace each other by id; a repeat does no harm and a gap is answered by `reset`.
 
 import { inNamespace } from "./namespace";
+import { abortWhenHidden, hasRested } from "./background";
 import type { Client } from "./client";
 import { isSignedOut, noteStatus, proofFor } from "./session";
 
@@ -46,6 +47,7 @@ export class Stream {
       } catch {
         // the reason does not matter: the next master, or the same one again
       }
+      if (await hasRested(this.abort)) continue;
       if (this.stopped) return;
       this.onState(false);
       this.client.masters.failed(base);
@@ -63,6 +65,7 @@ export class Stream {
       noteStatus(response.status);
       if (!response.ok || response.body === null) throw new Error(`stream: ${response.status}`);
       this.onState(true);
+      abortWhenHidden(abort);
       const parser = new EventParser((event) => {
         if (event.id !== null) this.last = event.id;
         this.onMessage({ kind: event.kind, data: JSON.parse(event.data) });
@@ -77,6 +80,7 @@ export class Stream {
       }
     } finally {
       clearTimeout(timer);
+      abort.abort();
     }
   }
 }

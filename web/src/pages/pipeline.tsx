@@ -63,9 +63,9 @@ export function PipelinePage({ name }: { readonly name: string }) {
       </header>
       <PauseBars pipeline={name} />
       {saved?.source && (
-        <Empty>
+        <p className="notice">
           {saved.source.path} of {saved.source.repo} at commit <code>{saved.source.commit.slice(0, 12)}</code>
-        </Empty>
+        </p>
       )}
       <Figures name={name} history={history} saved={saved} />
       {saved && (

@@ -6,6 +6,7 @@ import { useLive } from "../state/live";
 import { useRefetched } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
+import { WorkerName } from "../ui/fact";
 import { Empty, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 
@@ -52,9 +53,7 @@ export function Services() {
                 <td data-label="address" className="word">
                   <code>{service.address || "–"}</code>
                 </td>
-                <td data-label="worker">
-                  <code>{service.worker || "–"}</code>
-                </td>
+                <td data-label="worker">{service.worker === "" ? "–" : <WorkerName id={service.worker} />}</td>
                 <td className="number" data-label="restarts">{service.restarts}</td>
                 <td data-label="since"><RelativeTime ms={service.since_ms} /></td>
                 <td data-label="run">
