@@ -1,6 +1,6 @@
 """A million live jobs in one cluster: `python -m bench.titan.million [--jobs N] [--workers N]`.
 
-Three masters with their defaults. Simulated workers (`answering.py`) take what fits into their slots and
+Three real masters. Simulated workers (`answering.py`) take what fits into their slots and
 hold it, so all jobs stay live through a snapshot, a restart, a failover and the restart of all masters.
 Then the workers answer at once and every job runs to its end. A line for each phase:
 
@@ -11,6 +11,8 @@ Then the workers answer at once and every job runs to its end. A line for each p
   B a job    resident memory beyond that before the first job: of the smallest master, and of the largest
   terms      elections; one is expected where the leader is killed
   load       the machine's load average: far above its cores, only processor time and bytes mean something
+
+On a busy machine, or with thousands of workers, set TITAN_RTT_BUDGET_MS=200 (docs/scaling.md).
 """
 
 from __future__ import annotations
