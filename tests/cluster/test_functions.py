@@ -117,7 +117,8 @@ async def test_functions_have_a_python_of_their_own(
     make_wheel(tmp_path / "wheels", "titan_tiny")
     env = offline(tmp_path / "wheels")
     tiny = wheeled.tiny.options(env=env)
-    modules = ["titan_tiny", "aiohttp", "cryptography", "pytest", "msgspec", "titan.sdk"]
+    lent = ["msgspec", "cloudpickle", "titan.sdk", "titan_sdk"]
+    modules = ["titan_tiny", "aiohttp", "cryptography", "pytest", *lent]
     lines = ["titan_tiny==1.0"]
     with pipeline("pythons") as p:
         first = tiny(2)
@@ -134,7 +135,7 @@ async def test_functions_have_a_python_of_their_own(
     assert await run.result(plain, timeout=60) == (sys.prefix, False)
     assert prefix != sys.prefix
     for node in (seen, pickled):
-        assert await run.result(node, timeout=60) == ["titan_tiny", "msgspec", "titan.sdk"]
+        assert await run.result(node, timeout=60) == ["titan_tiny", *lent]
     assert await client.store_get("tiny") == "3"
     assert (await client.fetch_logs("tiny-2", run.id)) == f"in {prefix}\n"
     builds = (await client.fetch_logs("tiny", run.id)).splitlines()
