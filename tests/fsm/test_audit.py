@@ -125,6 +125,7 @@ def test_every_order_of_a_client_is_either_told_or_left_out_on_purpose() -> None
         "run.stage", "lock.acquire", "lock.renew", "lock.release", "signal.ack", "attempt.output",
         "attempt.progress", "attempt.step", "effects.commit", "checkpoint.publish", "logs.keep",
         "budget.spend", "authority.record", "security.end_sessions",
+        "attempt.lend", "attempt.recall", "attempt.suspend",
     }  # fmt: skip
     told_of = set(audit._TELLERS)
     silent = {kind.__struct_config__.tag for kind in CLIENT_KINDS if kind not in told_of}

@@ -135,6 +135,9 @@ class Twins:
 
     def compare(self) -> None:
         for state in (self.slow.state, self.fast.state):
+            for trigger in state.triggers.values():  # `at` is the index of the entry that had room
+                for subject, waiting in trigger.waiting.items():
+                    trigger.waiting[subject] = msgspec.structs.replace(waiting, at=0)
             for run in state.runs.values():
                 if run.depth or run.budget_gates or run.foreach:
                     run.revision = 0  # sub-runs, gates, instances begin by the entry that has room

@@ -65,7 +65,7 @@ NO_QUESTIONS = {
     *("SnapshotTaken", "RingKeys", "LogEnd", "Register", "Registered", "Heartbeat", "Goodbye"),
     *("AttemptEnded", "ServiceHealth", "AttemptReleased", "Leaving", "RunAttempt", "KillAttempt"),
     *("YouAre", "SignInBegun", "SignInPending", "BeginSignIn", "FinishSignIn"),
-    *("Retract", "Confirmed", "LeaveNow", "MastersAre", "AuthoritiesAre"),
+    *("Retract", "SlotsLent", "Confirmed", "LeaveNow", "MastersAre", "AuthoritiesAre"),
 }
 
 
