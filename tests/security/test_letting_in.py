@@ -174,7 +174,7 @@ def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
             assert gateway._signed(write, order, ann)[1].owner == "ann"
             continue
         with pytest.raises(AccessDenied, match="look for files"):
-            gateway._signed(write, order, ann)
+            gateway.Gateway._admit_write(None, write, order, ann)
 
 
 def test_a_token_of_a_removed_person_opens_nothing(master):
@@ -183,7 +183,7 @@ def test_a_token_of_a_removed_person_opens_nothing(master):
         digest=token.digest, owner="eve", role="", expires_ms=1 << 50
     )
     identities = Identities(lambda: master.state, seals=master.security.seals)
-    request = SimpleNamespace(headers={"Authorization": f"Bearer {token}"}, cookies={})
+    request = SimpleNamespace(headers={"Authorization": f"Bearer {token}"}, cookies={}, query={})
     assert not identities.counts(request)
     master.trust.users["eve"] = User(role="viewer")
     assert identities.counts(request)
@@ -220,6 +220,7 @@ async def test_a_worker_that_was_off_for_too_long_says_what_it_needs(master, tmp
 async def test_the_audit_of_masters_names_who_was_proved():
     asked = []
     served = SimpleNamespace(govern=lambda message, forwarded: asked.append(message))
+    served.admit = lambda message, _by: message
     ann = Principal("ann", ROLES["admin"], "certificate")
     handler = gateway.ClientHandler(served, forwarded=False, principal=ann)
     handler.on_call(None, RemoveMaster(address="10.0.0.1:9090", who="bob"))
