@@ -4,6 +4,125 @@
  */
 
 export interface paths {
+    "/api/v1/search/runs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Find runs */
+        get: operations["get_search_runs"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/search/jobs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Find jobs */
+        get: operations["get_search_jobs"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/activity": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** What runs, what failed */
+        get: operations["get_activity"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/activity/decisions": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** What waits for people */
+        get: operations["get_activity_decisions"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/activity/timeline": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** What runs when */
+        get: operations["get_activity_timeline"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/activity/pipelines": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Pipelines with their last runs */
+        get: operations["get_activity_pipelines"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/pipelines/{name}/history": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The last runs of a pipeline, job by job */
+        get: operations["get_pipelines_name_history"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/audit": {
         parameters: {
             query?: never;
@@ -590,6 +709,92 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/runs/{run}/jobs/{job}/log/times": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** When a job has written what */
+        get: operations["get_runs_run_jobs_job_log_times"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/runs/{run}/log/search": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Lines with a text in a run's logs */
+        get: operations["get_runs_run_log_search"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/runs/{run}/comparison": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** What differs from the last good run */
+        get: operations["get_runs_run_comparison"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/runs/{run}/notes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Notes on a run */
+        get: operations["get_runs_run_notes"];
+        put?: never;
+        /** Write a note on a run */
+        post: operations["post_runs_run_notes"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/runs/{run}/notes/{number}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Remove a note */
+        delete: operations["delete_runs_run_notes_number"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/runs/{run}/changes": {
         parameters: {
             query?: never;
@@ -671,6 +876,40 @@ export interface paths {
         /** Replay dead letters */
         post: operations["post_dead_replay"];
         delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/namespaces": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Namespaces */
+        get: operations["get_namespaces"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/namespaces/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Remove an empty namespace */
+        delete: operations["delete_namespaces_name"];
         options?: never;
         head?: never;
         patch?: never;
@@ -1552,6 +1791,58 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/teams": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Teams, their use and what waits */
+        get: operations["get_teams"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/teams/{team}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /** Set share and quotas */
+        put: operations["put_teams_team"];
+        post?: never;
+        /** Remove share and quotas */
+        delete: operations["delete_teams_team"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/limits": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Concurrency keys and rates */
+        get: operations["get_limits"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/triggers": {
         parameters: {
             query?: never;
@@ -1676,6 +1967,318 @@ export interface paths {
 export type webhooks = Record<string, never>;
 export interface components {
     schemas: {
+        /**
+         * RunsFound
+         * @description `items` begin at `offset` among `total` runs that were found.
+         */
+        RunsFound: {
+            total: number;
+            offset: number;
+            items: components["schemas"]["RunSummary"][];
+        };
+        /**
+         * RunSummary
+         * @description A run in a list. `at`: jobs that have failed, else run, else wait; `reason`: of the first.
+         */
+        RunSummary: {
+            id: string;
+            name: string;
+            state: string;
+            created_ms: number;
+            ended_ms: number;
+            took_ms: number;
+            owner: string;
+            labels: {
+                [key: string]: string;
+            };
+            jobs: {
+                [key: string]: number;
+            };
+            at: string[];
+            reason: string;
+        };
+        /**
+         * Page[JobView]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
+         */
+        Page_JobView_: {
+            items: components["schemas"]["JobView"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * JobView
+         * @description A job as people see it. `reason` says why it waits or how it ended; "" when it needs no words.
+         */
+        JobView: {
+            run: string;
+            id: string;
+            state: string;
+            reason: string;
+            worker: string;
+            attempts: number;
+            retries_used: number;
+            exit_code: number | null;
+            parents: string[];
+            started_ms: number;
+            ended_ms: number;
+            live: number;
+            /** @default [] */
+            history: components["schemas"]["AttemptRecord"][];
+            /** @default null */
+            progress: number | null;
+            /** @default  */
+            note: string;
+            /** @default [] */
+            decisions: components["schemas"]["DecisionView"][];
+            /** @default  */
+            subrun: string;
+            /** @default  */
+            health: string;
+            /** @default  */
+            address: string;
+            /** @default  */
+            command: string;
+            /** @default 0 */
+            memory_mb: number;
+        };
+        /**
+         * AttemptRecord
+         * @description How an ended attempt ended; the job keeps the last few.
+         */
+        AttemptRecord: [
+            number,
+            string,
+            number,
+            number,
+            number,
+            string,
+            string,
+            number,
+            number,
+            number
+        ];
+        /**
+         * DecisionView
+         * @description What one person decided at a gate. `round` is 1 for the first time it waited.
+         */
+        DecisionView: {
+            decision: string;
+            by: string;
+            role: string;
+            at_ms: number;
+            comment: string;
+            answers: {
+                [key: string]: string | number | boolean | null;
+            };
+            round: number;
+        };
+        /**
+         * Activity
+         * @description Both lists are bounded, the totals are not. Services and sub-runs are not among the live runs.
+         */
+        Activity: {
+            live: components["schemas"]["LiveRun"][];
+            live_total: number;
+            failures: components["schemas"]["PipelineFailure"][];
+            failures_total: number;
+        };
+        /**
+         * LiveRun
+         * @description A run that goes on. `expected_end_ms` is 0 when earlier runs do not tell.
+         */
+        LiveRun: {
+            run: components["schemas"]["RunSummary"];
+            expected_end_ms: number;
+        };
+        /**
+         * PipelineFailure
+         * @description The newest of `count` failed runs of a pipeline. `has_recovered`: a later one has completed.
+         */
+        PipelineFailure: {
+            run: components["schemas"]["RunSummary"];
+            count: number;
+            has_recovered: boolean;
+        };
+        /**
+         * Decisions
+         * @description Gates that wait, and budgets whose jobs wait for a higher limit: the oldest of `total`.
+         */
+        Decisions: {
+            gates: components["schemas"]["GateView"][];
+            budgets: components["schemas"]["BudgetView"][];
+            total: number;
+        };
+        /**
+         * GateView
+         * @description A gate as people see it; it can be decided while `state` is WAITING.
+         */
+        GateView: {
+            run: string;
+            run_name: string;
+            id: string;
+            after: string;
+            state: string;
+            reason: string;
+            message: string;
+            opened_ms: number;
+            due_ms: number;
+            wanted: number;
+            users: string[];
+            roles: string[];
+            form: {
+                [key: string]: components["schemas"]["Input"];
+            };
+            /** @default [] */
+            decisions: components["schemas"]["DecisionView"][];
+        };
+        /**
+         * Input
+         * @description One thing to fill in. Without `default` and not `required` it may stay None.
+         */
+        Input: {
+            /** @default string */
+            type: string;
+            /** @default null */
+            default: string | number | boolean | null;
+            /** @default false */
+            required: boolean;
+            /** @default [] */
+            choices: (string | number | boolean)[];
+            /** @default  */
+            help: string;
+        };
+        /**
+         * BudgetView
+         * @description A budget: what was used, and the limits, None where there is none.
+         */
+        BudgetView: {
+            id: string;
+            on_limit: string;
+            jobs: number;
+            jobs_max: number | null;
+            depth_max: number | null;
+            began_ms: number;
+            wall_ms_max: number | null;
+            cpu_us: number;
+            cpu_ms_max: number | null;
+            units: {
+                [key: string]: number;
+            };
+            units_max: {
+                [key: string]: number;
+            };
+            runs: number;
+            waiting: number;
+            exhausted: string;
+            /** @default  */
+            gate_run: string;
+            /** @default  */
+            gate: string;
+        };
+        /**
+         * Timeline
+         * @description Rows by name. `is_cut`: there are more pipelines, which ran earlier or will run later.
+         */
+        Timeline: {
+            rows: components["schemas"]["TimelineRow"][];
+            is_cut: boolean;
+        };
+        /**
+         * TimelineRow
+         * @description One pipeline. `usual_ms`: how long its runs take, 0 when none has completed.
+         */
+        TimelineRow: {
+            name: string;
+            /** @default 0 */
+            usual_ms: number;
+            /** @default [] */
+            bars: components["schemas"]["TimelineBar"][];
+            /** @default [] */
+            firings: components["schemas"]["TimelineFiring"][];
+        };
+        /**
+         * TimelineBar
+         * @description `count` runs. `run` and `state` are of the most urgent; `until_ms` is 0 while any is live.
+         */
+        TimelineBar: {
+            run: string;
+            state: string;
+            since_ms: number;
+            until_ms: number;
+            count: number;
+            failed: number;
+        };
+        /**
+         * TimelineFiring
+         * @description A time at which a schedule will start a run.
+         */
+        TimelineFiring: {
+            at_ms: number;
+            schedule: string;
+        };
+        /**
+         * Page[PipelineSummary]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
+         */
+        Page_PipelineSummary_: {
+            items: components["schemas"]["PipelineSummary"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * PipelineSummary
+         * @description A pipeline with its last runs, oldest first.
+         */
+        PipelineSummary: {
+            name: string;
+            usual_ms: number;
+            runs: components["schemas"]["PastRun"][];
+        };
+        /**
+         * PastRun
+         * @description A run in the history of its pipeline. `version` is 0 unless it was made of the saved one.
+         */
+        PastRun: {
+            id: string;
+            state: string;
+            created_ms: number;
+            took_ms: number;
+            version: number;
+        };
+        /**
+         * PipelineHistory
+         * @description `runs` are the newest of `total`, oldest first; `parameters` are those of the last one.
+         *
+         *         `is_cut`: they have more jobs than are told.
+         */
+        PipelineHistory: {
+            total: number;
+            usual_ms: number;
+            runs: components["schemas"]["PastRun"][];
+            jobs: components["schemas"]["JobHistory"][];
+            is_cut: boolean;
+            parameters: {
+                [key: string]: string | number | boolean | null;
+            };
+        };
+        /**
+         * JobHistory
+         * @description A job in each of the runs, null in one that lacks it. `usual_ms`: the median when it completed.
+         */
+        JobHistory: {
+            id: string;
+            usual_ms: number;
+            runs: (components["schemas"]["PastJob"] | null)[];
+        };
+        /**
+         * PastJob
+         * @description A job in one run. `took_ms` is 0 unless it has run and ended.
+         */
+        PastJob: {
+            state: string;
+            took_ms: number;
+        };
         /**
          * Page[OrderView]
          * @description A part of a list. `next` is the cursor of the following page, null after the last one.
@@ -1834,34 +2437,6 @@ export interface components {
             stages: components["schemas"]["StageView"][];
         };
         /**
-         * BudgetView
-         * @description A budget: what was used, and the limits, None where there is none.
-         */
-        BudgetView: {
-            id: string;
-            on_limit: string;
-            jobs: number;
-            jobs_max: number | null;
-            depth_max: number | null;
-            began_ms: number;
-            wall_ms_max: number | null;
-            cpu_us: number;
-            cpu_ms_max: number | null;
-            units: {
-                [key: string]: number;
-            };
-            units_max: {
-                [key: string]: number;
-            };
-            runs: number;
-            waiting: number;
-            exhausted: string;
-            /** @default  */
-            gate_run: string;
-            /** @default  */
-            gate: string;
-        };
-        /**
          * StageView
          * @description One run of an agent run.
          */
@@ -2012,6 +2587,8 @@ export interface components {
             settled_ms: number;
             answer: string;
             problem: string;
+            /** @default default */
+            namespace: string;
         };
         /**
          * Masters
@@ -2079,6 +2656,10 @@ export interface components {
             problems: components["schemas"]["ProblemView"][];
             /** @default [] */
             notes: components["schemas"]["ProblemView"][];
+            /** @default {} */
+            inputs: {
+                [key: string]: components["schemas"]["Input"];
+            };
         };
         /**
          * ProblemView
@@ -2106,6 +2687,8 @@ export interface components {
             };
             /** @default  */
             run: string;
+            /** @default false */
+            with_inputs: boolean;
         };
         /**
          * Saved
@@ -2207,6 +2790,7 @@ export interface components {
             index: number;
             kind: string;
             about: Record<string, never>;
+            at_ms: number;
         };
         /**
          * Page[WorkerView]
@@ -2242,6 +2826,8 @@ export interface components {
             };
             /** @default  */
             host: string;
+            /** @default 0 */
+            waiting: number;
         };
         /**
          * Mode
@@ -2276,6 +2862,8 @@ export interface components {
             queues: components["schemas"]["Queues"];
             /** @default null */
             overview: components["schemas"]["Overview"] | null;
+            /** @default [] */
+            teams: components["schemas"]["TeamView"][];
         };
         /**
          * WorkerHealth
@@ -2374,6 +2962,10 @@ export interface components {
             jobs: {
                 [key: string]: number;
             };
+            /** @default 0 */
+            idle_ms: number;
+            /** @default 0 */
+            took_ms: number;
             /** @default  */
             agent_run_id: string;
             /** @default  */
@@ -2402,8 +2994,12 @@ export interface components {
             labels: {
                 [key: string]: string;
             };
+            /** @default 0 */
+            notes: number;
             /** @default null */
             pause: components["schemas"]["PauseView"] | null;
+            /** @default default */
+            namespace: string;
         };
         /**
          * PauseView
@@ -2417,6 +3013,8 @@ export interface components {
             reason: string;
             by: string;
             since_ms: number;
+            /** @default default */
+            namespace: string;
         };
         /**
          * Beat
@@ -2438,71 +3036,24 @@ export interface components {
             commit_p95_ms: number | null;
         };
         /**
-         * JobView
-         * @description A job as people see it. `reason` says why it waits or how it ended; "" when it needs no words.
+         * TeamView
+         * @description A namespace as the leader sees it. `quota` and `used` are in the units of `resources`.
+         *
+         *         Ready jobs wait `for_workers`, `for_quota` or `for_rates`; runs and jobs wait `for_keys`.
          */
-        JobView: {
-            run: string;
-            id: string;
-            state: string;
-            reason: string;
-            worker: string;
-            attempts: number;
-            retries_used: number;
-            exit_code: number | null;
-            parents: string[];
-            started_ms: number;
-            ended_ms: number;
-            live: number;
-            /** @default [] */
-            history: components["schemas"]["AttemptRecord"][];
-            /** @default null */
-            progress: number | null;
-            /** @default  */
-            note: string;
-            /** @default [] */
-            decisions: components["schemas"]["DecisionView"][];
-            /** @default  */
-            subrun: string;
-            /** @default  */
-            health: string;
-            /** @default  */
-            address: string;
-            /** @default  */
-            command: string;
-            /** @default 0 */
-            memory_mb: number;
-        };
-        /**
-         * AttemptRecord
-         * @description How an ended attempt ended; the job keeps the last few.
-         */
-        AttemptRecord: [
-            number,
-            string,
-            number,
-            number,
-            number,
-            string,
-            string,
-            number,
-            number,
-            number
-        ];
-        /**
-         * DecisionView
-         * @description What one person decided at a gate. `round` is 1 for the first time it waited.
-         */
-        DecisionView: {
-            decision: string;
-            by: string;
-            role: string;
-            at_ms: number;
-            comment: string;
-            answers: {
-                [key: string]: string | number | boolean | null;
+        TeamView: {
+            name: string;
+            share: number;
+            quota: {
+                [key: string]: number;
             };
-            round: number;
+            used: {
+                [key: string]: number;
+            };
+            for_workers: number;
+            for_quota: number;
+            for_rates: number;
+            for_keys: number;
         };
         /**
          * PulseView
@@ -2520,45 +3071,6 @@ export interface components {
             items: components["schemas"]["GateView"][];
             /** @default null */
             next: string | null;
-        };
-        /**
-         * GateView
-         * @description A gate as people see it; it can be decided while `state` is WAITING.
-         */
-        GateView: {
-            run: string;
-            run_name: string;
-            id: string;
-            after: string;
-            state: string;
-            reason: string;
-            message: string;
-            opened_ms: number;
-            due_ms: number;
-            wanted: number;
-            users: string[];
-            roles: string[];
-            form: {
-                [key: string]: components["schemas"]["Input"];
-            };
-            /** @default [] */
-            decisions: components["schemas"]["DecisionView"][];
-        };
-        /**
-         * Input
-         * @description One thing to fill in. Without `default` and not `required` it may stay None.
-         */
-        Input: {
-            /** @default string */
-            type: string;
-            /** @default null */
-            default: string | number | boolean | null;
-            /** @default false */
-            required: boolean;
-            /** @default [] */
-            choices: (string | number | boolean)[];
-            /** @default  */
-            help: string;
         };
         /**
          * Decided
@@ -2584,6 +3096,140 @@ export interface components {
             answers: {
                 [key: string]: string | number | boolean | null;
             };
+        };
+        /**
+         * LogTimes
+         * @description By the worker's clock the log had `sizes[i]` bytes, marks included, at `at_ms[i]`. A page: ask again
+         *         from the last size on until an answer is empty.
+         */
+        LogTimes: {
+            at_ms: number[];
+            sizes: number[];
+        };
+        /**
+         * Page[JobHits]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
+         */
+        Page_JobHits_: {
+            items: components["schemas"]["JobHits"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * JobHits
+         * @description The first `hits` of the `count` in a job's newest log. `problem`: why not all of it was searched.
+         */
+        JobHits: {
+            job: string;
+            count: number;
+            hits: components["schemas"]["LogHit"][];
+            /** @default  */
+            problem: string;
+        };
+        /**
+         * LogHit
+         * @description A line, without colours; of a long one the part around the text. The first `line` is 1.
+         */
+        LogHit: {
+            line: number;
+            text: string;
+        };
+        /**
+         * Comparison
+         * @description `jobs`: failures first, then what differs otherwise; `more_jobs` counts those that are left out.
+         */
+        Comparison: {
+            base: components["schemas"]["RunView"];
+            parameters: components["schemas"]["Difference"][];
+            labels: components["schemas"]["Difference"][];
+            files_differ: boolean;
+            jobs: components["schemas"]["ComparedJob"][];
+            more_jobs: number;
+        };
+        /**
+         * Difference
+         * @description A value in the base and in the run; null where there is none.
+         */
+        Difference: {
+            name: string;
+            before: unknown;
+            after: unknown;
+        };
+        /**
+         * ComparedJob
+         * @description A job of either run, with the fields of its declaration that differ.
+         */
+        ComparedJob: {
+            id: string;
+            before: components["schemas"]["JobOutcome"] | null;
+            after: components["schemas"]["JobOutcome"] | null;
+            declaration: components["schemas"]["Difference"][];
+        };
+        /**
+         * JobOutcome
+         * @description A job in one of the two runs. `output` is there only when the two differ.
+         */
+        JobOutcome: {
+            state: string;
+            took_ms: number | null;
+            output: components["schemas"]["OutputView"] | null;
+        };
+        /**
+         * OutputView
+         * @description What a job has put out, for people. `kind`: none, json (indented), text, or bytes (no text then).
+         *         Of a large one the beginning; `size` counts all of it as it was put out.
+         */
+        OutputView: {
+            kind: string;
+            size: number;
+            /** @default  */
+            text: string;
+            /** @default false */
+            is_cut: boolean;
+        };
+        /**
+         * Page[NoteView]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
+         */
+        Page_NoteView_: {
+            items: components["schemas"]["NoteView"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * NoteView
+         * @description A note. The first on a run has the `number` 1.
+         */
+        NoteView: {
+            number: number;
+            text: string;
+            by: string;
+            at_ms: number;
+        };
+        /**
+         * NoteAdded
+         * @description The note has this `number` on its run.
+         */
+        NoteAdded: {
+            index: number;
+            number: number;
+        };
+        /**
+         * NewNote
+         * @description `by`: who writes, where the cluster does not know it.
+         */
+        NewNote: {
+            text: string;
+            /** @default  */
+            by: string;
+        };
+        /**
+         * Effect
+         * @description Whether it changed anything.
+         */
+        Effect: {
+            index: number;
+            changed: boolean;
         };
         /**
          * Revised
@@ -2753,6 +3399,10 @@ export interface components {
             cache_ms: number;
             /** @default false */
             preemptible: boolean;
+            /** @default [] */
+            concurrency: components["schemas"]["Concurrency"][];
+            /** @default [] */
+            rates: components["schemas"]["Rate"][];
         };
         /**
          * Approvers
@@ -2848,6 +3498,29 @@ export interface components {
             percent: number;
             /** @default 0 */
             max_mb: number;
+        };
+        /**
+         * Concurrency
+         * @description At most `limit` runs and jobs of a namespace hold `key` at once.
+         */
+        Concurrency: {
+            /** @default  */
+            key: string;
+            /** @default 1 */
+            limit: number;
+            /** @default queue */
+            on_limit: string;
+        };
+        /**
+         * Rate
+         * @description The jobs of a namespace spend at most `limit` units of `name` in any period.
+         */
+        Rate: {
+            name: string;
+            limit: number;
+            period_ms: number;
+            /** @default 1 */
+            units: string;
         };
         /**
          * ChangeEdit
@@ -3055,17 +3728,26 @@ export interface components {
             job: string;
         };
         /**
-         * OutputView
-         * @description What a job has put out, for people. `kind`: none, json (indented), text, or bytes (no text then).
-         *         Of a large one the beginning; `size` counts all of it as it was put out.
+         * Page[NamespaceView]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
          */
-        OutputView: {
-            kind: string;
-            size: number;
+        Page_NamespaceView_: {
+            items: components["schemas"]["NamespaceView"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * NamespaceView
+         * @description A namespace. `holds`: how many runs, pipelines, keys and so on, no zeroes. `role`: the caller's.
+         */
+        NamespaceView: {
+            name: string;
+            live_runs: number;
+            holds: {
+                [key: string]: number;
+            };
             /** @default  */
-            text: string;
-            /** @default false */
-            is_cut: boolean;
+            role: string;
         };
         /**
          * Page[FileView]
@@ -3094,14 +3776,6 @@ export interface components {
             items: components["schemas"]["PauseView"][];
             /** @default null */
             next: string | null;
-        };
-        /**
-         * Effect
-         * @description Whether it changed anything.
-         */
-        Effect: {
-            index: number;
-            changed: boolean;
         };
         /**
          * PauseOrder
@@ -3257,8 +3931,8 @@ export interface components {
          *
          *         Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
          *         no_workers, capability, size, port, no_services, offline, no_session, cordoned, draining, resting,
-         *         affinity,
-         *         attempts, resources, slots, behind, unread.
+         *         affinity, lent, returning, suspended, lenders, circle,
+         *         attempts, resources, slots, behind, unread, concurrency, quota, rate.
          */
         Why: {
             run: string;
@@ -3273,6 +3947,8 @@ export interface components {
             workers: components["schemas"]["Verdict"][];
             /** @default [] */
             pools: components["schemas"]["PoolVerdict"][];
+            /** @default 0 */
+            starts_in_ms: number;
         };
         /**
          * Remedy
@@ -3281,7 +3957,7 @@ export interface components {
          *         `kind`: nothing; time (`after_ms`); parents (`jobs` must end); approve (`jobs`); retry (`jobs`);
          *         open, connect or rest (`worker`); free (`attempts` must end on `worker`, and the job needs at least
          *         `priority` when that is not 0); worker (one more with `capabilities`, `slots`, `resources`);
-         *         raise_max (`pool`); port; priority (at least `priority`); resume.
+         *         raise_max (`pool`); port; priority (at least `priority`); quota; key; resume; cancel (one of `jobs`).
          *         `proven`: the planner, rehearsed with this change, assigned the job in its next plan.
          */
         Remedy: {
@@ -3337,15 +4013,6 @@ export interface components {
          */
         Page_RunView_: {
             items: components["schemas"]["RunView"][];
-            /** @default null */
-            next: string | null;
-        };
-        /**
-         * Page[JobView]
-         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
-         */
-        Page_JobView_: {
-            items: components["schemas"]["JobView"][];
             /** @default null */
             next: string | null;
         };
@@ -3609,6 +4276,10 @@ export interface components {
             rights: string[];
             /** @default [] */
             may: string[][];
+            /** @default default */
+            namespace: string;
+            /** @default false */
+            operates_cluster: boolean;
         };
         /**
          * SignIn
@@ -3773,6 +4444,66 @@ export interface components {
             member: string;
         };
         /**
+         * Page[TeamView]
+         * @description A part of a list. `next` is the cursor of the following page, null after the last one.
+         */
+        Page_TeamView_: {
+            items: components["schemas"]["TeamView"][];
+            /** @default null */
+            next: string | null;
+        };
+        /**
+         * TeamOrder
+         * @description What is left out stays. `quota`: all of them, as `{"gpus": 8}` or `"gpus=8,slots=64"`.
+         */
+        TeamOrder: {
+            /** @default null */
+            share: number | string | null;
+            /** @default null */
+            quota: {
+                [key: string]: number;
+            } | string | null;
+        };
+        /**
+         * LimitsView
+         * @description The keys that most wait for and the fullest rates; `more`: how many others are in use.
+         */
+        LimitsView: {
+            keys: components["schemas"]["ConcurrencyView"][];
+            rates: components["schemas"]["RateView"][];
+            more: number;
+        };
+        /**
+         * ConcurrencyView
+         * @description A key that is `held` by so many. `holders` and `next` name the first few.
+         */
+        ConcurrencyView: {
+            key: string;
+            limit: number;
+            held: number;
+            waiting: number;
+            holders: components["schemas"]["Claimant"][];
+            next: components["schemas"]["Claimant"][];
+        };
+        /**
+         * Claimant
+         * @description A run, or a job of it.
+         */
+        Claimant: {
+            run: string;
+            job: string;
+        };
+        /**
+         * RateView
+         * @description `spent` in the period before the last entry of the log.
+         */
+        RateView: {
+            name: string;
+            limit: number;
+            period_ms: number;
+            spent: number;
+        };
+        /**
          * Page[TriggerView]
          * @description A part of a list. `next` is the cursor of the following page, null after the last one.
          */
@@ -3914,7 +4645,7 @@ export interface components {
          *         `kind`: nothing; time (`after_ms`); parents (`jobs` must end); approve (`jobs`); retry (`jobs`);
          *         open, connect or rest (`worker`); free (`attempts` must end on `worker`, and the job needs at least
          *         `priority` when that is not 0); worker (one more with `capabilities`, `slots`, `resources`);
-         *         raise_max (`pool`); port; priority (at least `priority`); resume.
+         *         raise_max (`pool`); port; priority (at least `priority`); quota; key; resume; cancel (one of `jobs`).
          *         `proven`: the planner, rehearsed with this change, assigned the job in its next plan.
          */
         "titan.sched.verdicts.Change": {
@@ -3957,6 +4688,8 @@ export interface components {
             queues: components["schemas"]["Queues"];
             /** @default null */
             overview: components["schemas"]["Overview"] | null;
+            /** @default [] */
+            teams: components["schemas"]["TeamView"][];
         };
     };
     responses: never;
@@ -3967,6 +4700,295 @@ export interface components {
 }
 export type $defs = Record<string, never>;
 export interface operations {
+    get_search_runs: {
+        parameters: {
+            query?: {
+                word?: string[];
+                name?: string;
+                state?: string;
+                owner?: string;
+                label?: string[];
+                since_ms?: number;
+                until_ms?: number;
+                offset?: number;
+                limit?: number;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RunsFound"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_search_jobs: {
+        parameters: {
+            query?: {
+                word?: string;
+                run?: string;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_JobView_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_activity: {
+        parameters: {
+            query?: {
+                since_ms?: number;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Activity"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_activity_decisions: {
+        parameters: {
+            query?: {
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Decisions"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_activity_timeline: {
+        parameters: {
+            query?: {
+                back_ms?: number;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Timeline"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_activity_pipelines: {
+        parameters: {
+            query?: {
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_PipelineSummary_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_pipelines_name_history: {
+        parameters: {
+            query?: {
+                limit?: number;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["PipelineHistory"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
     get_audit: {
         parameters: {
             query?: {
@@ -3979,6 +5001,7 @@ export interface operations {
                 since_ms?: number;
                 until_ms?: number;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4017,6 +5040,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4053,7 +5077,9 @@ export interface operations {
     };
     post_authorities_rotate: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4095,6 +5121,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4131,7 +5158,9 @@ export interface operations {
     };
     put_cluster_backups: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4173,6 +5202,7 @@ export interface operations {
         parameters: {
             query: {
                 to: string;
+                namespace?: string;
             };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
@@ -4213,6 +5243,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4251,6 +5282,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -4293,6 +5325,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4331,6 +5364,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -4369,7 +5403,9 @@ export interface operations {
     };
     put_budgets_id: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4413,6 +5449,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4449,7 +5486,9 @@ export interface operations {
     };
     put_channels_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4491,7 +5530,9 @@ export interface operations {
     };
     delete_channels_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4529,7 +5570,9 @@ export interface operations {
     };
     post_channels_name_test: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4572,6 +5615,7 @@ export interface operations {
                 number?: number;
                 limit?: number;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4610,6 +5654,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -4646,7 +5691,9 @@ export interface operations {
     };
     post_cluster_masters: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4686,7 +5733,9 @@ export interface operations {
     };
     delete_cluster_masters_address: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4724,7 +5773,9 @@ export interface operations {
     };
     post_cluster_transfer: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4764,7 +5815,9 @@ export interface operations {
     };
     post_cluster_snapshot: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4800,7 +5853,9 @@ export interface operations {
     };
     get_schema_pipeline: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -4836,7 +5891,9 @@ export interface operations {
     };
     post_pipelines_check: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4879,6 +5936,7 @@ export interface operations {
             query?: {
                 version?: number;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -4917,7 +5975,9 @@ export interface operations {
     };
     put_pipelines_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -4961,6 +6021,7 @@ export interface operations {
         parameters: {
             query?: {
                 version?: number;
+                namespace?: string;
             };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
@@ -5007,6 +6068,7 @@ export interface operations {
                 agent_run_id?: string;
                 label?: string[];
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5043,7 +6105,9 @@ export interface operations {
     };
     post_runs: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5088,6 +6152,7 @@ export interface operations {
                 after?: string;
                 state?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5126,7 +6191,9 @@ export interface operations {
     };
     post_runs_run_jobs: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5172,6 +6239,7 @@ export interface operations {
                 limit?: number;
                 before?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5210,6 +6278,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5246,7 +6315,9 @@ export interface operations {
     };
     post_workers_worker_mode: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5288,7 +6359,9 @@ export interface operations {
     };
     post_workers_worker_bar: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5333,6 +6406,7 @@ export interface operations {
             query?: {
                 whole?: boolean;
                 run?: string;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5369,7 +6443,9 @@ export interface operations {
     };
     get_pulse: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -5410,6 +6486,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5448,6 +6525,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5488,6 +6566,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5527,7 +6606,9 @@ export interface operations {
     };
     post_runs_run_gates_gate_approve: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5570,7 +6651,9 @@ export interface operations {
     };
     post_runs_run_gates_gate_reject: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5621,6 +6704,8 @@ export interface operations {
                 since_ms?: number;
                 until_ms?: number;
                 tail_bytes?: number;
+                marks?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5651,10 +6736,264 @@ export interface operations {
             };
         };
     };
+    get_runs_run_jobs_job_log_times: {
+        parameters: {
+            query?: {
+                attempt?: number;
+                offset?: number;
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                run: string;
+                job: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LogTimes"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_runs_run_log_search: {
+        parameters: {
+            query: {
+                text: string;
+                after?: number;
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                run: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_JobHits_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_runs_run_comparison: {
+        parameters: {
+            query?: {
+                base?: string;
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                run: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Comparison"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_runs_run_notes: {
+        parameters: {
+            query?: {
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                run: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_NoteView_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    post_runs_run_notes: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header: {
+                /** @description any value; a form of a foreign page cannot send it */
+                "X-Titan-Request": string;
+                /** @description who asks, in URL encoding, for the audit; a claim, no proof */
+                "X-Titan-Who"?: string;
+                /** @description a repeat with the same key, at any master, has no second effect */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                run: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewNote"];
+            };
+        };
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NoteAdded"];
+                };
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    delete_runs_run_notes_number: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header: {
+                /** @description any value; a form of a foreign page cannot send it */
+                "X-Titan-Request": string;
+                /** @description who asks, in URL encoding, for the audit; a claim, no proof */
+                "X-Titan-Who"?: string;
+                /** @description a repeat with the same key, at any master, has no second effect */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                run: string;
+                number: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Effect"];
+                };
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
     get_runs_run_changes: {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5693,7 +7032,9 @@ export interface operations {
     };
     post_runs_run_changes: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5740,6 +7081,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5787,6 +7129,7 @@ export interface operations {
                 reason?: string;
                 text?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5830,6 +7173,7 @@ export interface operations {
                 reason?: string;
                 text?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -5866,7 +7210,9 @@ export interface operations {
     };
     post_dead_replay: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -5904,10 +7250,90 @@ export interface operations {
             };
         };
     };
+    get_namespaces: {
+        parameters: {
+            query?: {
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_NamespaceView_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    delete_namespaces_name: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header: {
+                /** @description any value; a form of a foreign page cannot send it */
+                "X-Titan-Request": string;
+                /** @description who asks, in URL encoding, for the audit; a claim, no proof */
+                "X-Titan-Who"?: string;
+                /** @description a repeat with the same key, at any master, has no second effect */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Changed"];
+                };
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
     get_runs_run_jobs_job_output: {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5949,6 +7375,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -5985,6 +7412,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6027,6 +7455,7 @@ export interface operations {
             query: {
                 path: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6061,6 +7490,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -6097,7 +7527,9 @@ export interface operations {
     };
     post_runs_run_pause: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6139,7 +7571,9 @@ export interface operations {
     };
     post_pipelines_name_pause: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6181,7 +7615,9 @@ export interface operations {
     };
     post_cluster_pause: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6221,7 +7657,9 @@ export interface operations {
     };
     post_runs_run_resume: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6259,7 +7697,9 @@ export interface operations {
     };
     post_pipelines_name_resume: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6297,7 +7737,9 @@ export interface operations {
     };
     post_cluster_resume: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6337,6 +7779,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -6373,7 +7816,9 @@ export interface operations {
     };
     post_pipelines_name_runs: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6417,6 +7862,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -6453,7 +7899,9 @@ export interface operations {
     };
     post_pools_pool_launches: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6495,7 +7943,9 @@ export interface operations {
     };
     get_runs_run_jobs_job_why: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path: {
                 run: string;
@@ -6536,6 +7986,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6574,7 +8025,9 @@ export interface operations {
     };
     post_runs_run_cancel: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6614,6 +8067,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6655,6 +8109,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6698,6 +8153,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6737,7 +8193,9 @@ export interface operations {
     };
     post_runs_run_jobs_job_cancel: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6776,7 +8234,9 @@ export interface operations {
     };
     post_runs_run_jobs_job_retry: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6817,6 +8277,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6859,6 +8320,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -6897,6 +8359,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -6935,7 +8398,9 @@ export interface operations {
     };
     put_schedules_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -6977,7 +8442,9 @@ export interface operations {
     };
     delete_schedules_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7015,7 +8482,9 @@ export interface operations {
     };
     post_schedules_name_pause: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7053,7 +8522,9 @@ export interface operations {
     };
     post_schedules_name_resume: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7091,7 +8562,9 @@ export interface operations {
     };
     post_schedules_name_run: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7129,7 +8602,9 @@ export interface operations {
     };
     post_schedules_name_backfill: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7177,6 +8652,7 @@ export interface operations {
                 count?: number;
                 after_ms?: number;
                 until_ms?: number;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -7215,6 +8691,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -7251,7 +8728,9 @@ export interface operations {
     };
     put_secrets_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7293,7 +8772,9 @@ export interface operations {
     };
     delete_secrets_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7331,7 +8812,9 @@ export interface operations {
     };
     post_secrets_rotate: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7369,6 +8852,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -7407,6 +8891,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -7445,7 +8930,9 @@ export interface operations {
     };
     post_runs_run_services_name_stop: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7484,7 +8971,9 @@ export interface operations {
     };
     get_session: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -7520,7 +9009,9 @@ export interface operations {
     };
     post_session: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7560,7 +9051,9 @@ export interface operations {
     };
     delete_session: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7596,7 +9089,9 @@ export interface operations {
     };
     post_session_pass: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7632,7 +9127,9 @@ export interface operations {
     };
     get_session_options: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -7670,6 +9167,7 @@ export interface operations {
         parameters: {
             query?: {
                 to?: string;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -7699,7 +9197,9 @@ export interface operations {
     };
     get_sign_in: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -7735,7 +9235,9 @@ export interface operations {
     };
     put_sign_in: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7775,7 +9277,9 @@ export interface operations {
     };
     delete_sign_in: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7811,7 +9315,9 @@ export interface operations {
     };
     post_runs_run_redeploy: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -7855,6 +9361,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -7896,6 +9403,7 @@ export interface operations {
             query?: {
                 version?: number;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -7939,6 +9447,7 @@ export interface operations {
                 limit?: number;
                 after?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -7977,6 +9486,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -8015,7 +9525,9 @@ export interface operations {
     };
     put_store_key: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8057,7 +9569,9 @@ export interface operations {
     };
     delete_store_key: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8095,7 +9609,9 @@ export interface operations {
     };
     post_store_key_incr: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8137,7 +9653,9 @@ export interface operations {
     };
     post_store_key_sadd: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8179,7 +9697,9 @@ export interface operations {
     };
     post_store_key_srem: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8230,6 +9750,7 @@ export interface operations {
                 schedules?: boolean;
                 facts?: boolean;
                 since?: number | null;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -8257,6 +9778,167 @@ export interface operations {
             };
         };
     };
+    get_teams: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Page_TeamView_"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    put_teams_team: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header: {
+                /** @description any value; a form of a foreign page cannot send it */
+                "X-Titan-Request": string;
+                /** @description who asks, in URL encoding, for the audit; a claim, no proof */
+                "X-Titan-Who"?: string;
+                /** @description a repeat with the same key, at any master, has no second effect */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                team: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["TeamOrder"];
+            };
+        };
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Effect"];
+                };
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    delete_teams_team: {
+        parameters: {
+            query?: {
+                namespace?: string;
+            };
+            header: {
+                /** @description any value; a form of a foreign page cannot send it */
+                "X-Titan-Request": string;
+                /** @description who asks, in URL encoding, for the audit; a claim, no proof */
+                "X-Titan-Who"?: string;
+                /** @description a repeat with the same key, at any master, has no second effect */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                team: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Effect"];
+                };
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
+    get_limits: {
+        parameters: {
+            query?: {
+                consistent?: boolean;
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description done */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LimitsView"];
+                };
+            };
+            /** @description as `If-None-Match` has it */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description refused */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Refusal"];
+                };
+            };
+        };
+    };
     get_triggers: {
         parameters: {
             query?: {
@@ -8264,6 +9946,7 @@ export interface operations {
                 after?: string;
                 pipeline?: string;
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path?: never;
@@ -8302,6 +9985,7 @@ export interface operations {
         parameters: {
             query?: {
                 consistent?: boolean;
+                namespace?: string;
             };
             header?: never;
             path: {
@@ -8340,7 +10024,9 @@ export interface operations {
     };
     delete_triggers_name: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8378,7 +10064,9 @@ export interface operations {
     };
     post_triggers_name_pause: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8416,7 +10104,9 @@ export interface operations {
     };
     post_triggers_name_resume: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8454,7 +10144,9 @@ export interface operations {
     };
     post_triggers_name_test: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8496,7 +10188,9 @@ export interface operations {
     };
     put_pipelines_name_triggers: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
@@ -8538,7 +10232,9 @@ export interface operations {
     };
     post_hooks_trigger: {
         parameters: {
-            query?: never;
+            query?: {
+                namespace?: string;
+            };
             header: {
                 /** @description any value; a form of a foreign page cannot send it */
                 "X-Titan-Request": string;
