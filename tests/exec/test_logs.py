@@ -146,3 +146,12 @@ def test_a_jobs_log_is_not_taken_for_that_of_a_job_with_a_similar_name(tmp_path:
 
 def test_a_log_that_claims_to_be_older_than_time_is_shown() -> None:
     assert span_of([], size=9, ended_ms=-1, since_ms=0, until_ms=0) == (0, 9)
+
+
+def test_making_room_leaves_the_folder_of_a_log_that_is_not_opened_yet(tmp_path: Path) -> None:
+    store = LogStore(tmp_path, bytes_max=100)
+    old = finished(store, 1, size=100)
+    on_standby = store.begin(RUN, JOB, AttemptId(2))
+    finished(store, 3, size=100, run=OTHER)
+    assert not old.exists()
+    assert on_standby.parent.is_dir()

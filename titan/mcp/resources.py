@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from mcp.server.mcpserver.exceptions import ResourceError, ResourceNotFoundError
 
@@ -17,10 +17,13 @@ from titan.sdk.logs import lines_of
 if TYPE_CHECKING:
     from mcp.server import MCPServer
 
+    from titan.api.files import ArtifactView
     from titan.sdk import AsyncClient
+    from titan.sdk.artifacts import JobFile
 
 _JOB: Final = "titan://runs/{run}/jobs/{job}"
 _BYTES_MAX: Final = 1 << 20
+_File = TypeVar("_File", "JobFile", "ArtifactView")
 
 
 def add(server: MCPServer[Any], service: Service) -> None:
@@ -54,26 +57,37 @@ class Resources:
         """A file that a job has left, of at most 1 MiB."""
         with _refusals():
             found = await self._client.job_artifacts(job, run)
-            return await self._content(path, {one.path: (one.digest, one.size) for one in found})
+            file = _small(path, {one.path: one for one in found})
+            if not file.size:
+                return ""
+            if not file.pack:
+                return _readable(await self._client._fetched(Digest(file.digest)))
+            pack = Digest(file.pack)
+            return _readable(await self._client._bytes(pack, offset=file.offset, length=file.size))
 
     async def artifact(self, key: str) -> str | bytes:
         """A published file of at most 1 MiB."""
         with _refusals():
             found = await self._client.list_artifacts(key)
-            return await self._content(key, {one.key: (one.digest, one.size) for one in found})
+            file = _small(key, {one.key: one for one in found})
+            return _readable(await self._client._fetched(Digest(file.digest)))
 
-    async def _content(self, name: str, known: dict[str, tuple[str, int]]) -> str | bytes:
-        """As text where it is one: a model cannot read base64."""
-        if name not in known:
-            raise NotFound(f"no artifact is called {name!r}")
-        digest, size = known[name]
-        if size > _BYTES_MAX:
-            raise ResourceError(f"{name!r} has {size} bytes; `titan artifacts get` brings it")
-        data = await self._client._fetched(Digest(digest))
-        try:
-            return data.decode()
-        except UnicodeDecodeError:
-            return data
+
+def _small(name: str, known: dict[str, _File]) -> _File:
+    """The file of that name, if a model can be given it."""
+    if name not in known:
+        raise NotFound(f"no artifact is called {name!r}")
+    if (size := known[name].size) > _BYTES_MAX:
+        raise ResourceError(f"{name!r} has {size} bytes; `titan artifacts get` brings it")
+    return known[name]
+
+
+def _readable(data: bytes) -> str | bytes:
+    """As text where it is one: a model cannot read base64."""
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data
 
 
 @contextlib.contextmanager

@@ -227,15 +227,20 @@ class LogStore:
         folder.mkdir(exist_ok=True)
         self._folders[run] = folder
         if len(self._folders) > LOG_FOLDERS_KNOWN_MAX:
-            oldest, folder = self._folders.popitem(last=False)
-            if all(running.run != oldest for running in self._running.values()):
-                self._leave(folder)
+            self._leave(self._folders.popitem(last=False)[1])
 
     def _leave(self, folder: Path) -> None:
         """Remove the folder of a run unless it is in use or has logs."""
         if folder.name not in self._folders:
-            with contextlib.suppress(OSError):
+            self._remove_if_empty(folder)
+
+    def _remove_if_empty(self, folder: Path) -> None:
+        """An attempt that is prepared or on standby has no file in it yet, and still needs it."""
+        run = RunId(folder.name)
+        if all(running.run != run for running in self._running.values()):
+            with contextlib.suppress(OSError):  # another attempt of the run still has its log there
                 folder.rmdir()
+                self._folders.pop(run, None)
 
     def _note_silent(self, attempt: AttemptId, running: _Running) -> None:
         self._silent[running.run, running.job] = attempt
@@ -301,9 +306,7 @@ class LogStore:
             path = Path(name)
             for each in (path, _index(path), path.with_suffix(".unsent")):
                 remove_file(each)
-            with contextlib.suppress(OSError):  # another attempt of the run still has its log there
-                path.parent.rmdir()
-                self._folders.pop(RunId(path.parent.name), None)
+            self._remove_if_empty(path.parent)
 
     def _load(self) -> None:
         """Take over the logs of earlier lives, the ones written last being the last to go."""
