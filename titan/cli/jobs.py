@@ -14,7 +14,7 @@ from titan.api.runs import RunView
 from titan.api.states import AttemptRecord
 from titan.cli import ask, output
 from titan.cli.options import json_option, masters_option
-from titan.cli.progress import how_far
+from titan.cli.progress import standing
 from titan.cli.runs import labels_words
 from titan.cli.steps import say_steps
 from titan.cli.targets import (
@@ -68,7 +68,7 @@ def job_row(job: JobView, names: Mapping[str, str]) -> tuple[Text, ...]:
         str(begun(job)),
         "-" if job.exit_code is None else str(job.exit_code),
         output.took(job.started_ms, job.ended_ms),
-        job.reason or how_far(job),
+        standing(job),
     )
 
 

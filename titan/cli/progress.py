@@ -195,6 +195,11 @@ def how_far(job: JobView) -> str:
     return f"{job.progress:.0%} {job.note}".rstrip()
 
 
+def standing(job: JobView) -> str:
+    """How far it is and its reason: a task that waits may have both."""
+    return "; ".join(filter(None, (how_far(job), job.reason)))
+
+
 def _rich(*parts: Text) -> RichText:
     from rich.text import Text as RichText
 

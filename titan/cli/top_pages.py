@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.cli import output
+from titan.cli.progress import standing
 from titan.cli.text import Styled, Text, columns_of, pieces
 
 if TYPE_CHECKING:
@@ -242,14 +243,13 @@ def _one_run(
 
 
 def _job_row(job: JobView, names: dict[str, str]) -> Sequence[Text]:
-    how_far = "" if job.progress is None else f"{job.progress:.0%} {job.note}".rstrip()
     return (
         job.id,
         output.styled(job.state),
         names.get(job.worker, "") or job.worker or "-",
         str(job.attempts),
         output.took(job.started_ms, job.ended_ms),
-        Styled(job.reason or how_far, "dim"),
+        Styled(standing(job), "dim"),
     )
 
 
