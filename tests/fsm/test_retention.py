@@ -6,7 +6,7 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, job
 from titan.api.cluster import Retention, SetRetention
-from titan.api.runs import AddJobs, RetryJob
+from titan.api.runs import AddJobs, CancelRun, RetryJob, SubmitRun
 from titan.fsm.kernel.events import RunForgotten
 from titan.fsm.machine import Machine
 from titan.fsm.runs import retention
@@ -120,6 +120,20 @@ def test_a_run_may_be_forgotten_while_its_snapshot_is_drawn(machine: MachineDriv
     machine.wait(FINISHED_KEEP_MS)
     assert not machine.state.runs
     assert machine.refuse(RetryJob(run=run, job=JobId("a"))) == "unknown_run"
+    assert list(frozen) == expected
+
+
+def test_a_new_run_with_the_id_of_a_forgotten_one_stays_out_of_its_snapshot(
+    machine: MachineDriver,
+) -> None:
+    jobs = tuple(job(f"j{n}") for n in range(100))
+    run = machine.submit(jobs)
+    machine.do(CancelRun(run=run))
+    expected = list(machine.machine.freeze())
+    frozen = iter(machine.machine.freeze().at_once())
+    machine.wait(FINISHED_KEEP_MS)
+    machine.do(SubmitRun(run=run, name="again", jobs=jobs))
+    machine.run_job(run, "j0")
     assert list(frozen) == expected
 
 

@@ -6,7 +6,9 @@ import pytest
 
 from tests.sched.world import World, job
 from titan.api.coordination import AcquireLock, KvPut, SendSignal
+from titan.api.jobs import AssignAttempt
 from titan.api.runs import AddJobs, CancelRun
+from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import DescribeWorker
 from titan.exec.host.gpu_cards import GpuCards
@@ -176,6 +178,34 @@ def test_no_service_gets_a_lent_slot(world):
     assert world.go() == []
     world.end(world.run, "task")
     assert world.go() == ["web"]
+
+
+def test_no_service_gets_lent_quota(world):
+    worker = world.join("w", slots=4)
+    world.must(DescribeWorker(worker=worker, host="h", machine="m", ports=(9000, 9009)))
+    world.must(SetTeam(name="default", quota={"slots": 1}))
+    world.begin(job("task"), job("web", type="service", resources={"slots": 1}))
+    world.lends("task")
+    assert (world.go(), world.why("web").code) == ([], "quota")
+    assert world.apply(AssignAttempt(run=world.run, job="web", worker=worker)).code == "over_limit"
+    world.says("task", RecallSlot())
+    assert world.go() == ["task"]
+    world.lends("task")
+    world.end(world.run, "task")
+    assert world.go() == ["web"]
+
+
+def test_a_new_leader_keeps_quota_for_the_task_that_wants_it_back(world):
+    world.join("w", slots=8)
+    world.must(SetTeam(name="default", quota={"slots": 2}))
+    world.begin(job("task", resources={"slots": 2}), *map(job, "abc"))
+    world.lends("task")
+    assert world.go() == ["a", "b"]
+    world.says("task", RecallSlot())
+    world.fail_over()
+    for ending, following in (("a", []), ("b", ["task"]), ("task", ["c"])):
+        world.end(world.run, ending)
+        assert world.go() == following
 
 
 @pytest.mark.parametrize("has_failover", [False, True])

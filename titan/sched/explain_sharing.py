@@ -84,9 +84,11 @@ class Sharing:
 
     def _quota(self, entry: ReadyJob, text: str) -> Why:
         state, queue, name = self._state, self._planner.queue, self._run.namespace
-        scarce = quotas.lacking(state.teams[name], self._job.demand)
+        team = quotas.team_for(state, name, is_service=self._job.id in self._run.services)
+        assert team is not None
+        scarce = quotas.lacking(team, self._job.demand)
         raised = f"a larger quota (titan teams set {name} --quota …)"
-        if counted(self._job.demand.resources)[scarce] > state.teams[name].quota[scarce]:
+        if counted(self._job.demand.resources)[scarce] > team.quota[scarce]:
             return self._answer("quota", text, Remedy(kind="quota", text=raised))
         lanes = [*queue.lanes.values(), *(one for one, _ in queue.throttled_lanes())]
         jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))

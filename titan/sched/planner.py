@@ -102,6 +102,10 @@ class Planner:
         }
         for worker in state.workers:
             self._count_afresh(worker)
+        for attempt in state.attempts.values():
+            if attempt.lent is not None and attempt.lent.recalled:  # as `_on_loan` does
+                run = state.runs[attempt.run]
+                self._throttle.reserve(run, run.jobs[attempt.job], [])
         for run in state.runs.values():
             if not run.ended_ms:
                 self._intake.add(run.id, list(run.jobs))

@@ -70,7 +70,8 @@ class Throttle:
         costs = rates.costs_of(self._state, run, job)
         if any(self._free_at_ms(cost, now_ms) for cost in costs):
             return tuple([cost.window for cost in costs])
-        return None if self._fits_quota(run.namespace, job.demand) else run.namespace
+        fits = self._fits_quota(run.namespace, job.demand, is_service=job.id in run.services)
+        return None if fits else run.namespace
 
     def let_through(self, *, now_ms: int) -> None:
         """The first job of each throttled lane whose limit has room for it by now."""
@@ -102,7 +103,7 @@ class Throttle:
     def _has_room(self, lane: Lane, now_ms: int) -> bool:
         """When a rate has none, an alarm is set for the lane."""
         if isinstance(lane.limit, str):
-            return self._fits_quota(lane.limit, lane.need.demand)
+            return self._fits_quota(lane.limit, lane.need.demand, is_service=lane.is_of_services)
         for cost in self._costs(lane):
             if at_ms := self._free_at_ms(cost, now_ms):
                 self._short.setdefault(cost.window, {})[lane] = None
@@ -112,8 +113,8 @@ class Throttle:
                 return False
         return True
 
-    def _fits_quota(self, name: str, demand: Demand) -> bool:
-        team = self._state.teams.get(name)
+    def _fits_quota(self, name: str, demand: Demand, *, is_service: bool) -> bool:
+        team = quotas.team_for(self._state, name, is_service=is_service)
         return team is None or not quotas.lacking(team, demand, beside=self._amounts.get(name))
 
     def _costs(self, lane: Lane) -> list[rates.Cost]:

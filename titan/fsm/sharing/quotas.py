@@ -25,9 +25,22 @@ def lacking(team: Team, demand: Demand, *, beside: Mapping[str, int] | None = No
     return ""
 
 
+def team_for(state: State, namespace: str, *, is_service: bool) -> Team | None:
+    """The team as a job finds it. For a service what is lent counts as used: it would never give it back."""
+    team = state.teams.get(namespace)
+    if team is None or not team.quota or not is_service:
+        return team
+    used = dict(team.used)
+    for worker in state.workers.values():
+        for attempt in map(state.attempts.get, worker.lenders):  # a namespace sees only its own
+            if attempt is not None and (run := state.runs[attempt.run]).namespace == namespace:
+                add(used, run.jobs[attempt.job].demand)
+    return Team(share=team.share, quota=team.quota, used=used)
+
+
 def why_not(state: State, run: Run, job: Job) -> str:
     """Why the quota of its team keeps the job from starting; "" when it does not."""
-    team = state.teams.get(run.namespace)
+    team = team_for(state, run.namespace, is_service=job.id in run.services)
     name = lacking(team, job.demand) if team is not None and team.quota else ""
     if team is None or not name:
         return ""

@@ -41,7 +41,7 @@ class FrozenRuns:
 
     def __init__(self) -> None:
         self._runs: _Saved = {}  # short ones
-        self._jobs: dict[RunId, _Saved] = {}  # of each long run
+        self._jobs: dict[RunId, tuple[Run, _Saved]] = {}  # of each long run
 
     def parts(self, state: State) -> Iterator[bytes | Later]:
         """The runs in their order: short ones many to a block, a long one before blocks of its jobs."""
@@ -67,7 +67,8 @@ class FrozenRuns:
         return Later(encode, rows=len(runs))
 
     def _long(self, run: Run) -> Iterator[bytes | Later]:
-        saved = self._jobs[run.id] = {}
+        saved: _Saved = {}
+        self._jobs[run.id] = run, saved
 
         def encode(jobs: list[Job]) -> bytes:
             return encode_block("jobs", (run.id, _as_they_were(jobs, saved)))
@@ -83,11 +84,12 @@ class FrozenRuns:
         reached: dict[int, tuple[Run, dict[JobId, Job]]] = {}
 
         def reach(run: Run) -> None:
-            saved = self._jobs.get(run.id)
-            if saved is None:
+            if run.id not in self._jobs:
                 if len(run.jobs) <= _SHORT_RUN_JOBS:  # else it is new, or was saved before it grew
                     _save(self._runs, run)
-            elif id(run) not in reached:
+                return
+            frozen, saved = self._jobs[run.id]
+            if run is frozen and id(run) not in reached:  # a forgotten run's id may be used again
                 reached[id(run)] = run, run.jobs
                 run.jobs = watched(run.jobs, tell=partial(_save, saved))
 
