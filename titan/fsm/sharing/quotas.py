@@ -26,7 +26,7 @@ def lacking(team: Team, demand: Demand, *, beside: Mapping[str, int] | None = No
 
 
 def team_for(state: State, namespace: str, *, is_service: bool) -> Team | None:
-    """The team as a job finds it. For a service what is lent counts as used: it would never give it back."""
+    """The team as a job finds it. For a service what is lent counts as used: it would keep it."""
     team = state.teams.get(namespace)
     if team is None or not team.quota or not is_service:
         return team

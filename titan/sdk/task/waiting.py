@@ -137,5 +137,10 @@ class Waits:
             self._steps = self._steps or Steps(
                 cast("AsyncClient", self._client), identity(), asked=shared_by(attempt).waited
             )
-            await waiting.look_back(self._steps)
+            under_way = shared_by(attempt).doing
+            under_way.add(waiting)  # suspended now, the job would not be resumed for this wait
+            try:
+                await waiting.look_back(self._steps)
+            finally:
+                under_way.discard(waiting)
         return waiting
