@@ -33,9 +33,8 @@ def lend_slot(state: State, cmd: LendSlot, at: Stamp) -> Outcome:
         return attempt
     if attempt.lent is None:
         worker = state.workers[attempt.worker]
-        worker.lenders = dict.fromkeys(
-            sorted([*worker.lenders, attempt.id])
-        )  # as when it is rebuilt
+        in_order = sorted([*worker.lenders, attempt.id])  # as after a snapshot
+        worker.lenders = dict.fromkeys(in_order)
         vacate(worker, state.runs[attempt.run].jobs[attempt.job])
         quotas.count(state, attempt, sign=-1)
     elif attempt.lent.recalled:
