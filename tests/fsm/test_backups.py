@@ -69,3 +69,12 @@ def test_credentials_refer_to_secrets(machine: MachineDriver) -> None:
     options = {"key": "AK", "secret": "${{ secrets.S3 }}"}
     machine.do(PlanBackups(to="s3://b", every_ms=60_000, options=options))
     assert seen(machine).options == options
+
+
+def test_files_are_named_by_too_little_of_their_digest_to_read_them(machine: MachineDriver) -> None:
+    digest = "0123456789abcdef" * 4
+    machine.do(PlanBackups(to="/b", every_ms=3_600_000))
+    machine.do(note(machine, name="a-1", left_out=(digest,), left_out_count=1))
+    machine.do(note(machine, problem=f"Permission denied: '/b/files/01/{digest}.part'"))
+    assert seen(machine).problem == "Permission denied: '/b/files/01/0123456789ab….part'"
+    assert seen(machine).left_out == ("0123456789ab",)

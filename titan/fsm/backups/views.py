@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
 from titan.api.backups import BackupPlanView, ListBackupPlans
+from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.model import State
+
+# Backups hold the files of all namespaces, and who knows a whole digest can read the file.
+_DIGEST: Final = re.compile("([0-9a-f]{12})[0-9a-f]{36,}")  # also one whose end was cut off
 
 
 def list_backup_plans(state: State, _: ListBackupPlans) -> list[BackupPlanView]:
     """By place."""
-    names = BackupPlanView.__struct_fields__
-    return [
-        BackupPlanView(**{name: getattr(plan, name) for name in names})
-        for _, plan in sorted(state.backups.items())
-    ]
+    return [plan_view(plan) for _, plan in sorted(state.backups.items())]
+
+
+def plan_view(plan: BackupPlan) -> BackupPlanView:
+    """It names files by the beginning of their digest."""
+    fields = {name: getattr(plan, name) for name in BackupPlanView.__struct_fields__}
+    fields["problem"] = _DIGEST.sub(r"\1…", plan.problem)
+    fields["left_out"] = tuple(_DIGEST.sub(r"\1", digest) for digest in plan.left_out)
+    return BackupPlanView(**fields)

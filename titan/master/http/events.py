@@ -24,6 +24,7 @@ from titan.master.http.endpoint import Call, Endpoint, Page
 
 _INNER: Final = (JobReady, JobsReady, JobWithdrawn, SpansSent, TimerSet)  # for masters alone
 _JOBS_NAMED_MAX: Final = 20
+_DIGEST_CHARS: Final = 12
 _ID_CHARS_MAX: Final = 40  # two numbers of the log
 
 
@@ -57,6 +58,8 @@ def facts_at(index: int, events: Sequence[AnyEvent | None], *, at_ms: int) -> li
 def _told(event: AnyEvent) -> tuple[str, dict[str, Any]]:
     about: dict[str, Any] = msgspec.to_builtins(event)
     kind = str(about.pop("!"))
+    if "digest" in about:  # all of it lets one read the file, which may be of a namespace to come
+        about["digest"] = about["digest"][:_DIGEST_CHARS]
     jobs = about.get("jobs")
     if isinstance(jobs, list | tuple) and len(jobs) > _JOBS_NAMED_MAX:
         about["jobs"] = [*jobs[:_JOBS_NAMED_MAX], f"and {len(jobs) - _JOBS_NAMED_MAX} more"]

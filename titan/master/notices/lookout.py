@@ -15,6 +15,7 @@ from typing import Final
 from titan.api.channels import NoteTrouble
 from titan.consensus.api import Raft
 from titan.errors import TitanError
+from titan.fsm.backups.views import plan_view
 from titan.fsm.channels.telling import wanted
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE
@@ -140,7 +141,9 @@ class Lookout:
 def _not_made(state: State) -> dict[str, NoteTrouble]:
     """Backups that go wrong; one that does not go on is given up, and counts among them."""
     failing = {
-        plan.to[:NOTICE_CHARS_MAX]: plan.problem for plan in state.backups.values() if plan.problem
+        plan.to[:NOTICE_CHARS_MAX]: plan_view(plan).problem
+        for plan in state.backups.values()
+        if plan.problem
     }
     return {
         about: NoteTrouble(kind=BACKUP, about=about, what=problem)
