@@ -421,6 +421,7 @@ LOG_TIMES_PAGE_MAX: Final = 10_000  # samples of a time index in one answer
 LOG_HITS_MAX: Final = 100  # lines of one job that a search of a run returns; the rest is counted
 LOG_HIT_CHARS_MAX: Final = 240  # of such a line
 LOG_SEARCH_JOBS_MAX: Final = 48  # jobs with hits after which an answer ends
+ROWS_PER_TURN_MAX: Final = 4096  # jobs compared or lines searched before a master serves others
 COMPARED_JOBS_MAX: Final = 300  # rows of a comparison of two runs; what differs comes first
 COMPARED_OUTPUT_BYTES_MAX: Final = 2 * KIB  # of each output in it
 LOG_INDICES_KEPT: Final = 256  # of packs that were read lately, per master

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import heapq
+import asyncio
+from collections import defaultdict
 from collections.abc import Mapping
-from itertools import dropwhile
+from itertools import chain, dropwhile
 from typing import Any, Final
 
 import msgspec
@@ -16,7 +17,7 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.views import run_view
 from titan.ids import JobId
-from titan.limits import COMPARED_JOBS_MAX, COMPARED_OUTPUT_BYTES_MAX
+from titan.limits import COMPARED_JOBS_MAX, COMPARED_OUTPUT_BYTES_MAX, ROWS_PER_TURN_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.outputs import OutputView, shown
@@ -72,7 +73,7 @@ async def get_comparison(api: Api, call: Call) -> Comparison:
     query: ComparisonQuery = call.query
     run = run_named(api, call.path["run"])
     base = run_named(api, query.base) if query.base else last_good(api.state, run)
-    return compare(api.state, run, base=base)
+    return await compare(api.state, run, base=base)
 
 
 def last_good(state: State, run: Run) -> Run:
@@ -83,26 +84,33 @@ def last_good(state: State, run: Run) -> Run:
     raise NotFound(f"no earlier run of {run.name} has completed")
 
 
-def compare(state: State, run: Run, *, base: Run) -> Comparison:
+async def compare(state: State, run: Run, *, base: Run) -> Comparison:
     """Only the jobs that are shown are decoded: a run may have 100,000."""
-    names = run.jobs | base.jobs
-    first = heapq.nsmallest(
-        COMPARED_JOBS_MAX, names, key=lambda name: _rank(base.jobs.get(name), run.jobs.get(name))
-    )
-    pairs = [
-        (base.jobs[name], run.jobs[name])
-        for name in first
-        if name in base.jobs and name in run.jobs
-    ]
+    view = run_view(state, base)
+    before, after = base.jobs.copy(), run.jobs.copy()  # the runs may change, or go, meanwhile
+    names = await _ranked(before, after)
+    first = names[:COMPARED_JOBS_MAX]
+    pairs = [(before[name], after[name]) for name in first if name in before and name in after]
     return Comparison(
-        base=run_view(state, base),
+        base=view,
         parameters=_differences(base.parameters, run.parameters),
         labels=_differences(base.labels, run.labels),
         files_differ=base.bundle != run.bundle
         or any(decode_spec(old).bundle != decode_spec(new).bundle for old, new in pairs),
-        jobs=[_compared(name, base.jobs.get(name), run.jobs.get(name)) for name in first],
+        jobs=[_compared(name, before.get(name), after.get(name)) for name in first],
         more_jobs=len(names) - len(first),
     )
+
+
+async def _ranked(before: Mapping[JobId, Job], after: Mapping[JobId, Job]) -> list[JobId]:
+    """The jobs of both runs by rank, and within a rank in their order."""
+    ranks = defaultdict(list)
+    for at, name in enumerate(chain(after, before), start=1):
+        if at <= len(after) or name not in after:
+            ranks[_rank(before.get(name), after.get(name))].append(name)
+        if at % ROWS_PER_TURN_MAX == 0:
+            await asyncio.sleep(0)
+    return list(chain.from_iterable(ranks[rank] for rank in sorted(ranks)))
 
 
 def _rank(old: Job | None, new: Job | None) -> int:

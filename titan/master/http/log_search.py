@@ -16,7 +16,13 @@ import msgspec
 from titan.errors import TitanError
 from titan.fsm.state.model import Job
 from titan.ids import JobId, RunId
-from titan.limits import LOG_HIT_CHARS_MAX, LOG_HITS_MAX, LOG_LINE_BYTES_MAX, LOG_SEARCH_JOBS_MAX
+from titan.limits import (
+    LOG_HIT_CHARS_MAX,
+    LOG_HITS_MAX,
+    LOG_LINE_BYTES_MAX,
+    LOG_SEARCH_JOBS_MAX,
+    ROWS_PER_TURN_MAX,
+)
 from titan.master.http.api import Api
 from titan.master.http.downloads import Sink
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -59,26 +65,32 @@ class Finder(Sink):
         self.hits: list[LogHit] = []
         self.count = 0
         self.lines = 0  # that are complete
+        self.problem = ""  # why hits may be missing
         self._text = text.lower()
         self._rest = b""
 
     async def send(self, piece: bytes) -> None:
         """Search the lines that this piece completes."""
         whole, feed, rest = (self._rest + piece).rpartition(b"\n")
-        self._rest = rest[:LOG_LINE_BYTES_MAX]
         if feed:
-            self._search(whole)
+            await self._search(whole)
+        rest = rest[rest.rstrip(b"\r").rfind(b"\r") + 1 :]  # a progress bar overwrites itself
+        if len(rest) > LOG_LINE_BYTES_MAX:
+            self.problem = f"line {self.lines + 1:,} is too long to be searched to its end"
+        self._rest = rest[:LOG_LINE_BYTES_MAX]
         await asyncio.sleep(0)  # a large log must not hold up the master
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Search the last line, which no line feed has ended."""
-        self._search(self._rest)
+        await self._search(self._rest)
 
-    def _search(self, data: bytes) -> None:
+    async def _search(self, data: bytes) -> None:
         text = _ESCAPES.sub("", data.decode(errors="replace"))
         if self._text in text.lower():
             for number, line in enumerate(text.split("\n"), start=self.lines + 1):
                 self._look_at(number, line.rstrip("\r").rpartition("\r")[2])
+                if number % ROWS_PER_TURN_MAX == 0:
+                    await asyncio.sleep(0)
         self.lines += data.count(b"\n") + 1
 
     def _look_at(self, number: int, line: str) -> None:
@@ -111,13 +123,14 @@ def _has_run(job: Job) -> bool:
 
 
 async def _search(api: Api, run: RunId, job: JobId, text: str) -> JobHits:
-    finder, problem = Finder(text), ""
+    finder = Finder(text)
     try:
         async with asyncio.timeout(_LOG_TIMEOUT_S):
             await api.gateway.channel(
                 api.admitted(ReadLog(run=run, job=job)), finder, forwarded=False
             )
-        finder.close()
+        await finder.close()
+        problem = finder.problem
     except TitanError as error:
         problem = str(error)
     except TimeoutError:
