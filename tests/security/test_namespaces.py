@@ -4,9 +4,13 @@ and in its own namespace about what another holds."""
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import os
 import re
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -19,6 +23,7 @@ from tests.security.test_permissions import (
     COMMANDS,
     MESSAGES,
     QUERIES,
+    ROOT,
     ROUTES,
     Place,
     done,
@@ -29,6 +34,7 @@ from titan.api.coordination import KvGet, KvPut
 from titan.api.namespaces import OF_CLUSTER
 from titan.api.runs import CancelRun
 from titan.api.security import AddAccessToken, SetUser
+from titan.cli.checkup import masters as checkup
 from titan.errors import NotFound, UserError
 from titan.fsm.state.security import AccessToken, User
 from titan.master.rights import of_user
@@ -38,7 +44,7 @@ from titan.security.tokens import ACCESS, Token
 from titan.spec.namespaces import qualified, read_roles
 from titan.spec.scopes import read_scopes
 from titan.wire.connection import Connection
-from titan.wire.messages import AskFleet, ExplainJob, Read, ReadLog, WatchRun
+from titan.wire.messages import AskFleet, ExplainJob, PutBlob, Read, ReadLog, WatchRun
 from titan.wire.messages.base import Scoped
 
 # ruff: noqa: F811  the fixture
@@ -211,3 +217,70 @@ async def test_narrowed_rights_and_idempotency_keys_go_by_namespace(place: Place
             async with ci.get(path) as got:
                 assert got.status == (200 if may else 404)
     admin.close()
+
+
+async def test_events_give_away_no_file_of_the_first_run_of_a_namespace(place: Place) -> None:
+    admin = await place.dial("client", "admin")
+    digest: Any = hashlib.sha256(WORD.encode()).hexdigest()
+    upload = admin.open(PutBlob(digest=digest, size=len(WORD)))
+    await upload.send(WORD.encode())
+    await upload.finish()
+    await upload.result(10)
+    async with program(place, admin, "viewer") as viewer, viewer.get("/api/v1/events") as answer:
+        assert digest[:12] in await answer.text()
+        assert digest not in await answer.text()
+    admin.close()
+
+
+async def test_orders_to_the_cluster_go_by_the_role_in_default_from_any_namespace(
+    place: Place,
+) -> None:
+    admin = await place.dial("client", "admin")
+    orders: dict[str, tuple[dict[str, Any], int]] = {
+        "PUT teams/a": ({"share": 2}, 200),
+        "DELETE teams/a": ({}, 200),
+        "POST secrets/rotate": ({}, 200),
+        "POST workers/x/mode": ({"mode": "draining"}, 404),
+        "POST pools/x/launches": ({"count": 1}, 404),
+        "DELETE namespaces/x": ({}, 404),
+    }
+    async with (
+        program(place, admin, "admin", namespaces=read_roles("default,a=viewer")) as operator,
+        program(place, admin, "admin", namespaces=read_roles("a=viewer")) as member,
+    ):
+        for route, (body, status) in orders.items():
+            method, path = f"{route}?namespace=a".replace(" ", " /api/v1/").split()
+            async with operator.request(method, path, json=body) as answer:
+                assert answer.status == status, await answer.text()
+            async with member.request(method, path, json=body) as answer:
+                assert "operator in the namespace default" in (await answer.json())["hint"]
+    admin.close()
+
+
+async def test_the_doctor_asks_in_the_chosen_namespace(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin = await place.dial("client", "admin")
+    await done(admin, place.write(SetUser(name="viewer", namespaces={"a": ""})))
+    admin.close()
+    monkeypatch.setenv("TITAN_CREDENTIALS", str(place.credentials("client", "viewer").folder))
+    for namespace, is_kept_out in (("b", True), ("a", False)):
+        monkeypatch.setenv("TITAN_NAMESPACE", namespace)
+        assert ("has no rights" in repr(await checkup.look([place.address]))) is is_kept_out
+
+
+async def test_the_manual_brings_a_new_member_to_a_terminal(place: Place, tmp_path: Path) -> None:
+    page = (ROOT / "docs/namespaces.md").read_text().replace("10.0.0.1:9090", place.address)
+    of_admin, of_ann = re.findall(r"```sh\n(.*?)```", page.partition("## A new member")[2], re.S)
+    signed_in = {
+        "TITAN_CREDENTIALS": str(place.credentials("client", "admin").folder),
+        "TITAN_MASTERS": place.address,
+    }
+    for script, own in ((of_admin, signed_in), (of_ann, {})):
+        env = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "HOME": str(tmp_path), **own}
+        shell = await asyncio.create_subprocess_exec(
+            "sh", "-ec", script, cwd=tmp_path, env=env, stdout=asyncio.subprocess.PIPE
+        )
+        said, _ = await shell.communicate()
+        assert shell.returncode == 0
+    assert said.startswith(b"ann, submitter in the namespace research")

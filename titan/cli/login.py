@@ -27,7 +27,10 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("masters", metavar="H:P[,…]")
-@click.option("--token", help="As `titan tokens create admin` prints it; asked for without --sso.")
+@click.option(
+    "--token",
+    help="Of `titan tokens create admin`: it makes you an admin. Asked for without --sso.",
+)
 @click.option(
     "--name", default="", help="What the cluster calls you, with a token.  [default: USER@HOST]"
 )

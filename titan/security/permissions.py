@@ -308,6 +308,12 @@ ANYWHERE: Final = (
     *("GetCluster", "WhoAmI", "GetBlob", "BlobMissing", "BlobOffset", "PutBlob"),
     *("GET /api/v1/session", "POST /api/v1/session/pass", "GET /api/v1/namespaces"),
 )
+# Operators' orders to the whole cluster: the role in `default` decides, from whichever namespace they come.
+CLUSTER_ROUTES: Final = (
+    *("POST /api/v1/workers/{worker}/mode", "POST /api/v1/pools/{pool}/launches"),
+    *("PUT /api/v1/teams/{team}", "DELETE /api/v1/teams/{team}"),
+    *("DELETE /api/v1/namespaces/{name}", "POST /api/v1/secrets/rotate"),
+)
 
 
 class JobScope(NamedTuple):

@@ -21,6 +21,7 @@ from titan.cli.checkup.findings import OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import WORKER, Process
 from titan.errors import TimedOut, TitanError
 from titan.limits import BACKUP_LATE_MS
+from titan.sdk.transport.discovery import namespace_of_process
 from titan.security.credentials import Credentials
 from titan.security.login import find
 from titan.spec.data_folders import CREDENTIALS
@@ -120,7 +121,7 @@ async def _ask(
 
 async def _read(connection: Connection, query: Query, answer: type[T]) -> T:
     """From this master's own state; an older one would not know the question."""
-    asked = Read(query=msgspec.msgpack.encode(query), stale=True)
+    asked = Read(query=msgspec.msgpack.encode(query), stale=True, namespace=namespace_of_process())
     done = await connection.call(asked, timeout_s=TIMEOUT_S)
     assert isinstance(done, ReadDone)
     return msgspec.msgpack.decode(done.value, type=answer)

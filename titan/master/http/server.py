@@ -170,7 +170,8 @@ def _check_right(api: Api, endpoint: Endpoint, by: Principal, *, run: str) -> No
     """Raise `AccessDenied` unless the caller may ask so in the namespace, `NotFound` for another's run."""
     route = f"{endpoint.method} {endpoint.path}"
     inside = by.anywhere() if route in permissions.ANYWHERE else api.enter(run=run)
-    need(inside, ROUTES.get(route, permissions.NOBODY), what=endpoint.about.lower())
+    asking = by if route in permissions.CLUSTER_ROUTES else inside
+    need(asking, ROUTES.get(route, permissions.NOBODY), what=endpoint.about.lower())
 
 
 def _fingerprint(endpoint: Endpoint, call: Call) -> int:
