@@ -6,6 +6,7 @@ import pytest
 
 from tests.sched.world import World, job
 from titan.api.jobs import ReleaseAttempt
+from titan.api.teams import SetTeam
 from titan.ids import AttemptId
 
 
@@ -47,6 +48,22 @@ def test_nobody_goes_for_his_equal_nor_in_vain(world: World) -> None:
     world.submit(job("elsewhere", priority=9, requirement=("MOON",)))
     assert world.plan() == []
     assert displaced(world) == []
+
+
+def test_nobody_goes_for_a_job_whose_quota_was_taken_while_it_waited(world: World) -> None:
+    world.join("a")
+    world.join("b", tags=("GPU",))
+    world.must(SetTeam(name="web", quota={"slots": 1}))
+    world.submit(job("victim", preemptible=True))
+    world.plan()
+    world.submit(job("urgent", priority=9), job("other", requirement=("GPU",)), team="web")
+    assert world.plan() == [("other", "b")]
+    world.submit(job("behind", priority=5))
+    assert displaced(world) == []
+    assert world.planner.wake_at_ms == world.now_ms
+    assert world.plan() == []
+    assert displaced(world) == ["victim"]
+    assert world.plan() == [("behind", "a")]
 
 
 def test_as_many_go_as_the_job_needs_on_the_worker_where_that_costs_least(world: World) -> None:

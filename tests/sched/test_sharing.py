@@ -140,6 +140,32 @@ def test_people_of_a_team_take_turns_and_so_do_their_pipelines() -> None:
     assert world.work(10_000, *runs) == [1, 1, 2, 4]
 
 
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("has_stuck_job", [False, True])
+def test_a_stream_of_small_pipelines_does_not_starve_a_large_one(
+    count: int, has_stuck_job: bool
+) -> None:
+    world, small, slots = Busy(slots=1), [], []
+    if has_stuck_job:
+        world.flood("a", name="stuck", count=1)
+        world.flood("a", name="stuck", count=1, requirement=("MOON",))
+    large = world.flood("a")
+    for _ in range(100):
+        small = [run for run in small if not world.state.runs[run].ended_ms]
+        while len(small) < 3:
+            small.append(world.flood("a", name=f"p{len(world.state.runs)}", count=count))
+        slots += world.work(1000, large)
+    assert 20 <= sum(slots) <= 35  # one of four
+
+
+def test_who_arrives_late_in_a_long_job_does_not_wait_as_long_again() -> None:
+    world = Busy(slots=1)
+    world.work(1000, world.flood("a", ms=100_000))
+    world.work(98_000, world.flood("b"))
+    world.plan()
+    assert world.work(4000, world.flood("c", count=1)) == [0.25]
+
+
 def test_priority_goes_before_shares_and_is_not_paid_for_later() -> None:
     world = Busy(slots=4)
     usual, urgent = world.flood("a"), world.flood("b", priority=2, count=200)
@@ -200,6 +226,24 @@ def test_cheap_jobs_do_not_starve_a_dear_one() -> None:
     for name in ("first", "dear", "cheap"):
         assert world.plan() == [(name, "w")]
         world.sleep(1000)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_nor_do_cheap_jobs_that_ask_for_other_resources(is_cancelled: bool) -> None:
+    world = Busy(slots=8)
+    one, ten = (read_rates({"api": {"limit": "10/s", "units": units}}) for units in (1, 10))
+    world.submit(job("first", rates=one))
+    world.plan()
+    dear = world.submit(job("dear", rates=ten, resources={"slots": 2}))
+    cheap = world.submit(job("cheap", rates=one))
+    assert (world.plan(), world.why(cheap, "cheap").code) == ([], "rate")
+    world.submit(job("urgent", rates=one, priority=2))
+    assert world.plan() == [("urgent", "w")]
+    if is_cancelled:
+        world.cancel(dear, "dear")
+    else:
+        world.sleep(1000)
+    assert world.plan() == [("cheap" if is_cancelled else "dear", "w")]
 
 
 def test_a_chain_does_not_keep_the_quota_that_others_wait_for() -> None:

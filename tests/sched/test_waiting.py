@@ -209,6 +209,71 @@ def test_a_new_leader_keeps_quota_for_the_task_that_wants_it_back(world):
 
 
 @pytest.mark.parametrize("has_failover", [False, True])
+def test_a_task_that_lacks_quota_leaves_its_slot_to_other_teams(world, has_failover):
+    world.join("w")
+    world.join("x", tags=("GPU",))
+    world.must(SetTeam(name="default", quota={"slots": 1}))
+    world.begin(job("task"), *(job(name, requirement=("GPU",)) for name in "ab"))
+    world.lends("task")
+    assert world.go() == ["a"]
+    world.says("task", RecallSlot())
+    if has_failover:
+        world.fail_over()
+    other = world.submit(job("first"), job("second"), team="web")
+    assert world.go() == ["first"]
+    world.end(world.run, "a")
+    assert world.go() == []
+    world.end(other, "first")
+    assert world.plan() == []
+    assert world.go() == ["task"]
+
+
+def test_quota_comes_back_in_the_order_of_asking_on_whichever_worker(world):
+    world.join("w", slots=2)
+    world.join("x", tags=("GPU",))
+    world.must(SetTeam(name="default", quota={"slots": 1}))
+    world.begin(job("a"), job("b", requirement=("GPU",)), job("c"), job("d"))
+    for name in "abc":
+        world.lends(name)
+        world.go()
+    for name in "abc":
+        world.says(name, RecallSlot())
+    for ending, following in ("da", "ab", "bc"):
+        world.end(world.run, ending)
+        assert world.go() == [following]
+
+
+def test_a_task_that_a_later_one_has_overtaken_at_the_quota_keeps_its_slot(world):
+    world.join("w")
+    world.join("x", tags=("GPU",))
+    world.must(SetTeam(name="default", quota={"slots": 1}))
+    world.begin(job("early"), job("late", requirement=("GPU",)))
+    other = world.submit(job("first"), job("second"), team="web")
+    for name in ("early", "late"):
+        world.lends(name)
+        world.go()
+    for name in ("early", "late"):
+        world.says(name, RecallSlot())
+    assert world.go() == ["late"]
+    world.end(other, "first")
+    assert world.go() == []
+    world.lends("late")
+    world.says("late", RecallSlot())
+    assert world.go() == ["early"]
+
+
+def test_why_tells_of_quota_that_is_kept_for_a_task(world):
+    world.join("w", slots=8)
+    world.must(SetTeam(name="default", quota={"slots": 2}))
+    world.begin(job("task", resources={"slots": 2}), *map(job, "abc"))
+    world.lends("task")
+    world.go()
+    world.says("task", RecallSlot())
+    world.end(world.run, "a")
+    assert (world.go(), world.why("c").code) == ([], "quota")
+
+
+@pytest.mark.parametrize("has_failover", [False, True])
 @pytest.mark.parametrize("kind", ["signal", "key", "job", "run", "time"])
 def test_a_suspended_job_runs_again_when_its_wait_is_over(world, kind, has_failover):
     world.join("w")

@@ -8,6 +8,7 @@ slots counts: see `start_waiting` and `forgive`.
 
 from __future__ import annotations
 
+import math
 from operator import attrgetter
 from typing import Final
 
@@ -18,8 +19,8 @@ class Account:
     """Times are slot milliseconds."""
 
     __slots__ = (
-        "booked_ms", "charges", "children", "clock", "lines", "number", "parent", "path", "peak",
-        "queued", "rank", "ready", "served_at", "share", "slots", "waiting",
+        "arrival", "booked_ms", "charges", "children", "clock", "lines", "number", "parent", "path",
+        "peak", "queued", "rank", "ready", "served_at", "sets_pace", "share", "slots", "waiting",
     )  # fmt: skip
 
     def __init__(self, parent: Account | None = None, *, number: int = 0, share: int = 1) -> None:
@@ -39,6 +40,8 @@ class Account:
         self.rank = 0.0
         self.peak = 0.0  # the highest rank since `forgive`
         self.served_at: float | None = None  # its clock when it last had a turn since then
+        self.sets_pace = False  # it has had a turn, and has left none unused since
+        self.arrival: Account | None = None  # the last child to begin waiting since one had a turn
 
     def book(self, *, now_ms: int, horizon_ms: int, slots: int = 0) -> None:
         """Bring clock and rank up to now, from when on it occupies so many `slots` more."""
@@ -49,16 +52,27 @@ class Account:
         self.peak = max(self.peak, self.rank)
 
     def start_waiting(self) -> None:
-        """It has ready jobs in one more line. It has saved nothing while it wanted nothing."""
+        """It has ready jobs in one more line. It has saved nothing while it wanted nothing.
+
+        It begins level with those who get turns or have come since the last. Other clocks stand still:
+        a stream of newcomers that began there would go before everybody else for ever.
+        """
         self.lines += 1
         if self.lines > 1 or self.parent is None:
             return
         rivals = self.parent.waiting
-        level = (
-            min(map(_CLOCK, rivals)) if rivals else max(map(_CLOCK, self.parent.children.values()))
-        )
+        moving = [one.clock for one in rivals if one.sets_pace or one is self.parent.arrival]
+        level = min(moving) if moving else max(map(_CLOCK, rivals or self.parent.children.values()))
         self._shift(max(0.0, level - self.clock))
         rivals[self] = None
+        self.parent.arrival = self
+
+    def take_turn(self) -> None:
+        """One more of its jobs was placed."""
+        assert self.parent is not None
+        self.charges += 1
+        self.served_at, self.sets_pace = self.clock, True
+        self.parent.arrival = None
 
     def stop_waiting(self) -> None:
         """In one line less."""
@@ -75,7 +89,12 @@ class Account:
         """
         reach: float | None = None
         gap = 0.0
-        for child in sorted(self.children.values(), key=_CLOCK):
+        children = sorted(self.children.values(), key=_CLOCK)
+        served = [one.served_at for one in children if one.served_at is not None]
+        latest = max(served, default=-math.inf)
+        for child in children:
+            if child.served_at is None and child.peak <= latest:
+                child.sets_pace = False
             if reach is not None and child.served_at is not None:
                 gap = max(gap, min(child.served_at, child.clock) - reach)
             child._shift(-gap)

@@ -46,8 +46,12 @@ class Sharing:
         for cost in costs:
             if text := rates.why_not(state, [cost], now_ms=self._now_ms):
                 return self._rate(entry, cost, text)
-        if costs and lane.limit and lane.passed is None and self._planner.queue.head(lane) != entry:
+        is_stopped = lane.passed is None and lane not in self._planner.queue.eased
+        if costs and isinstance(lane.limit, tuple) and is_stopped:
             return self._rate(entry, costs[0], "a job before it waits for more units of its rates")
+        if self._planner.lacks_quota(run, job):
+            text = f"the rest of the quota of {run.namespace} is kept for jobs that go on or start first"
+            return self._answer("quota", text, self._more_quota())
         return None
 
     def with_turn(self, why: Why, entry: ReadyJob, lane: Lane) -> Why:
@@ -87,9 +91,8 @@ class Sharing:
         team = quotas.team_for(state, name, is_service=self._job.id in self._run.services)
         assert team is not None
         scarce = quotas.lacking(team, self._job.demand)
-        raised = f"a larger quota (titan teams set {name} --quota …)"
         if counted(self._job.demand.resources)[scarce] > team.quota[scarce]:
-            return self._answer("quota", text, Remedy(kind="quota", text=raised))
+            return self._answer("quota", text, Remedy(kind="quota", text=_larger_quota(name)))
         lanes = [*queue.lanes.values(), *(one for one, _ in queue.throttled_lanes())]
         jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))
         own = {run.id for run in state.runs.values() if run.namespace == name}
@@ -99,9 +102,12 @@ class Sharing:
             for one, has in self._running()
             if one.run in own and scarce in counted(has.resources)
         ]
-        change = Remedy(kind="quota", text=f"the end of jobs of {name}, or {raised}")
         turn = len(ahead), self._outlook.start_ms(ahead, running=running)
-        return self._answer("quota", f"{text}; {turn_words(*turn)}", change, turn=turn)
+        return self._answer("quota", f"{text}; {turn_words(*turn)}", self._more_quota(), turn=turn)
+
+    def _more_quota(self) -> Remedy:
+        name = self._run.namespace
+        return Remedy(kind="quota", text=f"the end of jobs of {name}, or {_larger_quota(name)}")
 
     def _rate(self, entry: ReadyJob, cost: rates.Cost, text: str) -> Why:
         queue, now_ms, units = self._planner.queue, self._now_ms, max(1, cost.units)
@@ -177,3 +183,7 @@ class Sharing:
             ahead=turn[0],
             starts_in_ms=turn[1],
         )
+
+
+def _larger_quota(team: str) -> str:
+    return f"a larger quota (titan teams set {team} --quota …)"

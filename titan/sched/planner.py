@@ -192,6 +192,9 @@ class Planner:
         if self.queue.turns is not None:
             self._advance_turns(self.queue.turns)
         self._take_in()
+        if self._returns.line and (self._state.teams or self._returns.over_quota):
+            for attempt in self._returns.check_quotas():
+                self._count_loan(self._state.attempts[attempt])
         self.fleet.end_rests(now_ms)
         self._wake_lanes()
         proposals: list[AssignAttempt] = []
@@ -219,7 +222,7 @@ class Planner:
 
     def wakings(self, *, limit: int) -> list[ReturnSlot | ResumeJob]:
         """Tasks that have waited and may go on. Each counts as proposed until it is `woken`."""
-        if not self._returns.lines and not self._resumptions.due:
+        if not self._returns.line and not self._resumptions.due:
             return []
         return [*self._returns.propose(), *self._resumptions.propose(limit=limit)]
 
@@ -252,7 +255,11 @@ class Planner:
         """Attempts that are to give way to more urgent jobs, once planning has found no room for these."""
         if self.is_behind or self.queue.best() is not None or self.fleet.freed or self._in_flight:
             return []
-        return self._preemptions.propose(now_ms=now_ms)
+        for lane in self._preemptions.waiting():
+            if self._is_head_limited(lane):  # since it was parked: room would be made in vain
+                self.queue.wake(lane)
+                self._has_more = True
+        return [] if self._has_more else self._preemptions.propose(now_ms=now_ms)
 
     def has_displaced(self, attempt: AttemptId) -> bool:
         """Whether the attempt was chosen to give way."""
@@ -278,6 +285,8 @@ class Planner:
     @property
     def wake_at_ms(self) -> int | None:
         """When to plan again although nothing happened: a resting worker is back, a rate has room."""
+        if self._has_more:
+            return self._now_ms
         rests = [self.fleet.loads[w].rests_until_ms for w in self.fleet.resting]
         if self.queue.throttled and (eased_ms := self._throttle.wake_at_ms) is not None:
             rests.append(eased_ms)
@@ -289,6 +298,11 @@ class Planner:
             *((lane, lane.size) for lane in self.queue.lanes.values()),
             *self._throttle.fitting(now_ms=self._now_ms),
         ]
+
+    def lacks_quota(self, run: Run, job: Job) -> bool:
+        """Whether the job does not fit its quota beside proposals and tasks that want to go on."""
+        is_service = job.id in run.services
+        return not self._throttle.fits_quota(run.namespace, job.demand, is_service=is_service)
 
     def proposed_to(self, run: RunId, job: JobId) -> WorkerId | None:
         """The worker that the job has been proposed for, while that is unsettled."""
@@ -434,6 +448,11 @@ class Planner:
         limit = self._throttle.in_the_way(run, job, now_ms=self._now_ms)
         return limit is not None or self._is_held(run)
 
+    def _is_head_limited(self, lane: Lane) -> bool:
+        head = self.queue.head(lane)
+        job = self._state.job(head.run, head.job)
+        return job is not None and self._is_limited(self._state.runs[head.run], job)
+
     def _on_admitted(self, event: RunAdmitted) -> None:
         if (run := self._state.runs.get(event.run)) is not None:
             self._intake.add(run.id, list(run.jobs))
@@ -548,18 +567,24 @@ class Planner:
         self._on_ended(event)
 
     def _on_loan(self, event: LoanChanged) -> None:
-        self._returns.look_at(event.attempt, event.worker)
+        self._returns.look_at(event.attempt)
         live = self._state.attempts.get(event.attempt)
-        if live is None or (hold := self._hold_of(live)) is None:
+        if live is None:
             return
         # Jobs of this name are not queued on workers for now: each might become a waiting process.
         run = self._state.runs[live.run]
         self.durations.observe(run.name, 4 * PREFILL_COVER_US, team=run.namespace)
+        self._count_loan(live)
+
+    def _count_loan(self, live: Attempt) -> None:
+        """Count an attempt anew that lends its slot, wants it back or has got it."""
+        run, hold = self._state.runs[live.run], self._hold_of(live)
+        assert hold is not None
         self.fleet.release(live.worker, live.id)
         self.fleet.hold(live.worker, live.id, hold)
         self.started(live.id)
         self._stop_counting(hold.job)
-        if hold.is_recalled:  # quota that comes free is kept for it
+        if live.id in self._returns.line:  # quota that comes free is kept for it
             self._throttle.reserve(run, run.jobs[live.job], [])
         if self.queue.turns is not None:
             self.queue.turns.charge(hold, live.worker)
@@ -569,8 +594,8 @@ class Planner:
         if self.queue.turns is not None or self._throttle.reserved:
             took_us = event.duration_us if isinstance(event, AttemptFinished) else 0
             self._stop_counting((event.run, event.job), took_us=took_us)
-        if self._returns.lines:
-            self._returns.look_at(event.attempt, event.worker)
+        if self._returns.line:
+            self._returns.look_at(event.attempt)
         if event.attempt in self._preemptions.running:
             self._preemptions.ended(event.attempt)
         run = self._state.runs.get(event.run)
@@ -601,13 +626,16 @@ class Planner:
             return None
         is_service = job.id in run.services
         short = not is_service and is_short(self.durations.typical_us(run.name, team=run.namespace))
+        is_recalled = (
+            attempt.id in self._returns.line and attempt.id not in self._returns.over_quota
+        )
         return Reservation(
             job=(run.id, job.id),
             need=need_of(job.demand),
             is_short=short,
             is_pinned=job.affinity and parents_worker(run, job) == attempt.worker,
-            is_lent=attempt.lent is not None and not attempt.lent.recalled,
-            is_recalled=attempt.lent is not None and bool(attempt.lent.recalled),
+            is_lent=attempt.lent is not None and not is_recalled,
+            is_recalled=is_recalled,
         )
 
     def _count_afresh(self, worker: WorkerId) -> None:

@@ -53,7 +53,7 @@ class Preemptions:
                 del self._asked[attempt]
         served = {lane for lane, _ in self._asked.values()}
         found: list[AttemptId] = []
-        for lane in self._waiting():
+        for lane in self.waiting():
             if lane.number in served:
                 continue
             for attempt in self._room_for(lane.need, urgency=self._queue.head(lane).urgency):
@@ -61,8 +61,10 @@ class Preemptions:
                 found.append(attempt)
         return found
 
-    def _waiting(self) -> list[Lane]:
-        """Lanes without room, the most urgent first."""
+    def waiting(self) -> list[Lane]:
+        """Lanes without room, the most urgent first; none while nothing could give way."""
+        if not self.running:
+            return []
         lanes = [
             lane
             for lane in self._queue.lanes.values()

@@ -70,7 +70,7 @@ class Throttle:
         costs = rates.costs_of(self._state, run, job)
         if any(self._free_at_ms(cost, now_ms) for cost in costs):
             return tuple([cost.window for cost in costs])
-        fits = self._fits_quota(run.namespace, job.demand, is_service=job.id in run.services)
+        fits = self.fits_quota(run.namespace, job.demand, is_service=job.id in run.services)
         return None if fits else run.namespace
 
     def let_through(self, *, now_ms: int) -> None:
@@ -80,9 +80,37 @@ class Throttle:
             self._alarm_ms.pop(window, None)
             self.ease(window)
         while self._queue.eased:
-            lane, _ = self._queue.eased.popitem()
-            if lane.size and lane.passed is None and self._has_room(lane, now_ms):
+            fitting = [
+                lane
+                for lane in self._take_eased()
+                if lane.size and lane.passed is None and self._has_room(lane, now_ms)
+            ]
+            for lane in self._in_turn(fitting) if self._short else fitting:
                 self._queue.let_through(lane)
+
+    def _take_eased(self) -> dict[Lane, None]:
+        """With a lane that was short of a rate come all that may have given way to it."""
+        lanes: dict[Lane, None] = {}
+        while self._queue.eased:
+            lane, _ = self._queue.eased.popitem()
+            lanes[lane] = None
+            for window in _windows(lane) if self._short else ():
+                if lane in self._short.get(window, ()):
+                    self.ease(window)
+        return lanes
+
+    def _in_turn(self, lanes: list[Lane]) -> Iterator[Lane]:
+        """The others wait with a lane that goes first and needs more units: else these never add up."""
+        scarce = {one: None for lane in lanes for one in _windows(lane) if one in self._short}
+        first = {one: min(map(Lane.standing, self._short[one])) for one in scarce}
+        for lane in lanes:
+            behind = [
+                one for one in _windows(lane) if one in first and first[one] < lane.standing()
+            ]
+            if behind:
+                self._short[behind[0]][lane] = None
+            else:
+                yield lane
 
     def fitting(self, *, now_ms: int) -> Iterator[tuple[Lane, int]]:
         """How many jobs of throttled lanes their limits have room for, beside the one let through."""
@@ -103,7 +131,7 @@ class Throttle:
     def _has_room(self, lane: Lane, now_ms: int) -> bool:
         """When a rate has none, an alarm is set for the lane."""
         if isinstance(lane.limit, str):
-            return self._fits_quota(lane.limit, lane.need.demand, is_service=lane.is_of_services)
+            return self.fits_quota(lane.limit, lane.need.demand, is_service=lane.is_of_services)
         for cost in self._costs(lane):
             if at_ms := self._free_at_ms(cost, now_ms):
                 self._short.setdefault(cost.window, {})[lane] = None
@@ -113,7 +141,8 @@ class Throttle:
                 return False
         return True
 
-    def _fits_quota(self, name: str, demand: Demand, *, is_service: bool) -> bool:
+    def fits_quota(self, name: str, demand: Demand, *, is_service: bool) -> bool:
+        """Whether the team has room for the demand beside what is reserved."""
         team = quotas.team_for(self._state, name, is_service=is_service)
         return team is None or not quotas.lacking(team, demand, beside=self._amounts.get(name))
 
@@ -125,6 +154,10 @@ class Throttle:
     def _free_at_ms(self, cost: rates.Cost, now_ms: int) -> int:
         beside = self._units.get(cost.window, 0)
         return rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=beside)
+
+
+def _windows(lane: Lane) -> tuple[WindowId, ...]:
+    return lane.limit if isinstance(lane.limit, tuple) else ()
 
 
 def team_of(lane: Lane) -> str:

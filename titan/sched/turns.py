@@ -109,8 +109,7 @@ class Turns:
         else:
             charge.since_ms = self._now_ms
         for account in charge.account.path:
-            account.charges += 1
-            account.served_at = account.clock
+            account.take_turn()
         self._book(charge.account, slots=0 if queued_ms else slots, queued=queued_ms)
 
     def charge_all(self, load: WorkerLoad) -> None:

@@ -16,6 +16,7 @@ from titan.fsm.kernel.events import (
     MailChanged,
     RunChanged,
 )
+from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
 from titan.fsm.waits.awaited import has_happened, suspension_of
 from titan.fsm.waits.loans import why_not_back
@@ -23,42 +24,84 @@ from titan.ids import AttemptId, WorkerId
 from titan.sched.worker_load import JobKey
 
 Topic = tuple[str, ...]
+_Amounts = dict[str, dict[str, int]]  # by team and resource
 
 
 class Returns:
-    """Attempts that want their slots back, in a line for each worker."""
+    """Attempts that want their slots back, in the order of asking."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self.lines: dict[WorkerId, dict[AttemptId, None]] = {}
+        self.line: dict[AttemptId, None] = {}
+        self.over_quota: dict[AttemptId, None] = {}  # their slots stay lent meanwhile
+        self._overtaken: dict[AttemptId, None] = {}  # lacked a slot when their quota had room
         self._proposed: dict[AttemptId, None] = {}
         lent = ((one.lent.recalled, one.id) for one in state.attempts.values() if one.lent)
         for _, number in sorted(lent):
-            self.look_at(number, state.attempts[number].worker)
+            self.look_at(number)
 
-    def look_at(self, number: AttemptId, worker: WorkerId) -> None:
+    def look_at(self, number: AttemptId) -> None:
         """The attempt's loan has changed, or it has ended."""
         attempt = self._state.attempts.get(number)
         if attempt is not None and attempt.lent is not None and attempt.lent.recalled:
-            self.lines.setdefault(worker, {})[number] = None
-        elif number in self.lines.get(worker, ()):
-            del self.lines[worker][number]
-            if not self.lines[worker]:
-                del self.lines[worker]
+            self.line[number] = None
+            return
+        for table in (self.line, self.over_quota, self._overtaken):
+            table.pop(number, None)
 
     def propose(self) -> Iterator[ReturnSlot]:
-        """One for each worker at a time. Nobody passes one who waits for slots; one who waits for
+        """One for each worker at a time. Nobody there passes one who waits for slots; one who waits for
         something else holds up nobody."""
-        for line in self.lines.values():
-            for number in line:
-                if number in self._proposed:
-                    break
-                lacking = why_not_back(self._state, self._state.attempts[number])
-                if not lacking:
-                    self._proposed[number] = None
-                    yield ReturnSlot(attempt=number)
+        taken = self._proposed_amounts()
+        held_up: set[WorkerId] = set()
+        first_left: dict[str, AttemptId] = {}  # by team
+        for number in self.line:
+            attempt = self._state.attempts[number]
+            if attempt.worker in held_up and not self._state.teams:
+                continue
+            run = self._state.runs[attempt.run]
+            if number in self._proposed:
+                held_up.add(attempt.worker)
+            elif self._fits_quota(number, taken):
+                is_behind = attempt.worker in held_up
+                lacking = "slots" if is_behind else why_not_back(self._state, attempt)
                 if lacking in ("", "slots"):
-                    break
+                    held_up.add(attempt.worker)
+                if lacking:
+                    first_left.setdefault(run.namespace, number)
+                    continue
+                if run.namespace in first_left:
+                    self._overtaken[first_left[run.namespace]] = None
+                self._proposed[number] = None
+                self._count(number, taken)
+                yield ReturnSlot(attempt=number)
+
+    def check_quotas(self) -> list[AttemptId]:
+        """Bring `over_quota` up to date; answers who has joined or left it. One that was overtaken
+        keeps its slot, or it might never find slot and quota free at once."""
+        taken, before = self._proposed_amounts(), self.over_quota
+        asked = (
+            one for one in self.line if one not in self._proposed and one not in self._overtaken
+        )
+        self.over_quota = {one: None for one in asked if not self._fits_quota(one, taken)}
+        return sorted(before.keys() ^ self.over_quota.keys())
+
+    def _fits_quota(self, number: AttemptId, taken: _Amounts) -> bool:
+        attempt = self._state.attempts[number]
+        team = self._state.runs[attempt.run].namespace
+        return quotas.fits_again(self._state, attempt, beside=taken.get(team))
+
+    def _proposed_amounts(self) -> _Amounts:
+        taken: _Amounts = {}
+        for number in self._proposed:
+            if number in self.line:
+                self._count(number, taken)
+        return taken
+
+    def _count(self, number: AttemptId, taken: _Amounts) -> None:
+        attempt = self._state.attempts[number]
+        run = self._state.runs[attempt.run]
+        quotas.add(taken.setdefault(run.namespace, {}), run.jobs[attempt.job].demand)
 
     def settled(self, command: ReturnSlot) -> None:
         """The proposal was applied or came to nothing."""

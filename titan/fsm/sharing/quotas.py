@@ -55,15 +55,15 @@ def why_not(state: State, run: Run, job: Job) -> str:
     return f"{run.namespace} has {used} of its {most} {unit}, and it needs {needed}"
 
 
-def fits_again(state: State, attempt: Attempt) -> bool:
-    """Whether an attempt may take back what it has lent. One whose quota was lowered below its own needs
-    goes on when no other attempt of its team uses that resource."""
+def fits_again(state: State, attempt: Attempt, *, beside: Mapping[str, int] | None = None) -> bool:
+    """Whether an attempt may take back what it has lent, `beside` what is about to be taken. One whose
+    quota was lowered below its own needs goes on when no other attempt of its team uses that resource."""
     run = state.runs[attempt.run]
     team = state.teams.get(run.namespace)
     return team is None or all(
-        team.used[name] + amount <= team.quota[name]
+        taken + amount <= team.quota[name]
         for name, amount in counted(run.jobs[attempt.job].demand.resources).items()
-        if name in team.quota and name in team.used
+        if name in team.quota and (taken := team.used.get(name, 0) + (beside or {}).get(name, 0))
     )
 
 
