@@ -1,5 +1,6 @@
 """Who is let into a safe cluster, for how long, and what nobody can claim to be."""
 
+import asyncio
 import datetime
 import math
 from pathlib import Path
@@ -22,6 +23,7 @@ from titan.master.http.identities import Identities, SignIn
 from titan.sdk.transport import retry
 from titan.security import certificates as c
 from titan.security.credentials import Credentials
+from titan.security.enrolling import Renewal
 from titan.security.keyring import new_secrets_key
 from titan.security.permissions import ROLES, Principal
 from titan.security.tokens import ACCESS, JOIN, Token
@@ -57,7 +59,11 @@ class Caller:
 
 @pytest.fixture
 async def master(tmp_path, monkeypatch):
-    state = State()
+    state, missed = State(), []
+
+    async def catch_up():
+        while missed:
+            missed.pop(0)()
 
     made = security.Security(
         MasterConfig(listen="127.0.0.1:9090", http="", data_dir=tmp_path, tls=True),
@@ -69,7 +75,7 @@ async def master(tmp_path, monkeypatch):
             leads=None,
             has_left=lambda _: False,
             keys=lambda: Ring(made.keyring),
-            catch_up=None,
+            catch_up=catch_up,
             write=None,
         ),
     )
@@ -79,7 +85,7 @@ async def master(tmp_path, monkeypatch):
     state.trust.issuer = issuer.id
     state.trust.roots[issuer.id] = Root(certificate=issuer.certificate, added_ms=0)
     monkeypatch.setattr(Caller, "peer_issuer", c.name_of(issuer.certificate), raising=False)
-    return SimpleNamespace(security=made, trust=state.trust, state=state)
+    return SimpleNamespace(security=made, trust=state.trust, state=state, missed=missed)
 
 
 async def test_a_master_that_was_off_for_weeks_certifies_itself(master, monkeypatch):
@@ -124,6 +130,73 @@ async def test_only_certificates_of_masters_name_addresses(master):
         made = c.x509.load_pem_x509_certificate(answer.certificate)
         names = made.extensions.get_extension_for_class(c.x509.SubjectAlternativeName).value
         assert bool(names.get_values_for_type(c.x509.IPAddress)) is may
+
+
+async def test_a_master_that_missed_a_rotation_renews_by_the_new_authority(master):
+    new = security.new_authority_key("127.0.0.1:9090", now=security._now())
+
+    def rotate():
+        master.security.keyring.add(new)
+        master.trust.roots[new.id] = Root(certificate=new.certificate, added_ms=1)
+        master.trust.issuer = new.id
+
+    master.missed.append(rotate)
+    renew = Renew(request=c.request_for(c.new_key()))
+    answer = await master.security.renewed(Caller(c.Holder("worker", "w-1"), None), renew)
+    assert c.is_of(answer.certificate, new.certificate)
+
+
+async def is_done_twice(run, owner, step, *, news):
+    """News comes while the first step is under way, and another step follows at once."""
+    steps = asyncio.Queue()
+    coming = [news]
+
+    async def take_step():
+        if coming:
+            coming.pop()()
+            await asyncio.sleep(0.01)
+        steps.put_nowait(None)
+        return True
+
+    setattr(owner, step, take_step)
+    running = asyncio.create_task(run())
+    try:
+        async with asyncio.timeout(10):
+            await steps.get()
+            await steps.get()
+    except TimeoutError:
+        return False
+    finally:
+        running.cancel()
+    return True
+
+
+async def test_a_master_follows_a_change_that_came_while_it_followed_the_last(master):
+    one = master.security
+    assert await is_done_twice(one.run, one, "_look_after", news=lambda: one.review(()))
+
+
+async def test_so_does_a_worker(master):
+    one = Renewal(master.security.credentials, masters=tuple, hosts=())
+    one.follow(["a"], within_s=0)
+    assert await is_done_twice(one.run, one, "_renewed", news=lambda: one.follow(["b"], within_s=0))
+
+
+def test_two_commands_of_one_person_renew_at_the_same_time(master, monkeypatch):
+    mine = master.security.credentials
+    other = Credentials(mine.folder)
+    first, second = (
+        security.new_authority_key(name, now=security._now()).certificate for name in "ab"
+    )
+
+    def meanwhile(_):
+        monkeypatch.setattr("os.fsync", lambda _: None)
+        other.trust(first)
+
+    monkeypatch.setattr("os.fsync", meanwhile)
+    mine.trust(second)
+    assert Credentials(mine.folder).roots == second
+    assert not list(mine.folder.glob("*.part"))
 
 
 async def test_who_was_removed_renews_nothing(master):

@@ -216,6 +216,7 @@ class Security:
     async def run(self) -> None:
         """Tell the cluster of the authority that was founded here; renew what is due."""
         while True:
+            self._has_changed.clear()  # first: what changes during the look asks for another
             pause_s = SOON_S
             try:
                 if await self._look_after():
@@ -224,7 +225,6 @@ class Security:
                 log.info("the certificates wait: %s", error)
             if not self._state().trust.issuer:
                 pause_s = FOUNDING_S
-            self._has_changed.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._has_changed.wait()
@@ -556,6 +556,7 @@ class Security:
         """The next certificate for whom the present one names."""
         if not connection.peer_names:
             raise AccessDenied("only the holder of a certificate can renew it")
+        await self._cluster.catch_up()  # an older state would lead back to an older authority
         holder = certificates.holder_of(connection.peer_names)
         self._principal(holder)  # raises for whoever was shut out
         if holder.role == "client" and self._state().trust.users[holder.id].subject:

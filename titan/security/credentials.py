@@ -13,6 +13,7 @@ import functools
 import logging
 import os
 import ssl
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -140,20 +141,20 @@ class Credentials:
     def keep(self, *, certificate: bytes, key: bytes, roots: bytes) -> None:
         """Use these from now on, also after a restart."""
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        _write_private(self.folder / _ROOTS, roots)
-        _write_private(self.folder / _CERTIFICATE, certificate + key)
+        write_private(self.folder / _ROOTS, roots)
+        write_private(self.folder / _CERTIFICATE, certificate + key)
         self._latest("client")
 
     def trust(self, roots: bytes) -> None:
         """Trust exactly these authorities from now on."""
         if roots != self.roots:
-            _write_private(self.folder / _ROOTS, roots)
+            write_private(self.folder / _ROOTS, roots)
 
     def show_on_pages(self, certificate_and_key: bytes) -> None:
         """A certificate for browsers and programs over HTTPS; b"": the same as for machines."""
         path = self.folder / _PAGES
         if certificate_and_key:
-            _write_private(path, certificate_and_key)
+            write_private(path, certificate_and_key)
         else:
             path.unlink(missing_ok=True)
 
@@ -281,10 +282,14 @@ def _context(protocol: ssl._SSLMethod) -> ssl.SSLContext:
     return context
 
 
-def _write_private(path: Path, data: bytes) -> None:
-    part = path.with_suffix(".part")
-    with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    part.replace(path)
+def write_private(path: Path, data: bytes) -> None:
+    """Replace a file whole, for its owner's eyes. Several commands of one person may do so at once."""
+    handle, part = tempfile.mkstemp(dir=path.parent, suffix=".part")
+    try:
+        with open(handle, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        Path(part).replace(path)
+    finally:
+        Path(part).unlink(missing_ok=True)

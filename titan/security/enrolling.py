@@ -127,29 +127,24 @@ class Renewal:
         self._credentials = credentials
         self._masters = masters
         self._hosts = hosts
-        self._is_wanted = False
-        self._wake = asyncio.Event()
+        self._wanted = asyncio.Event()
 
     async def run(self) -> None:
         """For ever."""
+        has_failed = False
         while True:
-            if self._is_wanted or self._credentials.is_due(now=datetime.datetime.now(datetime.UTC)):
-                self._is_wanted = not await self._renewed()
-            self._wake.clear()
+            is_due = self._credentials.is_due(now=datetime.datetime.now(datetime.UTC))
+            if has_failed or is_due or self._wanted.is_set():
+                self._wanted.clear()  # first: news during the renewal asks for another
+                has_failed = not await self._renewed()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(SOON_S if self._is_wanted else LOOK_S):
-                    await self._wake.wait()
+                async with asyncio.timeout(SOON_S if has_failed else LOOK_S):
+                    await self._wanted.wait()
 
     def follow(self, authorities: Sequence[str], *, within_s: float) -> None:
         """These count now, and the first one signs: renew at some moment until then, if that is news."""
-        if not self._credentials.is_behind(authorities):
-            return
-
-        def now() -> None:
-            self._is_wanted = True
-            self._wake.set()
-
-        asyncio.get_running_loop().call_later(random.uniform(0, within_s), now)
+        if self._credentials.is_behind(authorities):
+            asyncio.get_running_loop().call_later(random.uniform(0, within_s), self._wanted.set)
 
     async def _renewed(self) -> bool:
         masters = list(self._masters())

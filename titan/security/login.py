@@ -14,7 +14,7 @@ from typing import Final
 
 from titan.errors import TitanError
 from titan.security import certificates
-from titan.security.credentials import Credentials
+from titan.security.credentials import Credentials, write_private
 from titan.wire.endpoint import ask_roots
 
 VARIABLE: Final = "TITAN_CREDENTIALS"
@@ -94,6 +94,4 @@ def _noted(folder: Path) -> list[str]:
 
 
 def _write(folder: Path, masters: Iterable[str]) -> None:
-    part = folder / f"{_MASTERS}.part"
-    part.write_text("".join(f"{each}\n" for each in masters))
-    part.replace(folder / _MASTERS)
+    write_private(folder / _MASTERS, "".join(f"{each}\n" for each in masters).encode())
