@@ -33,7 +33,7 @@ class Door:
     ) -> None:
         self._accept = accept
         self._has_room = has_room
-        self._silent = 0
+        self._silent: set[socket.socket] = set()
         self._tls = tls
         self._socket: socket.socket | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -49,18 +49,21 @@ class Door:
         return found
 
     async def _serve(self, listening: socket.socket) -> None:
-        loop = asyncio.get_running_loop()
         while True:
-            try:
-                came, _ = await loop.sock_accept(listening)
+            try:  # not `sock_accept`: cancelled at the wrong moment, it drops what it has accepted
+                came, _ = listening.accept()
+            except BlockingIOError:
+                await _readable(listening)
+                continue
             except OSError:
                 await asyncio.sleep(_PAUSE_S)
                 continue
-            if self._has_room(self._silent):
-                self._silent += 1
+            if self._has_room(len(self._silent)):
+                self._silent.add(came)
                 self._spawn(self._let_in(came), name="door, first byte")
             else:
                 came.close()
+            await asyncio.sleep(0)  # a crowd at the door does not hold up the loop
 
     async def _let_in(self, came: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -68,10 +71,10 @@ class Door:
             came.setblocking(False)
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 try:
-                    first = await _peek(came)
+                    await _readable(came)
                 finally:
-                    self._silent -= 1
-                tls = self._tls if first == _TLS_GREETING else None
+                    self._silent.discard(came)
+                tls = self._tls if came.recv(1, socket.MSG_PEEK) == _TLS_GREETING else None
                 await loop.connect_accepted_socket(self._accept, came, ssl=tls)
         except (OSError, TimeoutError):  # it left, said nothing, or was refused by its certificate
             came.close()
@@ -87,14 +90,16 @@ class Door:
         for task in tuple(self._tasks):
             task.cancel()
         if self._socket is not None:
-            self._socket.close()
+            for one in (self._socket, *self._silent):
+                asyncio.get_running_loop().remove_reader(one.fileno())
+                one.close()
+            self._socket = None
 
 
-async def _peek(came: socket.socket) -> bytes:
-    """The first byte, which stays to be read; b"" when the other side has closed."""
+async def _readable(one: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     readable: asyncio.Future[None] = loop.create_future()
-    descriptor = came.fileno()
+    descriptor = one.fileno()
 
     def note() -> None:
         if not readable.done():
@@ -104,5 +109,5 @@ async def _peek(came: socket.socket) -> bytes:
     try:
         await readable
     finally:
-        loop.remove_reader(descriptor)
-    return came.recv(1, socket.MSG_PEEK)
+        if one.fileno() == descriptor:  # the number of a closed one may be another's by now
+            loop.remove_reader(descriptor)

@@ -1,0 +1,28 @@
+"""A port that closes leaves nobody waiting."""
+
+import asyncio
+import contextlib
+import gc
+import socket
+import ssl
+
+import pytest
+
+from titan.wire.doors import Door
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_whoever_has_not_spoken_yet_is_closed_with_the_door(turns, caplog):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    door = Door(asyncio.Protocol, tls=tls, has_room=lambda _: True)
+    port = door.open("127.0.0.1", 0, backlog=1)
+    await asyncio.sleep(0)
+    with socket.create_connection(("127.0.0.1", port)) as caller:
+        caller.setblocking(False)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        door.close()
+        with contextlib.suppress(ConnectionResetError):
+            assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(caller, 1), 2) == b""
+    gc.collect(1)  # warns of a socket that was only dropped
+    assert not caplog.records
