@@ -11,6 +11,7 @@ import pytest
 
 from tests.cluster.test_safe_cluster import Machines
 from tests.cluster.test_safe_cluster import machines as _machines
+from tests.polling import until
 from titan.cli.local import quiet_ports
 from titan.sdk import AsyncClient
 
@@ -63,6 +64,11 @@ class SafeCluster:
         tls = ssl.create_default_context(cadata=authority)
         _, writer = await asyncio.open_connection(host, int(port), ssl=tls)
         writer.close()
+
+    async def trusted(self):
+        """The authorities that each machine has on its disk."""
+        folder = self.machines.folder
+        return {one: (folder / one / "tls/roots.pem").read_text() for one in self.machines.names}
 
     async def authorities(self, is_enough):
         """What `titan ca` says, once it is as wanted."""
@@ -154,9 +160,13 @@ async def test_no_request_is_lost_while_the_authority_changes_and_the_leader_die
     assert first["people"] == 1
     async with busy(safe), AsyncClient(safe.addresses) as client:
 
+        async def voters():
+            return sum(not one.is_learner for one in (await client.cluster_info()).masters)
+
         async def leader():
             return safe.addresses.index((await client.cluster_info()).leader)
 
+        await until(voters, 3)  # a master has its certificate before it is a member
         away = (await leader() + 1) % 3
         await safe.kill_master(away)
         code, said = await safe.machines.titan("ca", "rotate", "--keep-old", "0", *safe.at)
@@ -179,7 +189,5 @@ async def test_no_request_is_lost_while_the_authority_changes_and_the_leader_die
         assert (left["masters"], left["workers"], left["people"]) == (3, 2, 1)
     said = (await safe.machines.titan("audit", "--kind", "authority", *safe.at))[1]
     assert "authority.rotate" in said
+    await until(safe.trusted, dict.fromkeys(("m0", "m1", "m2", "w0", "w1"), left["certificate"]))
     await a_worker_is_shut_out(safe)
-    for name in ("m0", "m1", "m2", "w0", "w1"):
-        kept = (safe.machines.folder / name / "tls" / "roots.pem").read_text()
-        assert kept == left["certificate"], name

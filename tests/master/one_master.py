@@ -15,10 +15,11 @@ from titan.master.runtime import Runtime
 
 
 class OneMaster:
-    """Its configuration, and how it is told to stop."""
+    """Its configuration, what it has printed, and how it is told to stop."""
 
     def __init__(self, config: MasterConfig) -> None:
         self.config = config
+        self.said: list[str] = []
         self.stop = asyncio.Event()
 
 
@@ -29,8 +30,13 @@ async def one_master(data: Path, **config: Any) -> AsyncIterator[OneMaster]:
     given = {"listen": f"127.0.0.1:{port}", "http": f"127.0.0.1:{http}"} | config
     master = OneMaster(MasterConfig(data_dir=data, **given))
     serves = asyncio.Event()
+
+    def say(line):
+        master.said.append(line)
+        serves.set()
+
     running = asyncio.create_task(
-        run_master(master.config, stop=master.stop, ready=lambda _: serves.set(), runtime=Runtime())
+        run_master(master.config, stop=master.stop, ready=say, runtime=Runtime())
     )
     waiting = asyncio.create_task(serves.wait())
     try:

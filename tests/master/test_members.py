@@ -85,12 +85,11 @@ async def test_a_newcomer_asks_until_its_membership_is_committed() -> None:
         async with asyncio.timeout(10):
             while len(peers.asked) < 3:
                 await asyncio.sleep(0.001)
-        raft.is_member = True
-        await asyncio.sleep(0.01)
-        before = len(peers.asked)
-        await asyncio.sleep(0.02)
-        assert len(peers.asked) == before
         assert not task.done()
+        raft.is_member = True
+        before = len(peers.asked)
+        await asyncio.wait_for(task, 10)
+        assert len(peers.asked) == before
     finally:
         task.cancel()
         await asyncio.wait([task])

@@ -113,8 +113,9 @@ class Master:
 
     def __init__(self, config: MasterConfig, runtime: Runtime | None = None) -> None:
         around = runtime or Runtime()
-        self._config = config
         self._identity = load_identity(config.data_dir, address=config.listen)
+        self._identity.join = config.join or self._identity.join
+        self._config = config = msgspec.structs.replace(config, join=self._identity.join)
         self._incarnation = new_incarnation()
         self._http_address = config.http
         self._is_open = False
@@ -439,10 +440,7 @@ class Master:
             tasks["http"] = http.run()
             tasks["pulse"] = self._pulse.run()
         if self._config.join:
-            joining = Joining(
-                self._raft, self._peers, address=self._config.listen, masters=self._config.join
-            )
-            tasks["join"] = joining.run()
+            tasks["join"] = self._join()
         if self._is_real:  # the collector belongs to the process, and virtual time has no lag
             if has_traces:
                 tasks["traces"] = self._traces.run(self._leadership)
@@ -451,6 +449,14 @@ class Master:
             tasks["strays"] = Strays(self._local, self._raft, self._replica).run()
             tasks["garbage"] = keep_garbage_small(may_pause=lambda: not self._proposer.leads)
         return tasks
+
+    async def _join(self) -> None:
+        """Become a member. Until then a restart goes on with it, also one without --join."""
+        config = self._config
+        await Joining(self._raft, self._peers, address=config.listen, masters=config.join).run()
+        self._identity.join = ()
+        save_identity(config.data_dir, self._identity)
+        await asyncio.Event().wait()  # a side task never ends by itself
 
     async def leave(self) -> None:
         """Before it stops: the leadership goes to another master, so that nobody waits for an election."""

@@ -25,6 +25,7 @@ class Identity(msgspec.Struct, kw_only=True):
     member_id: MasterId
     address: str
     cluster_id: str = ""  # "" until the first leader has named the cluster
+    join: tuple[str, ...] = ()  # whom it asks to be let in, until it is a member
 
 
 def load_identity(data_dir: Path, *, address: str) -> Identity:

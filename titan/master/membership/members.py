@@ -6,6 +6,7 @@ Owns the steps around a change; the rules of a change are consensus' own (`titan
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -40,6 +41,8 @@ from titan.wire.messages import (
     TransferLeadership,
     Welcome,
 )
+
+log = logging.getLogger(__name__)
 
 CHANGE_TIMEOUT_S: Final = 5.0
 TRANSFER_TIMEOUT_S: Final = 2.0
@@ -207,7 +210,7 @@ class Joining:
         self._peers = peers
         self._address = address
         self._masters = masters
-        self.last_refusal = ""
+        self._refusals: dict[str, str] = {}  # the last one of each master
 
     @property
     def is_over(self) -> bool:
@@ -223,18 +226,21 @@ class Joining:
             for master in self._masters:
                 try:
                     await self._peers.ask_as_client(master, asked)
-                except Unavailable as error:
-                    self.last_refusal = str(error)
                 except Conflict as error:
                     if error.reason == REMOVED_REASON:
                         raise removed(self._address) from None
                     if error.reason != _PASSING:
                         raise
-                    self.last_refusal = str(error)
+                    self._tell(master, error)
                 except TitanError as error:
-                    self.last_refusal = str(error)
+                    self._tell(master, error)
             await asyncio.sleep(JOIN_PERIOD_S)
-        await asyncio.Event().wait()  # a side task never ends by itself
+
+    def _tell(self, master: str, error: TitanError) -> None:
+        if self._refusals.get(master) != str(error):
+            self._refusals[master] = str(error)
+            hint = f" ({error.hint})" if error.hint else ""
+            log.info("%s has not let this master in yet: %s%s", master, error, hint)
 
 
 def asked_by(newcomer: str) -> str:

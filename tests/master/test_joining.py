@@ -1,0 +1,74 @@
+"""A master that was stopped while it joined goes on, though it is started without --join."""
+
+import asyncio
+
+import pytest
+
+from tests.master.one_master import one_master
+from tests.polling import until
+from titan.consensus.transport import PeerTransport
+from titan.errors import Unavailable
+from titan.master.membership.identity import load_identity
+from titan.master.membership.members import Members
+from titan.sdk import AsyncClient
+from titan.security.credentials import Credentials
+from titan.security.enrolling import enroll
+
+
+def refuse(*_):
+    raise Unavailable("not yet")
+
+
+@pytest.fixture
+async def founded(tmp_path, monkeypatch):
+    """A client of a safe cluster of one, and the settings by which another master joins it."""
+    async with one_master(tmp_path / "first", tls=True, http="") as first:
+        async with asyncio.timeout(20):
+            while len(first.said) < 2:
+                await asyncio.sleep(0.02)
+        master, _, admin = (line.split()[-1] for line in first.said if "--token" in line)
+        at = (first.config.listen,)
+        ann = Credentials(tmp_path / "ann")
+        await enroll(ann, admin, role="admin", masters=at, name="ann", hosts=())
+        monkeypatch.setenv("TITAN_CREDENTIALS", str(ann.folder))
+        async with AsyncClient(list(at)) as client:
+            yield client, {"join": at, "token": master}
+
+
+async def test_before_the_cluster_has_heard_of_it(founded, tmp_path, monkeypatch):
+    (client, joining), data = founded, tmp_path / "second"
+    with monkeypatch.context() as patch:
+        patch.setattr(Members, "add", refuse)
+        async with one_master(data, http="", **joining) as second:
+            address = second.config.listen
+
+    async def voters():
+        return sum(not one.is_learner for one in (await client.cluster_info()).masters)
+
+    async def still_asks():
+        return load_identity(data, address=address).join
+
+    async with one_master(data, http="", listen=address):
+        await until(voters, 2)
+        await until(still_asks, ())
+
+
+async def test_before_it_has_heard_from_a_cluster_whose_authority_changes(
+    founded, tmp_path, monkeypatch
+):
+    (client, joining), data = founded, tmp_path / "second"
+
+    async def learners():
+        return sum(one.is_learner for one in (await client.cluster_info()).masters)
+
+    async def masters_by_authority():
+        return [one.masters for one in await client.list_authorities()]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(PeerTransport, "accept", refuse)
+        async with one_master(data, http="", **joining) as second:
+            await until(learners, 1)
+    await client.rotate_authority()
+    await until(masters_by_authority, [1, 1])
+    async with one_master(data, http="", listen=second.config.listen):
+        await until(masters_by_authority, [2, 0])
