@@ -229,6 +229,8 @@ async def test_events_give_away_no_file_of_the_first_run_of_a_namespace(place: P
     async with program(place, admin, "viewer") as viewer, viewer.get("/api/v1/events") as answer:
         assert digest[:12] in await answer.text()
         assert digest not in await answer.text()
+    async with program(place, admin, "admin") as chief, chief.get("/api/v1/events") as answer:
+        assert digest in await answer.text()
     admin.close()
 
 

@@ -36,7 +36,7 @@ from titan.master.metrics.throughput import Pulse
 from titan.master.public_url import NOWHERE
 from titan.master.state.replica import Replica
 from titan.master.watch.feed import Feed
-from titan.security.permissions import EVERYBODY, Principal
+from titan.security.permissions import ADMIN, EVERYBODY, Principal
 from titan.spec.namespaces import qualified
 from titan.wire.messages import ClusterInfo, Message, PutSecret, RotateSecrets, Write, WriteDone
 from titan.wire.messages.base import Scoped
@@ -99,6 +99,11 @@ class Api:
         mine = copy(self)
         mine.namespace, mine._by = namespace, by
         return mine
+
+    @property
+    def is_for_admin(self) -> bool:
+        """Whether the caller has every right in every namespace, as all have in an open cluster."""
+        return ADMIN in self._by.rights
 
     def enter(self, *, run: str) -> Principal:
         """Who asks, with the rights in the namespace. Raises as `namespaces.enter`."""

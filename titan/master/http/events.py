@@ -58,8 +58,6 @@ def facts_at(index: int, events: Sequence[AnyEvent | None], *, at_ms: int) -> li
 def _told(event: AnyEvent) -> tuple[str, dict[str, Any]]:
     about: dict[str, Any] = msgspec.to_builtins(event)
     kind = str(about.pop("!"))
-    if "digest" in about:  # all of it lets one read the file, which may be of a namespace to come
-        about["digest"] = about["digest"][:_DIGEST_CHARS]
     jobs = about.get("jobs")
     if isinstance(jobs, list | tuple) and len(jobs) > _JOBS_NAMED_MAX:
         about["jobs"] = [*jobs[:_JOBS_NAMED_MAX], f"and {len(jobs) - _JOBS_NAMED_MAX} more"]
@@ -77,7 +75,15 @@ def newest(
         for fact in reversed(facts_at(index, api.feed.heard(events, api.namespace), at_ms=at_ms))
         if before is None or _place(fact.id) < before
     )
-    return list(islice(found, limit))
+    return list(islice(found if api.is_for_admin else map(_with_short_digest, found), limit))
+
+
+def _with_short_digest(fact: Fact) -> Fact:
+    """All of a digest lets one read the file, which may be of a namespace to come."""
+    if "digest" not in fact.about:
+        return fact
+    about = fact.about | {"digest": fact.about["digest"][:_DIGEST_CHARS]}
+    return msgspec.structs.replace(fact, about=about)
 
 
 async def list_facts(api: Api, call: Call) -> Page[Fact]:
