@@ -3,6 +3,7 @@
 import asyncio
 import datetime
 import math
+import ssl
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -197,6 +198,21 @@ def test_two_commands_of_one_person_renew_at_the_same_time(master, monkeypatch):
     mine.trust(second)
     assert Credentials(mine.folder).roots == second
     assert not list(mine.folder.glob("*.part"))
+
+
+def test_a_command_starts_while_another_one_renews(master, monkeypatch, tmp_path):
+    """OpenSSL reads the certificate, then opens the file again for the key."""
+    one, load = master.security, ssl.SSLContext.load_cert_chain
+    before = tmp_path / "before.pem"
+    before.write_bytes(one.credentials.certificate)
+
+    def torn(context, path, _key):
+        monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", load)
+        one._certify_itself(one._own_authority())
+        load(context, before, path)
+
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", torn)
+    assert Credentials(one.credentials.folder).roots == one.roots()
 
 
 async def test_who_was_removed_renews_nothing(master):

@@ -188,10 +188,12 @@ class Credentials:
 
     def _latest(self, face: str) -> ssl.SSLContext:
         """What counts now. Files that are being replaced, or were spoilt, leave it as it was."""
-        if (stamp := self._stamp()) != self._seen or not self._contexts:
+        while (stamp := self._stamp()) != self._seen or not self._contexts:
             try:
                 self._contexts = self._load()
             except (OSError, ssl.SSLError) as error:
+                if self._stamp() != stamp:
+                    continue  # renewed meanwhile: OpenSSL opens the file again for the key
                 if not self._contexts:
                     raise Fatal(
                         f"the certificate in {self.folder} cannot be used: {error}",
