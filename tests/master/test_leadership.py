@@ -14,7 +14,7 @@ from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import Entry, Proposal, encode_entry
 from titan.api.coordination import KvPut
 from titan.api.jobs import AssignAttempt, FinishAttempt
-from titan.api.runs import SubmitRun
+from titan.api.runs import CancelRun, SubmitRun
 from titan.api.workers import JoinWorker
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import DiskFull, NotLeader, TitanError
@@ -29,7 +29,7 @@ from titan.master.leader.proposer import Answer, Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
-from titan.wire.messages import AttemptEnded, Message, Register, RunAttempt
+from titan.wire.messages import AttemptEnded, KillAttempt, Message, Register, RunAttempt
 
 RUN, JOB, WORKER = RunId("r-00000000000000000000"), JobId("a"), WorkerId("w-1")
 
@@ -276,6 +276,25 @@ async def test_what_a_worker_says_counts_from_the_reply_to_its_registration_on()
         answer.send(None)
     session.on_note(cast(Any, None), AttemptEnded(attempt=AttemptId(7), exit_code=0))
     assert FinishAttempt(attempt=AttemptId(7), exit_code=0) in log.submitted
+    await end(task)
+
+
+async def test_an_attempt_that_is_revoked_right_after_a_registration_is_killed() -> None:
+    log = Log()
+    leadership, task = await begin(log, epoch=1)
+    log.commit(1, *assignment())
+    session = Heard(leadership)
+    leadership.sessions.on_closed(session)
+    session.connection = cast(Any, Line())
+    register = Register(
+        worker=WORKER, incarnation=1, name="w", capabilities=(), slots=1, resources={},
+        holds=(AttemptId(1),), epoch_seen=0, version="",
+    )  # fmt: skip
+    assert (await leadership.sessions.register(session, register)).live == (1,)
+    log.commit(1, CancelRun(run=RUN))
+    assert not session.is_open
+    await until(lambda: session.is_open)
+    assert [one.attempt for one in session.said if isinstance(one, KillAttempt)] == [1]
     await end(task)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -29,7 +29,7 @@ from titan.ids import AttemptId, WorkerId
 from titan.master.leader.dispatch import kill_message, run_message
 from titan.master.leader.proposer import Answer
 from titan.master.secrets import Secrets
-from titan.sched.reconcile import reconcile
+from titan.sched.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
 from titan.spec.gpu_shares import MILLI
 from titan.spec.operations import ExpressionError
@@ -212,7 +212,7 @@ class WorkerSessions:
         # answers to it may be here before the next turn of the loop: it is said once in a session.
         session.is_heard = True
         session.offers = message
-        asyncio.get_running_loop().call_soon(self._activate, session, todo.redispatch, message)
+        asyncio.get_running_loop().call_soon(self._activate, session, todo, message)
         return Registered(
             epoch=self._leadership.epoch,
             live=todo.live,
@@ -255,17 +255,18 @@ class WorkerSessions:
         old.is_heard = old.is_open = False
         old.connection.close(ConnectionLost("the worker has connected anew"))
 
-    def _activate(
-        self, session: WorkerSession, redispatch: Iterable[Attempt], message: Register
-    ) -> None:
+    def _activate(self, session: WorkerSession, todo: Reconciliation, message: Register) -> None:
         if self._by_worker.get(session.worker) is not session or not self._leadership.is_on:
             return
         session.is_open = True
+        for promised in todo.live:
+            if promised not in self._state.attempts:  # since the reply, when no order could be sent
+                self.kill(promised, session.worker, reason="not live for the leader")
         for held in message.holds:
             live = self._state.attempts.get(held)
             if live is not None and (live.lent is not None or live.returns):
                 self.tell_of_loan(held)
-        for attempt in redispatch:
+        for attempt in todo.redispatch:
             if attempt.id in self._state.attempts:
                 self._tell_to_run(session, attempt)
         self._describe(session, message)
