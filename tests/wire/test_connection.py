@@ -202,6 +202,19 @@ async def test_an_upload_waits_for_its_reader(
     assert server[0].uploaded == b"x" * 4_000_000
 
 
+async def test_an_early_answer_wakes_a_sender_whose_window_is_full(
+    server: tuple[Server, Listener], client: Connection
+) -> None:
+    channel = client.open(Goodbye())
+    while channel._window_bytes > 0:
+        await channel.send(bytes(100_000))
+    server[0].never.set()
+    with pytest.raises(ConnectionLost, match="has ended this exchange"):
+        async with asyncio.timeout(5):
+            await channel.send(b"more")
+    assert await channel.result(5) == Ok()
+
+
 async def test_cancelling_a_channel_cancels_its_handler(
     server: tuple[Server, Listener], client: Connection
 ) -> None:

@@ -138,6 +138,7 @@ class Channel:
         self.on_finish()
         if not self._last.done():
             self._last.set_result(message)
+        self._wake(self._wake_writer)  # no more credit will come
 
     def fail(self, error: TitanError) -> None:
         """The exchange is over with an error; every waiter gets it."""
