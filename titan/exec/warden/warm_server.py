@@ -254,16 +254,6 @@ def make_main(path: str) -> None:
 # --- ending ------------------------------------------------------------------------------------------
 
 
-class _End:
-    """Ends the process when it is deleted, instead of taking down the rest of the interpreter."""
-
-    def __init__(self, code: int) -> None:
-        self.code = code
-
-    def __del__(self, leave: Any = os._exit) -> None:
-        leave(self.code)
-
-
 def _is_finalized(one: Any) -> bool:
     """Whether the end of an object runs code that could be noticed."""
     kind = type(one)
@@ -288,7 +278,7 @@ def _needs_interpreters_end(made: list[str]) -> bool:
         or not STREAMS[2]().write_through
     ):
         return True
-    if any(_library_of(name) for name in made) or sys.getallocatedblocks() > BLOCKS_MAX:
+    if any(map(_is_extension, made)) or sys.getallocatedblocks() > BLOCKS_MAX:
         return True
     objects = gc.get_objects()  # the job's alone, unless it has frozen some itself
     try:
@@ -298,50 +288,33 @@ def _needs_interpreters_end(made: list[str]) -> bool:
 
 
 def _modules_of_job() -> list[str]:
-    """In the order of their import. A look at each name would write to the page that it lies on."""
+    """Those that it has imported. A look at each name would write to the page that it lies on."""
     if len(sys.modules) == len(INHERITED) and next(reversed(sys.modules)) is LAST_INHERITED:
-        return ["__main__"]
-    return [name for name in sys.modules if name == "__main__" or name not in INHERITED]
+        return []
+    return [name for name in sys.modules if name not in INHERITED]
 
 
-def _library_of(module: str) -> str:
-    """The file of an extension module; "" for any other."""
+def _is_extension(module: str) -> bool:
+    """Loaded or built in: its objects may write at their end without having a `__del__`."""
     file = getattr(sys.modules[module], "__dict__", {}).get("__file__")
-    return file if isinstance(file, str) and file.endswith(".so") else ""
+    return not isinstance(file, str) or file.endswith(".so")
 
 
-def shorten_end(code: int, *, is_silent: bool) -> None:
-    """Let the interpreter stop when everything of the job is gone: what is left is as it was before.
+def shorten_end(code: object) -> None:
+    """End the process here, as `sys.exit(code)` would, if nothing hangs on the interpreter's own end.
 
-    Taking apart modules that the job has not touched writes to half of the shared memory. They are
-    taken apart from the last to the first, so the end goes between theirs and the job's. Only where
-    nothing can hang on the rest: no buffered stream, no thread, no foreign library with an exit of
-    its own. Where nothing hangs on the job's objects either, and there is no traceback to print
-    (`is_silent`), the process ends here.
+    That takes apart modules which the job has not touched, and so writes to half of the shared memory.
+    It is left out whole or not at all: any of those modules may keep the job's open files alive.
     """
-    modules, stdout = sys.modules, sys.__stdout__
-    if _thread._count() or type(modules) is not dict or not (stdout and stdout.write_through):
+    stdout = sys.__stdout__
+    if _thread._count() or type(sys.modules) is not dict or not (stdout and stdout.write_through):
         return
-    mine = _modules_of_job()
-    for name in mine:
-        library = _library_of(name)
-        if name == "_ctypes" or (library and not library.startswith(LIBRARIES)):
-            return
-    if is_silent and not _needs_interpreters_end(mine):
+    if (
+        isinstance(code, int)
+        and 0 <= code <= 255
+        and not _needs_interpreters_end(_modules_of_job())
+    ):
         os._exit(code)
-    taken = [(name, modules.pop(name)) for name in mine]
-    KEPT.end = _End(code)
-    modules[KEPT.__name__] = KEPT
-    modules.update(taken)
-
-
-def exit_code(error: BaseException) -> int:
-    """What the interpreter makes of an error that nobody caught; -1 where it takes more than that."""
-    if isinstance(error, SystemExit):
-        code = 0 if error.code is None else error.code
-        return code if isinstance(code, int) and 0 <= code <= 255 else -1
-    is_plain = isinstance(error, Exception) and sys.excepthook is sys.__excepthook__
-    return 1 if is_plain else -1
 
 
 INHERITED = frozenset(sys.modules)
@@ -350,8 +323,6 @@ PLAIN = frozenset((dict, list, tuple, type(serve), type(sys)))
 FILES = (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter, io.BufferedRandom, io.FileIO)
 PROXIES = (_weakref.ProxyType, _weakref.CallableProxyType)
 STREAMS: dict[int, Any] = {}  # as the job got them; weakly, since their end is their last flush
-LIBRARIES = os.__file__.rpartition("/")[0] + "/lib-dynload/"
-KEPT: Any = type(sys)("titan_end")
 
 if __name__ == "__main__":
     ARGV, CWD, ENV, ADDED, LOG_FD = serve()
@@ -365,10 +336,10 @@ if __name__ == "__main__":
     except BaseException as error:  # its traceback begins with the job's own line
         if error.__traceback__ is not None:
             error.__traceback__ = error.__traceback__.tb_next
-        if (status := exit_code(error)) >= 0:
-            shorten_end(status, is_silent=isinstance(error, SystemExit))
+        if isinstance(error, SystemExit):
+            shorten_end(0 if error.code is None else error.code)
         raise
     # The interpreter takes these back before it runs what `atexit` holds.
     sys.modules["__main__"].__dict__.pop("__file__", None)
     sys.modules["__main__"].__dict__.pop("__cached__", None)
-    shorten_end(0, is_silent=True)
+    shorten_end(0)
