@@ -1,9 +1,12 @@
 """A task leaves its process with all of its waits, or not at all."""
 
 import asyncio
+import contextvars
 
-from titan.api.waits import CountReturns, SuspendAttempt, Wait
-from titan.sdk.task.context import shared_by
+import pytest
+
+from titan.api.waits import CountReturns, LendSlot, SuspendAttempt, Wait
+from titan.sdk.task.context import Identity, TaskFacts, shared_by
 from titan.sdk.task.waiting import Waiting
 from titan.sdk.transport.session import ClientCore
 
@@ -24,7 +27,15 @@ class Unanswered(ClientCore):
         await asyncio.Event().wait()
 
 
-async def test_a_task_stays_while_another_of_its_waits_is_still_beginning(monkeypatch):
+@pytest.mark.parametrize(
+    ("own", "of_a_thread", "expected"),
+    [
+        pytest.param(["quick", "slow"], [], LendSlot, id="one is still beginning"),
+        pytest.param([], ["quick"], LendSlot, id="only a background thread waits"),
+        pytest.param(["quick"], ["quick"], SuspendAttempt, id="both wait"),
+    ],
+)
+async def test_a_task_stays_until_waiting_is_all_it_does(monkeypatch, own, of_a_thread, expected):
     async def look_back(waiting, _steps):
         if waiting.what.signal == "slow":
             await asyncio.Event().wait()
@@ -36,12 +47,17 @@ async def test_a_task_stays_while_another_of_its_waits_is_still_beginning(monkey
     monkeypatch.setenv("TITAN_ATTEMPT", "7")
     monkeypatch.setenv("TITAN_LEND", "1")
     monkeypatch.setattr(Waiting, "look_back", look_back)
-    monkeypatch.setattr(shared_by(7), "suspend_after_s", 0)
+    monkeypatch.setattr(shared_by(7), "suspend_after_s", 0)  # to have it restored
+    TaskFacts(Identity("run", "job", 7, 1, 1)).suspend_after(0)
     client = Unanswered()
-    waits = [asyncio.create_task(wait_for(signal)) for signal in ("quick", "slow")]
+    waits = [asyncio.create_task(wait_for(signal)) for signal in own]
+    waits += [
+        asyncio.create_task(wait_for(signal), context=contextvars.Context())
+        for signal in of_a_thread
+    ]
     first = await client.written.get()
     await client.close()
     while waits := [task for task in waits if task.cancel()]:
         await asyncio.sleep(0)
-    assert not isinstance(first, SuspendAttempt)
+    assert isinstance(first, expected)
     assert not shared_by(7).doing

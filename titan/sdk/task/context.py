@@ -11,6 +11,7 @@ import math
 import os
 from collections import Counter
 from collections.abc import Mapping
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,6 +19,9 @@ from titan.errors import UserError
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
+
+# Inherited by asyncio tasks and by calls of the client, not by new threads.
+MAY_SUSPEND: ContextVar[int] = ContextVar("the attempt that this code may suspend", default=0)
 
 
 class Identity(NamedTuple):
@@ -72,11 +76,12 @@ class TaskFacts:
         return f"<task {self.run}/{self.job}, attempt {self.attempt}>"
 
     def suspend_after(self, seconds: float) -> None:
-        """From here on a wait that lasts longer ends this process. The job runs again from its beginning
+        """From here on a longer wait of this thread ends the process. The job runs again from its beginning
         when the wait is over, and finds its steps, calls and waits done. See `docs/waiting.md`."""
         if not seconds >= 0:
             raise ValueError(f"a task is suspended after 0 seconds or more, not {seconds}")
         shared_by(self.attempt).suspend_after_s = seconds
+        MAY_SUSPEND.set(self.attempt)
 
     @property
     def item(self) -> Any:

@@ -139,6 +139,8 @@ class Lender:
             is_all = len(self._shared.waits) == len(self._waits) <= WAITS_MAX
             if self._suspends_in_s() > 0 or self._shared.doing or not is_all:
                 return
+            if not any(one.may_suspend for one in self._waits):
+                return  # only background threads wait
             left_ms = min(one.left_s for one in self._waits) * 1000
             if left_ms <= RESUMED_LOOK_S * 1000:
                 return  # it would be given as much again each time that it is resumed

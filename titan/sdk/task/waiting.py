@@ -18,7 +18,7 @@ import msgspec
 
 from titan.api.waits import Wait
 from titan.limits import LEND_AFTER_JOBS_S, LEND_AFTER_LOCK_S, LEND_AFTER_S, RESUMED_LOOK_S
-from titan.sdk.task.context import identity, shared_by
+from titan.sdk.task.context import MAY_SUSPEND, identity, shared_by
 from titan.sdk.task.lending import Lender
 
 if TYPE_CHECKING:
@@ -37,6 +37,7 @@ class Waiting:
     def __init__(self, what: Wait, timeout_s: float | None, lender: Lender | None) -> None:
         self.what = what
         self.began_s = time.monotonic()
+        self.may_suspend = lender is not None and MAY_SUSPEND.get() == lender.attempt
         self.is_known = False
         self.value: Any = None
         self._until_s = math.inf if timeout_s is None else self.began_s + timeout_s
