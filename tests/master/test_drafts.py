@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.limits import DRAFT_FILES_MAX
+from titan.master.http.declarations import Check, check
 from titan.master.http.yaml_bodies import Draft, looked_at, packed, problems_of
 
 ONE = "jobs: [{id: a, file: src/a.py}]"
@@ -45,6 +48,13 @@ def test_files_travel_in_the_bundle() -> None:
     assert loaded.spec.jobs[0].file == "src/a.py"
     commands = packed(Draft(yaml="jobs: [{id: a, command: 'true'}]"))
     assert commands.bundle is None, "nothing to carry"
+
+
+async def test_a_check_for_a_form_leaves_no_bundle_open(recwarn: pytest.WarningsRecorder) -> None:
+    draft = Check(yaml=ONE, files={"src/a.py": ""}, with_inputs=True)
+    assert not (await check(None, SimpleNamespace(body=draft))).problems
+    await asyncio.get_running_loop().shutdown_default_executor()  # its thread holds the result
+    assert not recwarn.list
 
 
 def test_problems_have_places_and_do_not_tell_of_the_folder() -> None:

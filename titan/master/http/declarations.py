@@ -95,6 +95,8 @@ async def check(api: Api, call: Call) -> Checked:
     if draft.with_inputs and not found:
         ready = await asyncio.to_thread(packed, draft, open_world=bool(draft.run))
         inputs = ready.loaded.spec.inputs
+        if ready.bundle is not None:
+            ready.bundle.close()
     return Checked(list(map(_view, found)), list(map(_view, noted)), inputs)
 
 
