@@ -262,3 +262,11 @@ def test_large_data_is_refused_before_it_is_packed(
     monkeypatch.setattr(bundles, "_write_tar", None)
     with pytest.raises(LimitExceeded, match=r"larger than 2097152 bytes packed(.|\n)* noise"):
         bundle_project(tmp_path)
+
+
+def test_readers_of_one_bundle_do_not_move_each_other() -> None:
+    with bundle_files({"a": b"text"}) as bundle:
+        whole = bundle.rewind().read()
+        one, other = bundle.rewind(), bundle.rewind()
+        other.seek(7)
+        assert (one.read(3), other.read(), one.read()) == (whole[:3], whole[7:], whole[3:])

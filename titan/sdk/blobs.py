@@ -50,7 +50,7 @@ class BlobsApi(ClientCore):
         time_s = self._transport.deadline_s + size / UPLOAD_BYTES_PER_S_MIN
 
         async def put(connection: Connection, left_s: float) -> None:
-            self.bytes_uploaded += await upload(
+            sent = await upload(
                 connection,
                 digest,
                 size,
@@ -58,6 +58,7 @@ class BlobsApi(ClientCore):
                 timeout_s=left_s,
                 question_s=self._transport.try_s(left_s),
             )
+            self.bytes_uploaded += sent
 
         await self._transport.retry(put, timeout_s=time_s)
 

@@ -31,6 +31,7 @@ from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import RunsApi, checked
 from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.transport.thread_loop import if_interrupted
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.wire.messages import Read, ReadDone
 
@@ -120,9 +121,10 @@ class CallsApi(RunsApi):
         if not nodes:
             return []
         handle = await self.submit_pipeline(graph)
-        found = await self._results(
-            handle.id, nodes, timeout=timeout, keeps_failures=return_exceptions
-        )
+        with if_interrupted(f"run {handle} goes on; to end it: titan cancel {handle}"):
+            found = await self._results(
+                handle.id, nodes, timeout=timeout, keeps_failures=return_exceptions
+            )
         return [found[node.id] for node in nodes]
 
     async def submit_pipeline(
@@ -156,7 +158,8 @@ class CallsApi(RunsApi):
             return await self._add_children(graph, specs, bundle)
         declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags, budget=budget_of(budget))
         command = run_command(declared, run=new_run_id(), bundle=bundle, owner=owner())
-        started = await self._submit(command)
+        with if_interrupted(f"run {command.run} may have started"):
+            started = await self._submit(command)
         return self._handle(started.id, graph)
 
     async def _add_children(
@@ -184,12 +187,18 @@ class CallsApi(RunsApi):
         if here := bundle_here(root):
             return Digest(here)
         place = (root, os.getpid(), imports_of(root, os.getpid()).edition())
+        if place in self._travelling:
+            await self._travelling[place].wait()  # only for the first: time-outs must not add up
         if (known := self._travelled.get(place)) is not None:
             return known
-        bundle = await asyncio.to_thread(packed, *place)
-        if bundle.digest not in self._stored:
-            await self._put_bundle(bundle)
-            self._stored.add(bundle.digest)
+        tried = self._travelling.setdefault(place, asyncio.Event())
+        try:
+            bundle = await asyncio.to_thread(packed, *place)
+            if bundle.digest not in self._stored:
+                await self._put_bundle(bundle)
+                self._stored.add(bundle.digest)
+        finally:
+            tried.set()
         self._travelled[place] = bundle.digest
         return bundle.digest
 

@@ -18,11 +18,13 @@ import os
 import stat
 import tarfile
 import tempfile
+import threading
+import weakref
 import zlib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType, TracebackType
-from typing import IO, Final, NamedTuple
+from typing import IO, Final, NamedTuple, cast
 
 from titan.errors import Conflict, InvalidSpec, LimitExceeded
 from titan.ids import Digest
@@ -58,6 +60,28 @@ class Entry(NamedTuple):
     target: str = ""
 
 
+class _Reader(io.RawIOBase):
+    """A position of its own in a stream that other threads read too."""
+
+    def __init__(self, stream: IO[bytes], turn: threading.Lock) -> None:
+        self._stream = stream
+        self._turn = turn
+        self._at = 0
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        with self._turn:
+            self._stream.seek(self._at)
+            self._at = self._stream.seek(offset, whence)
+        return self._at
+
+    def read(self, size: int = -1) -> bytes:
+        with self._turn:
+            self._stream.seek(self._at)
+            piece = self._stream.read(size)
+        self._at += len(piece)
+        return piece
+
+
 class Bundle:
     """A packed bundle. Owns its temporary file: close it, or use it in a `with` block."""
 
@@ -66,11 +90,16 @@ class Bundle:
         self.size = size  # of the archive, in bytes
         self.names = names  # of the files in it
         self._stream = stream
+        self._turn = threading.Lock()
 
     def rewind(self) -> IO[bytes]:
-        """The archive's bytes from the beginning."""
-        self._stream.seek(0)
-        return self._stream
+        """The archive's bytes from the beginning, whoever else reads them."""
+        return cast("IO[bytes]", _Reader(self._stream, self._turn))
+
+    def shared(self) -> Bundle:
+        """Itself, without an owner: it is closed when nobody holds it, or when the process ends."""
+        weakref.finalize(self, self._stream.close)
+        return self
 
     def close(self) -> None:
         """Remove the temporary file; again does nothing."""

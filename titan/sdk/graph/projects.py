@@ -196,4 +196,4 @@ def packed(root: Path, pid: int, edition: int) -> Bundle:  # noqa: ARG001 - a fo
     """What travels, packed once for each edition of `imports_of`. Raises what `bundle_project` raises."""
     from titan.spec.bundle import bundle_project
 
-    return bundle_project(root)
+    return bundle_project(root).shared()

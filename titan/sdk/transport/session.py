@@ -67,6 +67,7 @@ class ClientCore:
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
         self._travelled: dict[tuple[Path, int, int], Digest] = {}  # by folder, process, edition
+        self._travelling: dict[tuple[Path, int, int], asyncio.Event] = {}  # the first try is over
         self._waits = Waits(self)
         self._side_tasks: set[asyncio.Task[None]] = set()
 

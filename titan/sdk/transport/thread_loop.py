@@ -6,11 +6,28 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from titan.errors import ProtocolError
 
 T = TypeVar("T")
+_NOTES: ContextVar[list[str]] = ContextVar("for the thread that waits for this coroutine")
+
+
+@contextmanager
+def if_interrupted(note: str) -> Iterator[None]:
+    """The traceback of a Ctrl-C during the block shows `note`, with asyncio or without."""
+    notes = _NOTES.get([])
+    notes.append(note)
+    try:
+        yield
+    except asyncio.CancelledError as error:
+        error.add_note(note)
+        raise
+    finally:
+        notes.remove(note)
 
 
 class ThreadLoop:
@@ -31,10 +48,14 @@ class ThreadLoop:
         if self._is_closing:
             work.close()
             raise ProtocolError("this client has been closed")
+        notes: list[str] = []
+        _NOTES.set(notes)  # the coroutine gets a copy of this context
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result()
-        except BaseException:
+        except BaseException as error:
+            for note in notes:
+                error.add_note(note)
             future.cancel()
             raise
 
