@@ -149,6 +149,7 @@ SCRIPTS: Final[dict[str, str | bytes]] = {
     "file left open at exit": "def f():\n    g = open(1, 'w', closefd=False); g.write('at the end'); raise SystemExit(3)\nf()",
     "file left open beside a patch": "import time; time.sleep = lambda s: 0\nf = open(1, 'w', closefd=False); f.write('at the end')",
     "database of a built-in module": "import os, sys\nif os.fork(): os.wait(); sys.exit(os.path.exists('db-wal'))\nimport _sqlite3; vars(_sqlite3).pop('__file__', None)\ndb = _sqlite3.connect('db'); db.executescript('pragma journal_mode=wal; create table t(a)')",
+    "all is collected at the end": "import atexit, gc, os; atexit.register(lambda: print(any(one is vars(os) for one in gc.get_objects())))",
     "destructor alone": "class B:\n    def __del__(self): print('gone')\nclass D(B): __slots__ = ()\nd = [D()]",
     "destructor held by a handler": "import _signal\nclass D:\n    def __del__(self): print('gone')\nd = D(); _signal.signal(10, lambda *a: d)",
     "frozen destructor": "import gc, sibling; sibling.f = open(1, 'w', closefd=False); sibling.f.write('x'); gc.freeze()",

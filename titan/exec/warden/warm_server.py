@@ -317,6 +317,12 @@ def shorten_end(code: object) -> None:
         os._exit(code)
 
 
+def unfreeze() -> None:
+    """Else what inherited modules keep alive is finalized too late to write its files."""
+    if id(ARGV) in map(id, gc.get_objects()):  # a freeze by the job itself stays
+        gc.unfreeze()
+
+
 INHERITED = frozenset(sys.modules)
 LAST_INHERITED = next(reversed(sys.modules))
 PLAIN = frozenset((dict, list, tuple, type(serve), type(sys)))
@@ -338,8 +344,10 @@ if __name__ == "__main__":
             error.__traceback__ = error.__traceback__.tb_next
         if isinstance(error, SystemExit):
             shorten_end(0 if error.code is None else error.code)
+        unfreeze()
         raise
     # The interpreter takes these back before it runs what `atexit` holds.
     sys.modules["__main__"].__dict__.pop("__file__", None)
     sys.modules["__main__"].__dict__.pop("__cached__", None)
     shorten_end(0)
+    unfreeze()
