@@ -91,3 +91,8 @@ describe("levels", () => {
     expect(layOut(diamond).size).toBe(3);
   });
 });
+
+test("jobs may be named like what every object of JavaScript has", () => {
+  const chain = (first: string, second: string) => [...layOut([{ id: first, parents: [] }, { id: second, parents: [first] }]).values()];
+  expect(chain("constructor", "toString")).toEqual(chain("a", "b"));
+});
