@@ -7,6 +7,7 @@ import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 import pytest
 
@@ -14,6 +15,7 @@ from tests.browser.axe import findings
 from tests.browser.endurance import fill
 from tests.browser.test_pages import base, change, shown
 from tests.cluster.cluster import Cluster, running
+from titan.limits import SUMMARY_JOBS_NAMED_MAX
 from titan.sdk import TitanJob
 
 if TYPE_CHECKING:
@@ -32,7 +34,7 @@ async def save_and_run(
     cluster: Cluster, name: str, job: dict[str, Any], *, given: Any = None, **fields: Any
 ) -> str:
     pipeline = {"name": name, "project": False, "jobs": [job], **fields}
-    path = f"/api/v1/pipelines/{name}"
+    path = f"/api/v1/pipelines/{quote(name, safe='')}"
     await change(cluster, "PUT", path, {"yaml": json.dumps(pipeline)})
     body = {"parameters": given or {}, "owner": "grace"}
     return str((await change(cluster, "POST", f"{path}/runs", body))["run"])
@@ -83,6 +85,50 @@ async def test_what_needs_people_is_settled_on_the_home_page(cluster: Cluster, p
     assert page.url.endswith("?wall=1")
     await page.goto(f"{base(cluster)}/events?filter=worker-1")
     await page.locator("tr", has_text="worker-1").locator("time").first.wait_for()
+
+
+async def test_replay_takes_all_failed_jobs_and_shows_their_new_last_line(
+    cluster: Cluster, page: Page
+) -> None:
+    said = cluster.data / "said"
+    said.write_text("no table")
+    count = SUMMARY_JOBS_NAMED_MAX + 1
+    jobs = [TitanJob(f"j{n}", command=f"cat {said}; false", retries=0) for n in range(count)]
+    run = await cluster.client.submit_dag("etl", [*jobs, TitanJob("on", command="sleep 170")])
+
+    async def failures() -> int:
+        answer = await page.request.get(f"{base(cluster)}/api/v1/runs/{run}/jobs")
+        return sum(len(job["history"]) for job in (await answer.json())["items"])
+
+    await cluster.wait_until(failures, lambda now: now == count, timeout_s=20)
+    await page.goto(base(cluster))
+    await shown(page, ".last-line", "no table")
+    said.write_text("no column")
+    await cluster.client.rerun_from(run, "j0")  # the run stays failed, and does not end
+    await shown(page, ".last-line", "no column")
+    await cluster.wait_until(failures, lambda now: now == count + 1, timeout_s=20)
+    await page.get_by_role("button", name="Replay").click()
+    await cluster.wait_until(failures, lambda now: now == 2 * count + 1, timeout_s=20)
+
+
+async def test_a_new_schedule_shows_the_defaults_and_replaces_no_other(
+    cluster: Cluster, page: Page
+) -> None:
+    name = "sample: 10%, a%20b"
+    parameters = {"purge": True, "rows": 7, "region": {"choices": ["eu", "us"], "default": "us"}}
+    await save_and_run(cluster, name, {"id": "a", "command": "true"}, parameters=parameters)
+    await change(cluster, "PUT", "/api/v1/schedules/taken", {"cron": "@yearly", "pipeline": name})
+    await page.goto(f"{base(cluster)}/pipelines")
+    await page.get_by_role("link", name=name).click()
+    await page.get_by_role("link", name="new schedule").click()
+    assert await page.get_by_label("purge").is_checked()
+    assert await page.get_by_label("rows").get_attribute("placeholder") == "7"
+    assert await page.get_by_label("region").locator(":checked").text_content() == "us"
+    await page.get_by_label("name", exact=True).fill("taken")
+    await page.get_by_role("button", name="Set the schedule").click()
+    await shown(page, ".problem", "There is a schedule taken already")
+    await page.goto(f"{base(cluster)}/dags/new?pipeline={quote(name)}")
+    await page.locator(".react-flow__node[data-id=a]").wait_for()
 
 
 async def test_a_pipeline_shows_its_past_and_runs_with_its_last_values(
@@ -148,6 +194,10 @@ async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
     await shown(page, ".run-table", "invoices")
     assert sorted(re.split("[?&]", page.url)) == sorted(re.split("[?&]", address))
 
+    await page.keyboard.press("Control+k")
+    await page.keyboard.type("at once")
+    assert await page.get_by_role("combobox", name="Go to").input_value() == "at once"
+    await page.keyboard.press("Escape")
     for typed, label, path in (
         (old[-6:], "invoices", f"/runs/{old}"),
         ("invoi", "invoices", "/pipelines/invoices"),
@@ -155,6 +205,7 @@ async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
         ("agent", "Agent runs", "/agents"),
     ):
         await page.keyboard.press("Control+k")
+        await page.get_by_role("group", name="Pipelines").wait_for()  # what comes first is chosen
         await page.get_by_role("combobox", name="Go to").fill(typed)
         await page.locator(
             f".go-to [aria-selected=true][data-value='{path}']", has_text=label

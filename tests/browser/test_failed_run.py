@@ -70,7 +70,7 @@ async def test_a_failure_is_read_shared_compared_noted_and_run_again(
     await time_of(page, "row 1801")
     assert await page.title() == "✕ nightly › load · Titan"
     await notes_come_and_go(cluster, page, run)
-    link = await lines_are_shared(page)
+    link = await lines_are_shared(cluster, page)
     await words_are_found(page)
     await page.get_by_role("tab", name="compare").click()
     await expect_text(page, "[aria-label=Parameters] del", "day: mon")
@@ -92,6 +92,9 @@ async def the_gantt_view_follows_the_theme(cluster: Cluster, page: Page) -> None
     async def painted() -> int:
         return hash(await page.locator("canvas").evaluate("canvas => canvas.toDataURL()"))
 
+    await page.evaluate(
+        "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))"
+    )
     light = await painted()
     await page.emulate_media(color_scheme="dark")
     await cluster.wait_until(painted, lambda now: now != light, timeout_s=20)
@@ -103,6 +106,7 @@ async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None
     first = await time_of(page, "table read")
     await button(page, "Change graph").click()
     await draw(page, "extract", "report")
+    await expect_text(page, ".edit-lines", "+ extract → report")
     await page.reload()
     await expect_text(page, ".edit-lines", "+ extract → report")
     await button(page, "Discard").click()
@@ -129,11 +133,15 @@ async def notes_come_and_go(cluster: Cluster, page: Page, run: str) -> None:
     assert [one.number for one in await cluster.client.list_notes(run)] == [2]
 
 
-async def lines_are_shared(page: Page) -> str:
+async def lines_are_shared(cluster: Cluster, page: Page) -> str:
     await page.get_by_label("Line 1800").click()
     await page.get_by_label("Line 1801").click(modifiers=["Shift"])
     await button(page, "Copy marked lines").click()
-    assert await page.evaluate("navigator.clipboard.readText()") == "row 1800\nrow 1801\n"
+    await cluster.wait_until(
+        lambda: page.evaluate("navigator.clipboard.readText()"),
+        lambda text: text == "row 1800\nrow 1801\n",
+        timeout_s=20,
+    )
     assert page.url.endswith("?job=load&attempt=1&line=1800-1801")
     await page.get_by_text("row 1799").click()
     await page.mouse.wheel(0, 3000)
@@ -203,3 +211,5 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await page.keyboard.press("Enter")
     await page.get_by_role("button", name="a completed").click()
     await expect_text(page, ".log .line", "friday")
+    await button(page, "Re-run this job").click()
+    await page.get_by_role("option", name="attempt 2: exit 0").wait_for(state="attached")

@@ -16,7 +16,7 @@ from titan.master.http.routes import ENDPOINTS
 
 ROOT = Path(__file__).parents[2]
 WEB, BUILT = ROOT / "web", ROOT / "titan" / "dashboard"
-FIRST_LOAD_BYTES_MAX = 500_000
+FIRST_LOAD_BYTES_MAX = 160_000
 
 
 def test_the_pages_types_are_made_from_the_api_as_it_is() -> None:
@@ -56,3 +56,12 @@ def _contents(folder: Path) -> dict[str, bytes]:
         for path in sorted(folder.rglob("*"))
         if path.is_file()
     }
+
+
+def test_every_part_that_loads_late_is_fetched_before_its_master_can_die() -> None:
+    def late(file: Path) -> set[Path]:
+        names = re.findall(r'\bimport\("(.+?)"\)', file.read_text())
+        return {(file.parent / name).resolve() for name in names}
+
+    sources = WEB / "src"
+    assert set().union(*map(late, sources.rglob("*.ts*"))) == late(sources / "pages.ts")

@@ -4,8 +4,9 @@ import { Suspense, useEffect, useRef, useState, type ReactNode } from "react";
 import { Link, Route, Switch, useLocation, useRoute } from "wouter";
 import { ROOT } from "./api/root";
 import { Icon, type IconName } from "./ui/icon";
-import { Agents, Channels, Cluster, Constructor, DeadLetters, EditSchedule, Events, GoTo, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, Runs, SchedulePage, Schedules, Secrets, Services, Teams, TriggerPage } from "./pages";
+import { Agents, Channels, Cluster, Constructor, DeadLetters, EditSchedule, Events, Keys, NewSchedule, PipelinePage, Pipelines, RunPage, Runs, SchedulePage, Schedules, Secrets, Services, Teams, TriggerPage } from "./pages";
 import { useIsWall } from "./home/wall";
+import { GoTo } from "./pages/go-to"; // in the first load: what is typed while it loaded would be lost
 import { Home } from "./pages/home";
 import { useDecisions } from "./state/decisions";
 import { useLive } from "./state/live";
@@ -54,12 +55,12 @@ export function App() {
                 <Constructor />
               </Route>
               <Route path="/pipelines" component={Pipelines} />
-              <Route path="/pipelines/:name">{({ name }) => <PipelinePage key={name} name={named(name)} />}</Route>
+              <Route path="/pipelines/:name">{({ name }) => <PipelinePage key={name} name={nameInPath()} />}</Route>
               <Route path="/schedules" component={Schedules} />
               <Route path="/schedules/new" component={NewSchedule} />
-              <Route path="/schedules/:name">{({ name }) => <SchedulePage key={name} name={named(name)} />}</Route>
-              <Route path="/schedules/:name/edit">{({ name }) => <EditSchedule key={name} name={named(name)} />}</Route>
-              <Route path="/triggers/:name">{({ name }) => <TriggerPage key={name} name={named(name)} />}</Route>
+              <Route path="/schedules/:name">{({ name }) => <SchedulePage key={name} name={nameInPath()} />}</Route>
+              <Route path="/schedules/:name/edit">{({ name }) => <EditSchedule key={name} name={nameInPath()} />}</Route>
+              <Route path="/triggers/:name">{({ name }) => <TriggerPage key={name} name={nameInPath()} />}</Route>
               <Route path="/services" component={Services} />
               <Route path="/agents" component={Agents} />
               <Route path="/dead" component={DeadLetters} />
@@ -93,12 +94,13 @@ function useFocusOnArrival() {
   return main;
 }
 
-/** A name as it stands in a path: once encoded by us, and the router has decoded what it could. */
-function named(text: string): string {
+/** The name in `/section/name`. The router's is half decoded, so that a per cent sign in it could mean two things. */
+function nameInPath(): string {
+  const text = window.location.pathname.slice(ROOT.length).split("/")[2] ?? "";
   try {
     return decodeURIComponent(text);
   } catch {
-    return text; // it holds a bare per cent sign, so it was decoded before
+    return text; // typed with a bare per cent sign
   }
 }
 
@@ -191,7 +193,7 @@ function GoToButton() {
       <button type="button" className="go-to-button" aria-keyshortcuts="Control+K Meta+K" onClick={() => setOpen(true)}>
         <Icon name="search" /> Go to… <kbd>Ctrl K</kbd>
       </button>
-      <Suspense>{isOpen && <GoTo places={PLACES} onClose={() => setOpen(false)} />}</Suspense>
+      {isOpen && <GoTo places={PLACES} onClose={() => setOpen(false)} />}
     </>
   );
 }

@@ -8,14 +8,13 @@ type Load = () => Promise<unknown>;
 
 const PATIENCE_MS = 1000;
 
-const loads: Load[] = [() => import("./pages/declaration")];
+const loads: Load[] = [() => import("./pages/declaration"), () => import("./run/compare")];
 
 function page<P>(load: () => Promise<ComponentType<P>>) {
   loads.push(load);
   return lazy(async () => ({ default: await load() }));
 }
 
-export const GoTo = page(() => import("./pages/go-to").then((file) => file.GoTo));
 export const Runs = page(() => import("./pages/runs").then((file) => file.Runs));
 export const Cluster = page(() => import("./pages/cluster").then((file) => file.Cluster));
 export const Constructor = page(() => import("./build/constructor").then((file) => file.default));

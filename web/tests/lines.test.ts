@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { LINES_MAX, Lines } from "../src/ui/lines";
 
 test("lines come out the same however the text was cut, the unfinished one too", () => {
-  const text = "one\r\ntwo\n 10%\r 50%\r100%\nlast";
+  const text = "one\r\ntwo\r\r\n 10%\r 50%\r100%\nlast";
   for (const size of [1, 2, 7, 100]) {
     const lines = new Lines();
     for (let at = 0; at < text.length; at += size) lines.push(text.slice(at, at + size));

@@ -1,5 +1,10 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Client } from "../src/api/client";
+import { followLog } from "../src/api/log";
+import { Masters } from "../src/api/masters";
+import { keepSession, proofFor } from "../src/api/session";
 import type { JobView } from "../src/api/types";
+import { lastLines } from "../src/dead/tail";
 import { LogBuffer, Matches, stepped } from "../src/log/buffer";
 import { isError, patternOf, spansOf } from "../src/log/text";
 import { addressOf } from "../src/run/address";
@@ -61,4 +66,30 @@ test("a run opens at the cause of its failure, and attempts count from 1", () =>
 
 test("nonsense in the address gives the defaults", () => {
   expect(addressOf(new URLSearchParams("view=x&tab=y&attempt=-1&line=1e9"))).toEqual(addressOf(new URLSearchParams()));
+});
+
+test("an attempt that Titan has called off has not failed", () => {
+  const stateOf = (cause: string) => attemptsOf({ attempts: 1, live: 0, history: [[1, "w", 1, 2, -1, cause]] } as unknown as JobView)[0]?.state;
+  const causes = ["suspended", "drained", "left", "rerouted", "stopped", "replaced", "timeout", "lost"];
+  expect(causes.filter((cause) => stateOf(cause) === "FAILED")).toEqual(["timeout", "lost"]);
+});
+
+test("the last lines of a failure have no codes of the terminal", () => {
+  expect(lastLines(`see ${link("https://a.example", "this")}\u001b(B\u001b[m\n`, 1)).toEqual(["see this"]);
+});
+
+test("a log is read with the pass at a master that the cookie is not for", async () => {
+  const other = "https://other.example";
+  vi.stubGlobal("window", { location: { origin: "https://own.example" }, setTimeout, clearTimeout });
+  vi.stubGlobal("document", new EventTarget());
+  vi.stubGlobal("fetch", async (address: string, { headers }: RequestInit) => {
+    if (address.includes("/session")) return Response.json({ is_safe: true, text: "pass" });
+    return new Response("line\n", { status: new Headers(headers).get("Authorization") === "Bearer pass" ? 200 : 401 });
+  });
+  const leave = keepSession(() => window.location.origin);
+  onTestFinished(() => void (leave(), vi.unstubAllGlobals()));
+  await vi.waitUntil(() => proofFor(other)["Authorization"], 4000);
+  const log = new LogBuffer();
+  await followLog(new Client(new Masters(other)), { run: "r", job: "a", attempt: 1 }, async (piece) => log.push(piece), new AbortController().signal);
+  expect(log.line(1)).toBe("line");
 });

@@ -3,6 +3,7 @@
 import { inNamespace } from "./namespace";
 import { abortWhenHidden, hasRested } from "./background";
 import { ApiError, isPassing, refusal, type Client } from "./client";
+import { noteStatus, proofFor } from "./session";
 
 const PAUSE_MS = 400;
 
@@ -29,7 +30,11 @@ export async function followLog(
     const abort = new AbortController();
     abortWhenHidden(abort);
     try {
-      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true&marks=true`), { signal: AbortSignal.any([signal, abort.signal]) });
+      const response = await fetch(inNamespace(`${base}${logPath(source)}&offset=${offset}&follow=true&marks=true`), {
+        headers: proofFor(base),
+        signal: AbortSignal.any([signal, abort.signal]),
+      });
+      noteStatus(response.status);
       if (!response.ok) throw await refusal(response);
       if (response.body !== null) {
         const reader = response.body.getReader();

@@ -7,7 +7,7 @@ import { RelativeTime } from "../ui/relative-time";
 import { useTail } from "./tail";
 
 export function Detail({ letter }: { readonly letter: DeadView }) {
-  const { lines, problem } = useTail(letter.run, letter.job);
+  const { lines, problem } = useTail(letter.run, letter.job, letter.died_ms);
   return (
     <div className="letter-detail">
       <p>

@@ -1,6 +1,7 @@
 // The last lines that an ended job has written.
 
 import { useEffect, useState } from "react";
+import { plain } from "../log/text";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
 import { Lines } from "../ui/lines";
@@ -13,7 +14,8 @@ interface Tail {
   readonly problem: string;
 }
 
-export function useTail(run: string, job: string): Tail {
+/** Read again when the job has another `endedMs`. */
+export function useTail(run: string, job: string, endedMs: number): Tail {
   const { client } = useLive();
   const [tail, setTail] = useState<Tail>({ lines: null, problem: "" });
   useEffect(() => {
@@ -25,13 +27,13 @@ export function useTail(run: string, job: string): Tail {
     return () => {
       isHere = false;
     };
-  }, [client, run, job]);
+  }, [client, run, job, endedMs]);
   return tail;
 }
 
 /** The end of an output, without the colours, and without a line that was cut in front. */
 export function lastLines(text: string, count: number): readonly string[] {
   const lines = new Lines();
-  lines.push(text.replaceAll(/\u001b\[[0-9;?]*[A-Za-z]/g, ""));
+  lines.push(plain(text));
   return lines.all().slice(-count);
 }

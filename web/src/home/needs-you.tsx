@@ -2,7 +2,9 @@
 
 import { useState } from "react";
 import { Link } from "wouter";
-import type { Activity, PipelineFailure, RunSummary } from "../api/activity";
+import type { Activity, PipelineFailure } from "../api/activity";
+import type { JobView } from "../api/types";
+import { name as whoIsHere } from "../api/who";
 import { useTail } from "../dead/tail";
 import { GateBanner } from "../pages/gate-banner";
 import { pipelinePath, runPath } from "../paths";
@@ -10,6 +12,7 @@ import { At } from "../runs/at";
 import { runsPath } from "../runs/filter";
 import { useDecisions } from "../state/decisions";
 import { useLive } from "../state/live";
+import { useAnswer } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { countOf } from "../ui/count";
@@ -52,9 +55,7 @@ function Failure({ failure: { run, count, has_recovered } }: { readonly failure:
   const { client } = useLive();
   const act = useAct();
   const [job] = run.at;
-  async function replay() {
-    for (const each of run.at) await client.change("POST", `/api/v1/runs/${run.id}/jobs/${encodeURIComponent(each)}/retry`);
-  }
+  const replay = () => client.change("POST", `/api/v1/runs/${run.id}/changes`, { edits: [{ edit: "rerun_failed" }], by: whoIsHere() });
   return (
     <article className={has_recovered ? "need state-skipped" : "need state-failed"} aria-label={`Failure of ${run.name}`}>
       <div>
@@ -68,22 +69,26 @@ function Failure({ failure: { run, count, has_recovered } }: { readonly failure:
             {has_recovered && " · a later run has completed"}
           </small>
         </header>
-        {job !== undefined && <LastLine key={job} run={run} job={job} />}
+        {job !== undefined && (run.ended_ms > 0 ? <LastLine run={run.id} job={job} endedMs={run.ended_ms} /> : <LiveLastLine run={run.id} job={job} />)}
         {act.problem !== "" && <p className="problem">{act.problem}</p>}
       </div>
-      {job !== undefined && (
-        <Allowed to="submit" thing={{ kind: "submit", name: run.name, labels: run.labels }}>
-          <button type="button" disabled={act.isBusy} title={`Replay ${run.at.join(", ")} and what comes after`} onClick={() => void act.run(replay)}>
-            Replay
-          </button>
-        </Allowed>
-      )}
+      <Allowed to="submit" thing={{ kind: "submit", name: run.name, labels: run.labels }}>
+        <button type="button" disabled={act.isBusy} title="Run its failed jobs again, and all that comes after them" onClick={() => void act.run(replay)}>
+          Replay
+        </button>
+      </Allowed>
     </article>
   );
 }
 
-function LastLine({ run, job }: { readonly run: RunSummary; readonly job: string }) {
-  const line = useTail(run.id, job).lines?.filter((each) => each.trim() !== "").at(-1);
+/** While its run goes on, a job can fail anew without a change in the run's summary. */
+function LiveLastLine({ run, job }: { readonly run: string; readonly job: string }) {
+  const { answer } = useAnswer<JobView>(`/api/v1/runs/${run}/jobs/${encodeURIComponent(job)}`);
+  return answer && <LastLine run={run} job={job} endedMs={answer.ended_ms} />;
+}
+
+function LastLine({ run, job, endedMs }: { readonly run: string; readonly job: string; readonly endedMs: number }) {
+  const line = useTail(run, job, endedMs).lines?.filter((each) => each.trim() !== "").at(-1);
   return line === undefined ? null : (
     <code className="last-line" title={line}>
       {line}

@@ -81,7 +81,7 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
           <InputField
             key={name}
             name={name}
-            field={field}
+            field={{ ...field, default: null }} // the answers begin with it; one that is emptied stays empty
             value={answers[name] ?? null}
             onChange={(value) => setAnswers({ ...answers, [name]: value })}
           />

@@ -3,6 +3,7 @@
 
 import { useState } from "react";
 import { useLocation } from "wouter";
+import { ApiError, type Client } from "../api/client";
 import type { Answer } from "../api/gates";
 import type { Page, PipelineView, Scheduled, Timing } from "../api/types";
 import { name as whoIsHere } from "../api/who";
@@ -70,6 +71,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
     setBusy(true);
     setProblem("");
     try {
+      if (before === null && (await exists(client, name))) return setProblem(`There is a schedule ${name} already. Choose another name, or edit that one.`);
       await client.change("PUT", `/api/v1${schedulePath(name)}`, { ...timing, owner: whoIsHere() || timing.owner });
       go(schedulePath(name));
     } catch (error) {
@@ -159,6 +161,16 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
       </div>
     </>
   );
+}
+
+async function exists(client: Client, name: string): Promise<boolean> {
+  try {
+    await client.get(`/api/v1${schedulePath(name)}`);
+    return true;
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return false;
+    throw error;
+  }
 }
 
 /** The pipeline, its latest version, and the defaults of its parameters. */

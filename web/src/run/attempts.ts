@@ -15,7 +15,7 @@ export interface Attempt {
   readonly memoryMb: number;
 }
 
-const CALLED_OFF = ["cancelled", "retracted", "superseded", "preempted"];
+const CALLED_OFF = ["cancelled", "retracted", "superseded", "preempted", "suspended", "rerouted", "drained", "left", "stopped", "replaced"];
 
 /** Those that the masters remember, oldest first. */
 export function attemptsOf(job: JobView): readonly Attempt[] {

@@ -33,7 +33,7 @@ export function JobActions({ job, act, onAgain }: { readonly job: JobView; reado
     <>
       {job.state === "COMPLETED" && (
         <button type="button" disabled={act.isBusy} onClick={() => again(`${own}/retry`)} title="Run this job again; what has completed after it stays">
-          Replay
+          Re-run this job
         </button>
       )}
       <button

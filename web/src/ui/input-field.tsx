@@ -1,4 +1,4 @@
-// One field of a form that a gate or a pipeline declares.
+// One field of a form that a gate or a pipeline declares. Without a value it shows the default, which then holds.
 
 import type { Answer, FormField } from "../api/gates";
 
@@ -22,7 +22,7 @@ export function InputField({
     </span>
   );
   if (choices.length > 0) {
-    const chosen = choices.findIndex((choice) => choice === value);
+    const chosen = choices.findIndex((choice) => choice === (value ?? field.default));
     return (
       <label>
         {caption}
@@ -44,7 +44,7 @@ export function InputField({
   if (field.type === "bool") {
     return (
       <label className="check">
-        <input type="checkbox" checked={value === true} onChange={(event) => onChange(event.target.checked)} /> {caption}
+        <input type="checkbox" checked={(value ?? field.default) === true} onChange={(event) => onChange(event.target.checked)} /> {caption}
       </label>
     );
   }
@@ -56,6 +56,7 @@ export function InputField({
         type={isNumber ? "number" : "text"}
         step={field.type === "int" ? 1 : "any"}
         required={field.required ?? false}
+        placeholder={String(field.default ?? "")}
         value={value === null ? "" : String(value)}
         onChange={(event) => {
           const text = event.target.value;

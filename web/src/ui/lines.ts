@@ -40,7 +40,8 @@ export class Lines {
 
 /** What a terminal would show of a line that goes back to its beginning: progress bars, mostly. */
 function settled(line: string): string {
-  const plain = line.endsWith("\r") ? line.slice(0, -1) : line;
-  const last = plain.slice(plain.lastIndexOf("\r") + 1);
+  let end = line.length;
+  while (line[end - 1] === "\r") end -= 1;
+  const last = line.slice(line.lastIndexOf("\r", end - 1) + 1, end);
   return last.length > LINE_CHARS_MAX ? `${last.slice(0, LINE_CHARS_MAX)} … (the download has the rest)` : last;
 }
