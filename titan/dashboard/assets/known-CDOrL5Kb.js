@@ -1,1 +1,0 @@
-import{p as e}from"./index-8O_8g1mU.js";function t(){let t=e(`/api/v1/pipelines`),n=e(`/api/v1/activity/pipelines`);if(t===null||n===null)return null;let r=new Map(n.map(e=>[e.name,e]));for(let e of t)r.set(e.name,{name:e.name,usual_ms:0,runs:[],...r.get(e.name),saved:e});return[...r.values()]}export{t};
