@@ -183,6 +183,8 @@ def _latency(axis: Axes, times: list[float], rows: list[tuple[float, float]]) ->
         at, median, worst = zip(*known, strict=True)
         axis.plot(at, worst, color="#a9a9a9", linewidth=0.9, zorder=2, label="worst")
         axis.plot(at, median, color="#3b6ea5", linewidth=1.2, zorder=3, label="median")
+        # Matplotlib finds no limits for one value just below a power of ten.
+        axis.set_ylim(min(filter(None, median + worst)) / 1.5, max(worst) * 1.5)
         axis.set_yscale("log")
         axis.yaxis.set_major_formatter(lambda value, _: f"{value:g}")
         _legend(axis)

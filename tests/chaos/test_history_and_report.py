@@ -6,11 +6,13 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from matplotlib.figure import Figure
 
 from chaos.checkers.everything import check
 from chaos.history import Recorder, load
 from chaos.report.figures import gap_s, outages, spans
 from chaos.report.summary import last_line, summary
+from chaos.report.timeline import _latency
 from chaos.report.write import write_report
 
 
@@ -73,3 +75,11 @@ def test_gaps_are_measured_across_the_fault(recorded: Path) -> None:
     history = load(recorded)
     assert len(spans(history)) == 1
     assert list(outages(history)) == ["kill-leader"]
+
+
+@pytest.mark.parametrize("took_s", [9.999999999999999e-06, 0.001])
+def test_latencies_that_are_all_alike_lie_inside_their_axis(took_s: float) -> None:
+    axis = Figure().subplots()
+    _latency(axis, [0.0], [(took_s, took_s)])
+    low, high = axis.get_ylim()
+    assert low < took_s * 1000 < high
