@@ -189,6 +189,7 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await expect_text(page, ".build-bar [role=status]", "nothing to save yet")
     nodes = page.locator(".react-flow__node")
     before = await nodes.evaluate_all(PLACES)
+    edge = await page.locator(".react-flow__edge[data-id='fetch>check']").element_handle()
     await draw(page, "report", "fetch")
     await expect_text(page, ".refusal", "would close a circle: fetch → check → report → fetch")
     await draw(page, "check", "count")
@@ -198,6 +199,8 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await button(page, "Task").click()
     await page.locator(".react-flow__edge[data-id='report>task']").wait_for(state="attached")
     assert (await nodes.evaluate_all(PLACES))[:4] == before
+    # Edges are drawn anew when the canvas has forgotten its handles; a drag that begins then is lost.
+    assert await edge.evaluate("edge => edge.isConnected")
     assert await findings(page) == []
 
     text = "name: p\nparameters: {day: {required: true}}\njobs:\n  - id: a\n    command: echo ${{ "

@@ -63,6 +63,7 @@ export function Canvas(props: Props) {
         selected: chosen.has(job.id),
         width: NODE_WIDTH,
         height: NODE_HEIGHT,
+        measured: { width: NODE_WIDTH, height: NODE_HEIGHT }, // else each update takes the handles away for a frame
         ariaLabel: flawed.has(job.id) ? `${job.id}, has a problem` : job.id,
         data: { job, isFlawed: flawed.has(job.id), usualMs: usual.get(job.id) },
       })),
