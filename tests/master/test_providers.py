@@ -211,6 +211,10 @@ async def test_a_local_worker_is_started_once_and_found_by_the_next_life(
     assert psutil.Process(first.pid).parent() is not None
     await again.end(order())
     assert alive(local) == []
+    async with asyncio.timeout(20):
+        while first.is_running():  # a zombie cannot be reaped before its last thread is gone
+            local.reap()
+            await asyncio.sleep(0.02)
     assert not psutil.pid_exists(first.pid)
 
 
