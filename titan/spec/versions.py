@@ -24,6 +24,7 @@ Since3 = Annotated[_Type, msgspec.Meta(extra={"since": 3})]
 Since4 = Annotated[_Type, msgspec.Meta(extra={"since": 4})]
 Since5 = Annotated[_Type, msgspec.Meta(extra={"since": 5})]
 Since6 = Annotated[_Type, msgspec.Meta(extra={"since": 6})]
+Since7 = Annotated[_Type, msgspec.Meta(extra={"since": 7})]
 
 
 def newer_values(since: Mapping[str, int]) -> msgspec.Meta:
