@@ -11,9 +11,9 @@ from tests.fsm.test_mutations import change
 from titan.api.gates import DecideGate
 from titan.api.mutations import Add, AnyEdit, MutateRun, Skip, Undo
 from titan.api.security import SetUser, TrustRoot
-from titan.fsm.gates.ways_around import SINCE
 from titan.ids import JobId, RunId
 from titan.spec.model import Approvers, JobSpec
+from titan.spec.version_gates import Since
 
 J = JobId
 ANN = Approvers(users=("ann",))
@@ -116,7 +116,7 @@ def test_names_of_an_open_cluster_hold_nobody(machine: MachineDriver) -> None:
 
 
 def test_older_masters_go_on_as_they_did() -> None:
-    machine = MachineDriver(version=SINCE - 1)
+    machine = MachineDriver(version=Since.GATE_BYPASS_CHECK - 1)
     machine.do(TrustRoot(digest="d", certificate=b"c", issues=True))
     run = machine.submit(release())
     assert refused(machine, run, AROUND["other parents"]) == ""

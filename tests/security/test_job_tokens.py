@@ -13,8 +13,9 @@ from titan.api.security import SetUser
 from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable
 from titan.exec.logs import reader
 from titan.master import gateway, rights
-from titan.master.job_identity import SINCE, JobIdentities, of_worker
+from titan.master.job_identity import JobIdentities, of_worker
 from titan.security.keyring import Keyring, new_secrets_key
+from titan.spec.version_gates import Since
 from titan.wire.messages import Hello, Write
 
 
@@ -87,7 +88,7 @@ def test_a_token_outlives_its_key(cluster, tmp_path):
 
 
 def test_no_token_is_made_that_a_master_would_not_know(tmp_path):
-    machine = MachineDriver(version=SINCE - 1)
+    machine = MachineDriver(version=Since.JOB_TOKENS - 1)
     keyring = Keyring(tmp_path)
     keyring.add(new_secrets_key("k1"))
     run = machine.submit([job("a")])

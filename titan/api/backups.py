@@ -3,19 +3,18 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-
-SINCE: Final = 5  # the version of the cluster from which on every master can make them
+from titan.spec.version_gates import Since
 
 
 class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
     """Make backups in a place from now on, at once the first. Answers "made" or "changed"."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.BACKUPS
     to: str  # a folder of the masters, or an address such as s3://bucket/titan
     every_ms: int = 0  # or:
     cron: str = ""
@@ -27,14 +26,14 @@ class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
 class DropBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.drop"):
     """Make none there any more. Those that are there stay."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.BACKUPS
     to: str
 
 
 class NoteBackup(Command, frozen=True, kw_only=True, tag="backup.note"):
     """The leader has made one, or could not: then `problem` says why."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.BACKUPS
     to: str
     revision: int  # of the plan
     next_ms: int  # when it makes the next one, or tries again

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
+from titan.spec.version_gates import Since
 from titan.spec.versions import Since5, newer_values
-
-SINCE: Final = 4  # the version of the cluster from which on every master knows channels
 
 
 class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
@@ -19,7 +18,7 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
     by kind: after how many ms. An address of "" leaves what there is, as None does elsewhere. When it is
     told: `titan/spec/pace.py`."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.CHANNELS
     name: str
     address: str = ""
     on: dict[str, int] | None = None
@@ -32,14 +31,14 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
 class RemoveChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.remove"):
     """Forget a channel, with what it has not been told yet."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.CHANNELS
     name: str
 
 
 class TryChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.test"):
     """Send a message that says nothing, once. Answers its number."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.CHANNELS
     name: str
 
 
@@ -47,7 +46,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
     """A notice has arrived, or never will: then `problem` says why. `others` went in the same
     message."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.CHANNELS
     number: int
     answer: str = ""  # what the other side said
     problem: str = ""
@@ -57,7 +56,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
 class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     """The leader sees trouble that no entry tells of, or that it is over: of the kinds `notify.SEEN`."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.CHANNELS
     kind: Annotated[str, newer_values(NEWER)]
     about: str  # what jobs ask for, the master's address, or where the disk is
     run: RunId = RunId("")  # one of the jobs

@@ -12,7 +12,7 @@ from typing import ClassVar, Final
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.spec.namespaces import SINCE
+from titan.spec.version_gates import Since
 
 # The fields that name something in the namespace: handlers get them qualified.
 NAMES: Final[dict[str, tuple[str, ...]]] = {
@@ -62,7 +62,7 @@ OF_CLUSTER: Final = (
 class RemoveNamespace(ClientCommand, frozen=True, kw_only=True, tag="namespace.remove"):
     """Forget a namespace that holds nothing, and who did what in it."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.NAMESPACES
     name: str
 
 

@@ -5,22 +5,21 @@ What runs may end. Handlers: `titan/fsm/pauses`.
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Query
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.spec.namespaces import as_option
-
-SINCE: Final = 5  # the version of the cluster from which on every master knows pauses
+from titan.spec.version_gates import Since
 
 
 class PauseRun(ClientCommand, frozen=True, kw_only=True, tag="run.pause"):
     """Let nothing more start in a run and its sub-runs, or let it go on. Answers whether that changed
     anything."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.PAUSES
     run: RunId
     is_paused: bool = True
     reason: str = ""
@@ -30,7 +29,7 @@ class PauseRun(ClientCommand, frozen=True, kw_only=True, tag="run.pause"):
 class PauseStarts(ClientCommand, frozen=True, kw_only=True, tag="pause.set"):
     """The same for all runs of a pipeline, by its name, or for everything when there is none."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.PAUSES
     pipeline: str = ""
     is_paused: bool = True
     reason: str = ""

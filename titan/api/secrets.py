@@ -6,20 +6,19 @@ value by `PutSecret`, a message, to the leader, which seals it.
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-
-SINCE: Final = 4  # the version of the cluster from which on every master and worker knows secrets
+from titan.spec.version_gates import Since
 
 
 class KeepSecret(Command, frozen=True, kw_only=True, tag="secret.set"):
     """Add a secret or replace one. Answers "made" or "changed". `allowed`: patterns of names of pipelines
     and runs; None leaves what there is, and everybody may use a new one."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.SECRETS
     name: str
     sealed: bytes
     key: str  # of the key ring, by which it was sealed
@@ -30,7 +29,7 @@ class KeepSecret(Command, frozen=True, kw_only=True, tag="secret.set"):
 class ResealSecret(Command, frozen=True, kw_only=True, tag="secret.reseal"):
     """The same value under another key. Refused when the secret was set since `revision`."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.SECRETS
     name: str
     revision: int
     sealed: bytes
@@ -41,14 +40,14 @@ class FinishRotation(Command, frozen=True, kw_only=True, tag="secret.rotate"):
     """Every secret is sealed by this key by now, and others can be dropped; refused when one is not.
     Answers how many there are."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.SECRETS
     key: str
 
 
 class RemoveSecret(ClientCommand, frozen=True, kw_only=True, tag="secret.remove"):
     """Forget a secret. Jobs that name it fail before they start."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.SECRETS
     name: str
 
 

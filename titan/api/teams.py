@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import msgspec
 
@@ -11,14 +11,13 @@ from titan.api.base import ClientCommand, Query
 from titan.errors import UserError
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import checked_namespace
-
-SINCE: Final = 6  # the version of the cluster from which on every master knows teams
+from titan.spec.version_gates import Since
 
 
 class SetTeam(ClientCommand, frozen=True, kw_only=True, tag="team.set"):
     """Give a namespace a share, quotas, or both; what is None stays as it is."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TEAMS
     name: str
     share: int | None = None
     quota: dict[str, int] | None = None  # all of them, as `spec.sharing.read_quota` answers
@@ -27,7 +26,7 @@ class SetTeam(ClientCommand, frozen=True, kw_only=True, tag="team.set"):
 class RemoveTeam(ClientCommand, frozen=True, kw_only=True, tag="team.remove"):
     """Back to a share of 1 and no quota. Answers whether it had any of its own."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TEAMS
     name: str
 
 

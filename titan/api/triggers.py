@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.ids import RunId
 from titan.spec.model import Scalar, TriggerSpec
-
-SINCE: Final = 5  # the version of the cluster from which on every master knows triggers
+from titan.spec.version_gates import Since
 
 
 class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
     """Say which events start a saved pipeline: these, and no others that it had. A trigger that stays keeps
     its history. Answers the names of all that it has now."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TRIGGERS
     pipeline: str
     triggers: dict[str, TriggerSpec]
     owner: str = ""
@@ -26,7 +25,7 @@ class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
 class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"):
     """Let a trigger rest, or go on. What happens meanwhile starts nothing, later neither."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TRIGGERS
     name: str
     is_paused: bool
 
@@ -34,7 +33,7 @@ class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"
 class DeleteTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.delete"):
     """Forget a trigger. Runs that it started go on."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TRIGGERS
     name: str
 
 
@@ -45,7 +44,7 @@ class TakeEvent(ClientCommand, frozen=True, kw_only=True, tag="trigger.take"):
     run with `parameters`, else skipped or failed. Answers `[outcome, run, why, whether it came before]`.
     """
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TRIGGERS
     name: str
     revision: int
     id: str  # by which its sender names it, however often it sends it
@@ -59,7 +58,7 @@ class NoteTrigger(Command, frozen=True, kw_only=True, tag="trigger.note"):
     """The leader has looked for files: `problem` says why it cannot, "" that it can. `gone`: the ids of the
     runs of files that are no longer there, and need not be remembered when others need the room."""
 
-    since: ClassVar[int] = SINCE
+    since: ClassVar[int] = Since.TRIGGERS
     name: str
     revision: int
     problem: str = ""

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 import click
 import msgspec
 
-from titan.api.backups import SINCE as BACKUPS_SINCE
 from titan.api.backups import BackupPlanView
 from titan.api.masters import masters_of, version_of
 from titan.api.printed import as_printed
@@ -20,6 +19,7 @@ from titan.config import split_address
 from titan.limits import BLOB_LEASE_MS_MIN
 from titan.sdk import caller
 from titan.spec.durations import in_words, seconds_in
+from titan.spec.version_gates import Since
 from titan.wire.messages import (
     AddMaster,
     ClusterInfo,
@@ -223,5 +223,5 @@ async def look(
     info = await client.cluster_info()
     if not info.leader:
         return info, [], []
-    plans = await client.list_backup_plans() if version_of(info) >= BACKUPS_SINCE else []
+    plans = await client.list_backup_plans() if version_of(info) >= Since.BACKUPS else []
     return info, await client.list_workers(), plans

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from titan.errors import LimitExceeded, UserError
 from titan.limits import BUNDLE_BYTES_MAX, MIB
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.cli.work import Work
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from titan.sdk.jobs.packing import Project
 
 _PLACE: Final = ".titan/stdin"  # in the folder of the job
-_SINCE: Final = 5  # the version of the cluster whose jobs read it and tell their outputs apart
 
 
 def given_to_stdin() -> bytes:
@@ -41,9 +41,9 @@ async def prepared(
     tells_files = is_attached and "artifacts" not in work.how
     if tells or tells_files or given is not None:
         version = max(one.cluster_version for one in (await client.cluster_info()).masters)
-        if given is not None and version < _SINCE:
+        if given is not None and version < Since.STANDARD_STREAMS:
             raise UserError("--stdin needs newer masters", hint="upgrade all of them")
-        if version >= _SINCE:
+        if version >= Since.STANDARD_STREAMS:
             asked = {"tells_stderr": tells, "tells_files": tells_files}
             how = {name: True for name, is_asked in asked.items() if is_asked}
     beside: dict[str, Path | bytes] = {}

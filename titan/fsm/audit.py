@@ -55,8 +55,8 @@ from titan.fsm.state.records import AuditEntry
 from titan.limits import AUDIT_CHARS_MAX, AUDIT_KEPT_PER_KIND, LIST_PAGE_MAX
 from titan.spec.namespaces import plain, qualified
 from titan.spec.sharing import written_amounts
+from titan.spec.version_gates import Since
 
-SINCE: Final = 2  # the version of the cluster from which on every master notes alike
 DRAFTS: Final = "titan/drafts/"  # what the dashboard saves by itself while somebody draws
 _ONLY_WITH_EVENTS: Final = (SubmitRun, SubmitSaved, DeployServices, DecideGate, AdmitPerson)
 
@@ -68,7 +68,7 @@ def note(state: State, proposal: Proposal, outcome: Applied, *, index: int, now_
     """The order of `proposal` was applied; keep it if it is one for the audit."""
     command = proposal.command
     tell = _TELLERS.get(type(command))
-    if tell is None or outcome.value is False or state.version < SINCE:
+    if tell is None or outcome.value is False or state.version < Since.AUDIT:
         return
     if not outcome.events and isinstance(command, _ONLY_WITH_EVENTS):
         return

@@ -39,12 +39,10 @@ from titan.limits import (
     SUBRUN_JOBS_PER_ENTRY,
     TIMERS_PER_ENTRY_MAX,
 )
+from titan.spec.version_gates import Since
 
 _OF_RUNS: Final = (timers.JOB, timers.QUEUE, timers.GATE, timers.CHECKPOINT, timers.ROLLOUT)
 _TIMER_STEPS: Final = 4  # what firing one takes, in edges
-_TWICE_SINCE: Final = (
-    5  # the version of the cluster from which a silent session gets its time once more
-)
 Key = tuple[str, ...]
 
 
@@ -174,7 +172,7 @@ def _session_idles(turn: Turn, key: Key) -> None:
     session = turn.state.sessions[key[0]]
     idle_at_ms = session.last_ms + SESSION_IDLE_MS
     if idle_at_ms <= turn.at.now_ms:
-        if turn.state.version < _TWICE_SINCE or session.expires_ms > idle_at_ms:
+        if turn.state.version < Since.SESSION_GRACE or session.expires_ms > idle_at_ms:
             del turn.state.sessions[key[0]]
             return
         idle_at_ms = turn.at.now_ms + SESSION_IDLE_MS

@@ -55,6 +55,7 @@ from titan.fsm.triggers import handlers as triggers
 from titan.fsm.waits import handlers as waits
 from titan.fsm.workers import handlers as workers
 from titan.fsm.workers import pools
+from titan.spec.version_gates import Since
 
 HANDLER_FILES: Final = (
     artifacts,
@@ -135,7 +136,7 @@ class Machine:
         due_ms = state.next_due_ms
         if entry.epoch >= state.epoch:
             state.now_ms = max(state.now_ms, entry.now_ms, 1)  # 0 means "never" in many fields
-        budget = limits.SETTLE_STEPS_PER_ENTRY if state.version >= pending.SINCE else UNBOUNDED
+        budget = limits.SETTLE_STEPS_PER_ENTRY if state.version >= Since.ENTRY_BUDGET else UNBOUNDED
         at = Stamp(index, state.now_ms, entry.epoch, Budget(budget), wall_ms=entry.wall_ms)
         outcomes: list[Outcome] = []
         answers: list[bytes] = []

@@ -33,7 +33,6 @@ from titan.wire.messages import AuthoritiesAre, Ok, ReplaceAuthority
 
 log = logging.getLogger(__name__)
 
-SINCE: Final = RotateAuthority.since
 LOOK_S: Final = 1.0  # between two looks whether somebody still needs an old authority
 RENEWALS_PER_S: Final = 200  # of workers: each takes a master some milliseconds
 _NAMED_MAX: Final = 5
@@ -108,7 +107,9 @@ class Authorities:
 
     def _refuse_older_workers(self) -> None:
         sessions = self._leadership.need().sessions
-        older = sorted(one.worker for one in sessions if one.worker and one.reads < SINCE)
+        older = sorted(
+            one.worker for one in sessions if one.worker and one.reads < RotateAuthority.since
+        )
         if older:
             named = ", ".join(older[:_NAMED_MAX]) + (" …" if len(older) > _NAMED_MAX else "")
             raise Conflict(
@@ -141,7 +142,11 @@ class Authorities:
         sessions, authorities = self._leadership.need().sessions, self._authorities()
         spread_ms = len(sessions) * 1000 // RENEWALS_PER_S
         for session in sessions:
-            if session.is_open and session.reads >= SINCE and session.trusts != authorities:
+            if (
+                session.is_open
+                and session.reads >= RotateAuthority.since
+                and session.trusts != authorities
+            ):
                 session.trusts = authorities
                 session.tell(AuthoritiesAre(authorities=authorities, within_ms=spread_ms))
 

@@ -67,8 +67,8 @@ from titan.security.permissions import (
 )
 from titan.spec import traceparent
 from titan.spec.namespaces import MARK
-from titan.spec.namespaces import SINCE as NAMESPACES_SINCE
 from titan.spec.triggers import looks_for_files
+from titan.spec.version_gates import Since
 from titan.spec.versions import known_to
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
@@ -117,10 +117,6 @@ if TYPE_CHECKING:
     from titan.master.sign_in.service import SignIns
 
 READ_TIMEOUT_S: Final = 5.0
-AUTHORITIES_SINCE: Final = RotateAuthority.since
-TRACES_SINCE: Final = NoteSpansSent.since
-FLEET_SINCE: Final = 2  # the version of the cluster from which on every master knows the question
-UPLOADS_SINCE: Final = 2  # the version of the cluster from which on every master takes uploads
 
 _encode = msgspec.msgpack.Encoder().encode
 _CLAIMS: Final[dict[type[ClientCommand], str]] = {  # where commands say for people who asked
@@ -274,7 +270,7 @@ class Gateway:
             floor=message.floor,
             attempt=message.attempt,
             who="" if message.attempt else message.who[:WHO_CHARS_MAX] or UNDECLARED,
-            token=message.token if self._replica.state.version >= job_identity.SINCE else "",
+            token=message.token if self._replica.state.version >= Since.JOB_TOKENS else "",
             trace=self._trace_of(message, command) if message.trace else "",
             namespace="" if is_plain else self._namespace_of(message),
         )
@@ -285,7 +281,7 @@ class Gateway:
         """What the proposal says. The state machine does not look at one that says nothing and has no
         client, or comes while there are no namespaces: a qualified name must not get past it that way."""
         state = self._replica.state
-        if state.version < NAMESPACES_SINCE:
+        if state.version < Since.NAMESPACES:
             return ""  # no master has admitted another than the default one
         return message.namespace or (
             "" if message.attempt and state.namespaces else DEFAULT_NAMESPACE
@@ -296,7 +292,7 @@ class Gateway:
         if not isinstance(command, SubmitRun | SubmitSaved | TriggerSchedule):
             return ""
         found = traceparent.read(message.trace)
-        return str(found) if found and self._replica.state.version >= TRACES_SINCE else ""
+        return str(found) if found and self._replica.state.version >= NoteSpansSent.since else ""
 
     async def _write_here(self, message: Write, command: ClientCommand) -> Message:
         return write_done(await self._propose(message, command))
@@ -344,7 +340,7 @@ class Gateway:
 
     async def fleet(self, message: AskFleet, *, forwarded: bool) -> FleetStatus:
         """How the workers fare and what waits: the leader knows."""
-        if self._replica.state.version < FLEET_SINCE:
+        if self._replica.state.version < Since.FLEET_QUERY:
             raise Unavailable(
                 "not every master can be asked how the workers fare",
                 hint="finish the upgrade of the masters",
@@ -391,7 +387,7 @@ class Gateway:
         authorities = self.authorities
         if authorities is None:
             raise Conflict("this cluster is open: it has no authority", reason="not_safe")
-        if self._replica.state.version < AUTHORITIES_SINCE:
+        if self._replica.state.version < RotateAuthority.since:
             raise Unavailable(
                 "not every master can replace the authority",
                 hint="finish the upgrade of the masters",
@@ -437,7 +433,9 @@ class Gateway:
             case Follow():
                 await self.catch_up(forwarded=forwarded)
                 return await self._watches.follows.serve(message, channel)
-            case PutBlob() if message.replica or self._replica.state.version >= UPLOADS_SINCE:
+            case PutBlob() if (
+                message.replica or self._replica.state.version >= Since.RESUMABLE_UPLOADS
+            ):
                 return await self._blobs.put(message, channel)
             case PutBlob() | ReadLog() | GetSnapshot():
                 deadline_s = time.monotonic() + LEADER_WAIT_S

@@ -19,9 +19,9 @@ from titan.master.rights import of_user
 from titan.security.job_tokens import AttemptClaim, JobToken, is_signed, sign
 from titan.security.keyring import Keyring, KeyringMissing
 from titan.security.permissions import ROLES, SUBMIT, JobScope, Principal
+from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 
-SINCE: Final = 4  # the version of the cluster from which on every master knows these tokens
 _LAST_ANSWER_S: Final = 1.0  # to a job that has ended its own attempt, as by cancelling its run
 
 
@@ -35,7 +35,7 @@ class JobIdentities:
 
     def token_of(self, attempt: Attempt) -> str:
         """What the job of a live attempt shows; "" while some master would not know it."""
-        if self._state().version < SINCE:
+        if self._state().version < Since.JOB_TOKENS:
             return ""
         return sign(_claim(attempt), keyring=self._keyring)
 

@@ -18,11 +18,11 @@ from titan.errors import Conflict, ProtocolError, TitanError, Unavailable
 from titan.ids import new_key_id
 from titan.master.membership.peers import Peers
 from titan.security.keyring import SECRETS, Key, Keyring, new_secrets_key, packed, unpacked
+from titan.spec.version_gates import Since
 from titan.wire.messages import GetRingKeys, KeepRingKeys, Message, Ok, RingKeys
 
 log = logging.getLogger(__name__)
 
-SINCE: Final = 4  # the version of the cluster from which on every master knows the messages
 TIMEOUT_S: Final = 5.0  # for another master's answer: it writes to its disk
 SOON_S: Final = 1.0  # until a majority is asked again that did not answer
 LOOK_S: Final = 60.0  # between two looks: a master that was cut off may have missed a key
@@ -148,7 +148,7 @@ class KeyExchange:
         others = self._peers.addresses
         if len(answered) >= wanted and not others:  # the only master
             return
-        if self._version() < SINCE:
+        if self._version() < Since.SECRETS:
             raise Unavailable(
                 f"not every master can {what}", hint="finish the upgrade of the masters"
             )

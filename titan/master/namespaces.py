@@ -16,7 +16,8 @@ from titan.fsm.namespaces.handlers import list_namespaces
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.security.permissions import Principal, role_of
-from titan.spec.namespaces import ALL, SINCE, VARIABLE, checked_namespace
+from titan.spec.namespaces import ALL, VARIABLE, checked_namespace
+from titan.spec.version_gates import Since
 from titan.wire.messages.base import Scoped
 
 _Request = TypeVar("_Request", bound=Scoped)
@@ -26,9 +27,10 @@ def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principa
     """The caller with the rights that it has in the namespace it asks for; "" is its own. `run`: what the
     request is about. Raises `UserError`, `Unavailable`, `AccessDenied`, `NotFound`."""
     namespace = checked_namespace(asked) if asked else by.namespace
-    if namespace != DEFAULT_NAMESPACE and state.version < SINCE:
+    if namespace != DEFAULT_NAMESPACE and state.version < Since.NAMESPACES:
         raise Unavailable(
-            f"namespaces need version {SINCE} on every master; the cluster is at {state.version}",
+            f"namespaces need version {Since.NAMESPACES} on every master; "
+            f"the cluster is at {state.version}",
             hint="upgrade the masters that are older; the cluster goes on by itself then",
         )
     inside = by.within(namespace)

@@ -59,6 +59,7 @@ from titan.security.permissions import EVERYBODY, MASTER, ROLES, Principal
 from titan.security.seals import Seals
 from titan.security.tokens import JOIN, Token, matches
 from titan.spec.data_folders import CREDENTIALS
+from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.distrust import distrust
 from titan.wire.handler import Refusing
@@ -94,7 +95,6 @@ SOON_S: Final = 1.0  # until the next try to follow the cluster
 SESSION: Final = datetime.timedelta(hours=12)  # as in a browser
 FOUNDING_S: Final = 0.1  # between two looks whether the cluster can hold whom it trusts
 FIRST_TOKENS_MS: Final = 24 * 3600 * 1000  # of those that a new cluster prints
-SINCE: Final = 3  # the version of the cluster from which on its state can hold whom it trusts
 _GREETS_AS: Final = {  # role of the certificate → roles in which its holder may greet
     "master": (ROLE_PEER, ROLE_MASTER, ROLE_CLIENT, ROLE_WORKER),  # for workers that it relays
     "worker": (ROLE_WORKER, ROLE_CLIENT),
@@ -337,7 +337,7 @@ class Security:
             mine = new_authority_key(self._config.listen, now=_now())
             await self._cluster.keys().share(mine)  # the others certify themselves with it
             await self._cluster.keys().for_secrets()
-        if mine is None or self._state().version < SINCE:
+        if mine is None or self._state().version < Since.TRUST:
             return
         await self._announce(mine.id, mine.certificate)
         await self._invite(mine.id)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from titan.fsm.jobs.attempts import DEEP_PREFILL_SINCE
 from titan.ids import RunId, WorkerId
 from titan.limits import DEEP_PREFILL_ALONE_MS
 from titan.sched.durations import deep_prefill_depth, prefill_depth
@@ -17,6 +16,7 @@ from titan.sched.fleet import Fleet
 from titan.sched.priority_line import ReadyJob
 from titan.sched.queue import Lane
 from titan.sched.worker_load import FULL, WorkerLoad
+from titan.spec.version_gates import Since
 
 
 class DeepPrefill:
@@ -33,13 +33,13 @@ class DeepPrefill:
     def admit(self, worker: WorkerId, *, reads: int) -> None:
         """A worker has registered. An old one would give back what is beyond the usual depth."""
         self._able.pop(worker, None)
-        if reads >= DEEP_PREFILL_SINCE:
+        if reads >= Since.DEEP_PREFILL:
             self._able[worker] = None
 
     def advance(self, *, now_ms: int, version: int) -> None:
         """A plan begins, in a cluster of that version."""
         self._now_ms = now_ms
-        while self._able and version >= DEEP_PREFILL_SINCE:
+        while self._able and version >= Since.DEEP_PREFILL:
             self._fleet.deepen(self._able.popitem()[0])
 
     def note(self, job: ReadyJob) -> None:

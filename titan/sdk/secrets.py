@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from titan.api.secrets import SINCE, ListSecrets, RemoveSecret, SecretView
+from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
 from titan.errors import Unavailable, UserError
 from titan.sdk.transport.session import ClientCore
 from titan.spec.secrets import why_not_name, why_not_value
+from titan.spec.version_gates import Since
 from titan.wire.messages import ClusterInfo, GetCluster, PutSecret, RotateSecrets, WriteDone
 from titan.wire.refusals import refusal
 
@@ -43,7 +44,7 @@ class SecretsApi(ClientCore):
         known = await self._ask(GetCluster(), ClusterInfo)
         for master in known.masters:
             if (
-                master.role != "down" and master.version < SINCE
+                master.role != "down" and master.version < Since.SECRETS
             ):  # it would hang up, again and again
                 raise Unavailable(
                     f"the master {master.address} is too old to keep secrets",

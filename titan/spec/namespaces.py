@@ -15,7 +15,6 @@ from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
 
-SINCE: Final = 6  # the version of the cluster from which on every master knows namespaces
 VARIABLE: Final = "TITAN_NAMESPACE"
 ALL: Final = "*"  # in rights: every namespace that is not named
 PARAMETER: Final = "namespace"  # of the query string of every route and page

@@ -19,8 +19,6 @@ import msgspec
 from titan.spec import scalars
 from titan.spec.json_text import STRING, as_json, decode_json
 
-SINCE: Final = 3  # the version of the cluster from which expressions see values so
-
 _STRING_OR_NO_NUMBER: Final = re.compile(STRING + rb"|-?Infinity|NaN", re.DOTALL)
 
 

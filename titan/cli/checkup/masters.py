@@ -11,7 +11,6 @@ from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from titan.api import backups, channels
 from titan.api.backups import BackupPlanView, ListBackupPlans
 from titan.api.base import Query
 from titan.api.channels import ChannelView, ListChannels
@@ -25,6 +24,7 @@ from titan.sdk.transport.discovery import namespace_of_process
 from titan.security.credentials import Credentials
 from titan.security.login import find
 from titan.spec.data_folders import CREDENTIALS
+from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
@@ -101,9 +101,9 @@ async def _ask(
             its_own = next((each for each in info.masters if each.address == address), None)
             told: tuple[ChannelView, ...] = ()
             kept: tuple[BackupPlanView, ...] = ()
-            if its_own is not None and its_own.version >= channels.SINCE:
+            if its_own is not None and its_own.version >= Since.CHANNELS:
                 told = await _read(connection, ListChannels(), tuple[ChannelView, ...])
-            if its_own is not None and its_own.cluster_version >= backups.SINCE:
+            if its_own is not None and its_own.cluster_version >= Since.BACKUPS:
                 kept = await _read(connection, ListBackupPlans(), tuple[BackupPlanView, ...])
             workers: tuple[WorkerView, ...] = ()
             if about_workers:

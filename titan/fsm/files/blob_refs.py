@@ -21,8 +21,7 @@ from titan.fsm.state.watched import read_only
 from titan.ids import Digest
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
-
-_LEASES_SINCE: Final = 2  # the version of the cluster from which on blobs are ever deleted
+from titan.spec.version_gates import Since
 
 
 class _CallOf(msgspec.Struct, gc=False):
@@ -64,7 +63,7 @@ def release(turn: Turn, digests: Iterable[Digest]) -> None:
 
 def renew(state: State, blob: Blob) -> None:
     """Whoever hears of the blob now has a lease's time to refer to it."""
-    if state.version >= _LEASES_SINCE:
+    if state.version >= Since.BLOB_LEASES:
         blob.lease_ms = max(blob.lease_ms, state.now_ms + state.retention.lease_ms)
         if not state.blob_refs.get(blob.digest):
             look_later(state, blob)
@@ -72,7 +71,7 @@ def renew(state: State, blob: Blob) -> None:
 
 def look_later(state: State, blob: Blob) -> None:
     """Look whether an unreferenced blob may go, when its lease is over; never in this very entry."""
-    if state.version < _LEASES_SINCE or blob.due_ms:
+    if state.version < Since.BLOB_LEASES or blob.due_ms:
         return
     blob.due_ms = max(blob.lease_ms, state.now_ms + 1)
     timers.set_timer(state, timers.BLOB, blob.digest, due_ms=blob.due_ms)

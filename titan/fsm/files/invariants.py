@@ -7,6 +7,7 @@ from titan.fsm.files import blob_refs, log_packs
 from titan.fsm.kernel import timers
 from titan.fsm.state.model import State
 from titan.spec.manifest import why_not_manifest
+from titan.spec.version_gates import Since
 
 Counted = dict[tuple[str, tuple[str, ...]], int]
 
@@ -27,7 +28,7 @@ def _validate_blobs(state: State, counted: Counted) -> None:
         assert digest == blob.digest, f"blob {digest} is filed wrongly"
         due_ms = counted.get((timers.BLOB, (digest,)), 0)
         assert due_ms == blob.due_ms, f"blob {digest} is looked at {due_ms}, not {blob.due_ms}"
-        may_go = state.version >= 2 and digest not in state.blob_refs
+        may_go = state.version >= Since.BLOB_LEASES and digest not in state.blob_refs
         assert blob.due_ms or not may_go, f"blob {digest} is never deleted"
 
 

@@ -24,7 +24,6 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines.handlers import TRUTHS_SINCE
 from titan.fsm.propagation import pending
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Decision, Gate
@@ -34,11 +33,10 @@ from titan.spec.gates import behind_gates, gate_id
 from titan.spec.inputs import fill, with_truths
 from titan.spec.model import JobSpec
 from titan.spec.people import person
+from titan.spec.version_gates import Since
 
 KnownAs = Callable[[str], str]  # the name by which a person is compared
 
-_PERSON_SINCE: Final = 3  # the version of the cluster from which Ann and ann are one person
-_PROVED_SINCE: Final = 4  # the version of the cluster from which all roles of a person count
 _NAMES_SHOWN: Final = 5
 _LEADS_TO: Final = {APPROVE: JobState.COMPLETED, REJECT: JobState.FAILED}
 
@@ -121,7 +119,7 @@ def decide_gate(state: State, cmd: DecideGate, at: Stamp) -> Outcome:
     job = find_gate(run, cmd.gate)
     if job is None:
         return Rejected("unknown_gate", f"run {cmd.run} has no gate '{cmd.gate[:200]}'")
-    known_as = person if state.version >= _PERSON_SINCE else str
+    known_as = person if state.version >= Since.CASELESS_APPROVERS else str
     refusal = _why_not(cmd, known_as)
     if refusal is not None:
         return refusal
@@ -174,7 +172,7 @@ def may_decide(spec: JobSpec, *, by: str, role: str, known_as: KnownAs = person)
 def _in_their_role(state: State, spec: JobSpec, cmd: DecideGate) -> DecideGate:
     """In a safe cluster nobody has to say which of their roles it is that the gate asks for."""
     user = state.trust.users.get(cmd.by)
-    is_proved = state.version >= _PROVED_SINCE and bool(state.trust.issuer)
+    is_proved = state.version >= Since.APPROVER_ROLES and bool(state.trust.issuer)
     if not is_proved or user is None or may_decide(spec, by=cmd.by, role=cmd.role):
         return cmd
     asked = (role for role in user.groups if may_decide(spec, by=cmd.by, role=role))
@@ -205,7 +203,7 @@ def _approve(
     """The last approval that was wanted opens the gate; then every field that must be there is."""
     before = run.gates[job.id]
     said = cmd.answers
-    if turn.state.version >= TRUTHS_SINCE:
+    if turn.state.version >= Since.ON_OFF_BOOLEANS:
         said = with_truths(spec.form, said)
     given, wrong = fill(spec.form, said, complete=False)
     mine = _same(before, cmd, known_as)

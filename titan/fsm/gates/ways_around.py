@@ -17,11 +17,11 @@ from titan.fsm.kernel.outcomes import SETTLING, Rejected
 from titan.fsm.state.model import Job, State
 from titan.ids import JobId
 from titan.limits import GRAPH_SEARCH_STEPS_MAX
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.fsm.mutations.edits import Draft
 
-SINCE: Final = 4  # the version of the cluster from which on gates hold whoever may not open them
 _PASSES_ON: Final = (
     "none_failed",
     "all_done",
@@ -30,7 +30,7 @@ _PASSES_ON: Final = (
 
 def why_not_around(state: State, draft: Draft, at: Stamp, *, by: str) -> Rejected | None:
     """Why `by`, or the job that asks, may not make this change."""
-    if state.version < SINCE or not state.trust.issuer:
+    if state.version < Since.GATE_BYPASS_CHECK or not state.trust.issuer:
         return None
     if not draft.parents and at.budget.search_left <= 0:  # in the next entry it is done
         return Rejected(SETTLING, f"run {draft.run.id}: too much to look at in one entry")

@@ -43,19 +43,12 @@ from titan.limits import (
     SERVICE_LOSS_QUICK_MS,
 )
 from titan.spec.gpu_shares import MILLI, taken
+from titan.spec.version_gates import Since
 
 OUT_OF_MEMORY = "out_of_memory"
-_MEASURED_SINCE = 2  # the version of the cluster from which small logs and processor time count
 _RELEASE_CAUSES = ("retracted", "lost")
 PREEMPTED = "preempted"
-PREEMPTED_SINCE = 5  # the version of the cluster from which an attempt may be displaced
 _POINTLESS = "start_failed", "call_failed"  # causes of what would go the same way again
-_POINTLESS_SINCE = 5  # the version from which a function's result that cannot be kept is one
-# The version of the cluster from which an attempt may be released as left with its worker, and a job
-# that is COMPLETED keeps what its worker has remarked.
-LEFT_SINCE = REMARKS_SINCE = 3
-USE_KEPT_SINCE = 5  # the version of the cluster from which a job's history says what attempts used
-DEEP_PREFILL_SINCE = 6  # the version, of cluster and worker, from which a worker may hold more
 NOT_LIVE = Rejected("attempt_not_live", "the attempt has ended or was superseded")
 
 
@@ -131,7 +124,7 @@ def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None
     for tag in demand.requirement:
         if tag not in worker.capabilities:
             return Rejected("not_capable", f"worker {worker.id} does not offer {tag}")
-    depth = DEEP_PREFILL_PER_SLOT_MAX if version >= DEEP_PREFILL_SINCE else PREFILL_PER_SLOT_MAX
+    depth = DEEP_PREFILL_PER_SLOT_MAX if version >= Since.DEEP_PREFILL else PREFILL_PER_SLOT_MAX
     if worker.busy >= worker.slots * (1 + depth):
         return Rejected("worker_busy", f"worker {worker.id} holds {len(worker.live)} attempts")
     asked = demand.resources
@@ -205,7 +198,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     output = attempt.output  # what the task set goes before what it wrote into a file
     if attempt.prepaid:
         rates.settle(turn, attempt)
-    if cmd.log and state.version >= _MEASURED_SINCE:
+    if cmd.log and state.version >= Since.ATTEMPT_MEASUREMENTS:
         logs.note(turn, attempt, text=cmd.log, samples=cmd.log_times)
     _close(
         turn,
@@ -214,7 +207,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
         exit_code=cmd.exit_code,
         detail=_clip(detail),
         log_bytes=cmd.log_bytes,
-        cpu_ms=cmd.cpu_us // 1000 if state.version >= USE_KEPT_SINCE else 0,
+        cpu_ms=cmd.cpu_us // 1000 if state.version >= Since.USAGE_HISTORY else 0,
         memory_mb=cmd.memory_mb,
     )
     turn.events.append(
@@ -229,7 +222,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
             cmd.memory_mb,
         )
     )
-    if state.version >= _MEASURED_SINCE:
+    if state.version >= Since.ATTEMPT_MEASUREMENTS:
         payments.charge_cpu(turn, run, max(0, cmd.cpu_us or cmd.duration_us))
     job.exit_code = cmd.exit_code
     if job.id in run.services:
@@ -240,7 +233,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
         job.output = output or artifacts.output_of(cmd.artifacts) or cmd.output
         if cmd.artifacts is not None and (cmd.artifacts.count or cmd.artifacts.output):
             artifacts.keep_outputs(turn, run, job, manifest=cmd.artifacts)
-        remark = _clip(detail) if state.version >= REMARKS_SINCE else ""
+        remark = _clip(detail) if state.version >= Since.COMPLETION_REMARKS else ""
         jobs.end(turn, run, job, to=JobState.COMPLETED, reason=remark)
         if CACHED in job.spec:
             remember(turn, run, job)
@@ -273,7 +266,7 @@ def _fail(turn: Turn, run: Run, job: Job, *, cause: str, detail: str) -> None:
     """Retry, or end the job: FAILED when a retry is pointless or not wanted, DEAD when all are spent."""
     policy = policy_of(job)
     reason = _why_failed(job, cause=cause, detail=detail)
-    pointless = _POINTLESS if turn.state.version >= _POINTLESS_SINCE else ("start_failed",)
+    pointless = _POINTLESS if turn.state.version >= Since.UNSTORABLE_RESULTS else ("start_failed",)
     is_deterministic = cause in pointless or job.exit_code in policy.no_retry_exit_codes
     if is_deterministic or not policy.retries:
         jobs.end(turn, run, job, to=JobState.FAILED, reason=reason)
@@ -322,8 +315,8 @@ def _why_failed(job: Job, *, cause: str, detail: str) -> str:
 @handles(ReleaseAttempt)
 def release_attempt(state: State, cmd: ReleaseAttempt, at: Stamp) -> Outcome:
     """Take an attempt back from its worker; its job is ready again and spends no retry."""
-    is_left = cmd.cause == "left" and state.version >= LEFT_SINCE
-    is_displaced = cmd.cause == PREEMPTED and state.version >= PREEMPTED_SINCE
+    is_left = cmd.cause == "left" and state.version >= Since.RELEASE_ON_LEAVE
+    is_displaced = cmd.cause == PREEMPTED and state.version >= Since.PREEMPTION
     if cmd.cause not in _RELEASE_CAUSES and not is_left and not is_displaced:
         return Rejected("invalid", f"an attempt is released as {' or '.join(_RELEASE_CAUSES)}")
     attempt = state.attempts.get(cmd.attempt)

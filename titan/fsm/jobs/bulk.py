@@ -19,8 +19,7 @@ from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, is_ready
 from titan.fsm.state.records import Service
 from titan.ids import JobId
-
-REOPENED_SINCE: Final = 5  # the version of the cluster from which runs note it
+from titan.spec.version_gates import Since
 
 
 class BulkEnd:
@@ -114,7 +113,7 @@ class BulkReopen:
             artifacts.drop_outputs(self._turn, self._run.id, job.id)
         if self._turn.state.checkpoints:
             checkpoints.job_runs_again(self._turn.state, self._run, job)
-        if self._turn.state.version >= REOPENED_SINCE:
+        if self._turn.state.version >= Since.REOPENED_RUNS:
             self._run.reopened[job.id] = self._turn.at.now_ms
         if self._turn.state.steps:
             steps.job_runs_again(self._turn.state, self._run, job)

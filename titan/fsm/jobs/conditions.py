@@ -12,7 +12,7 @@ none because a job that it asks about was skipped, the job is skipped too: the b
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -31,10 +31,8 @@ from titan.spec.expressions import Expression, parse
 from titan.spec.job_texts import filled, of_spec
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
-from titan.spec.typed_values import SINCE as TYPED_SINCE
 from titan.spec.typed_values import typed_json
-
-_NOT_TAKEN_SINCE: Final = 3  # the version from which an untaken branch fails nobody who asks
+from titan.spec.version_gates import Since
 
 
 def ask(turn: Turn, key: tuple[str, ...]) -> None:
@@ -95,7 +93,7 @@ def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
 
 def _items(turn: Turn, spec: JobSpec) -> Any:
     """The list as it was declared."""
-    is_typed = turn.state.version >= TYPED_SINCE
+    is_typed = turn.state.version >= Since.TYPED_VALUES
     return (typed_json if is_typed else msgspec.json.decode)(spec.foreach_items)
 
 
@@ -131,7 +129,7 @@ class NotTaken(ExpressionError):
 
 def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
     """Raise `NotTaken` if that is why the expression has no value."""
-    for name in expression.outputs if run.rules >= _NOT_TAKEN_SINCE else ():
+    for name in expression.outputs if run.rules >= Since.UNTAKEN_BRANCHES else ():
         source = run.jobs[JobId(name)]
         if source.state is JobState.SKIPPED:
             raise NotTaken(source, field=field)

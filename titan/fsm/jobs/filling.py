@@ -29,9 +29,9 @@ from titan.spec.json_text import as_value
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import Source, split
-from titan.spec.typed_values import SINCE as TYPED_SINCE
 from titan.spec.typed_values import typed, typed_output
 from titan.spec.values import text_of
+from titan.spec.version_gates import Since
 
 
 def data_for(
@@ -49,7 +49,7 @@ def data_for(
         budget.read_bytes += size
     if size > EXPRESSION_DATA_BYTES_MAX:
         raise ExpressionError(f"asks about more than {EXPRESSION_DATA_BYTES_MAX} bytes of outputs")
-    is_typed = state.version >= TYPED_SINCE
+    is_typed = state.version >= Since.TYPED_VALUES
     read = typed_output if is_typed else as_value
     parameters = run.parameters
     if is_typed:

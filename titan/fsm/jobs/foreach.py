@@ -39,8 +39,8 @@ from titan.spec.conditions import ITEM, ITEM_INDEX, asks_each
 from titan.spec.json_text import as_json
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
-from titan.spec.typed_values import SINCE as TYPED_SINCE
 from titan.spec.typed_values import output_json, to_json
+from titan.spec.version_gates import Since
 
 _STEPS_EACH = 4  # what making an instance takes besides its edges, in edges
 _ENVELOPE_BYTES = 256  # names around an element in the declaration of its instance
@@ -243,7 +243,7 @@ def _join(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) -> No
         job.upstream_failed = is_upstream_failed(run, declared, culprit)
         to, reason = JobState.SKIPPED, why_never(declared, culprit)
     elif to is JobState.COMPLETED:
-        is_typed = turn.state.version >= TYPED_SINCE
+        is_typed = turn.state.version >= Since.TYPED_VALUES
         job.output, reason = _outputs(run, job, as_json=output_json if is_typed else as_json)
     lifecycle.end(turn, run, job, to=to, reason=reason)
     lifecycle.settle(turn, run, [job])

@@ -8,14 +8,13 @@ recursion, and no further in one entry than its budget allows (`pending.py`). No
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import checkpoints
 from titan.fsm.jobs import dead_letters, steps
-from titan.fsm.jobs.bulk import REOPENED_SINCE, tell_changed, tell_ready
+from titan.fsm.jobs.bulk import tell_changed, tell_ready
 from titan.fsm.jobs.filling import renew_demand
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import (
@@ -48,9 +47,7 @@ from titan.fsm.state.model import Attempt, Job, Run, is_ready
 from titan.fsm.state.propagation import PendingNotice
 from titan.fsm.triggers import outbox
 from titan.ids import JobId
-
-# --- the transitions ------------------------------------------------------------------------------
-_IDLE_SINCE: Final = 6  # the version of the cluster from which runs count the time before a replay
+from titan.spec.version_gates import Since
 
 
 def _move(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
@@ -397,11 +394,11 @@ def refresh_run(turn: Turn, run: Run) -> None:
         if run.concurrency:
             claims.release(turn, run.id)
     else:
-        if run.ended_ms and turn.state.version >= _IDLE_SINCE:
+        if run.ended_ms and turn.state.version >= Since.RUN_IDLE_TIME:
             run.idle_ms += turn.at.now_ms - run.ended_ms
         run.ended_ms = 0
         is_news = retention.run_is_live(turn.state, run)
-        if is_news and turn.state.version >= REOPENED_SINCE:
+        if is_news and turn.state.version >= Since.REOPENED_RUNS:
             run.reopened[JobId("")] = turn.at.now_ms
         if is_news and run.concurrency:
             claims.claim_for_run(turn, run, is_revived=True)

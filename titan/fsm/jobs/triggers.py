@@ -11,6 +11,7 @@ from collections.abc import Container
 from titan.api.states import JobState
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
+from titan.spec.version_gates import Since
 
 
 class TriggerVerdict(enum.Enum):
@@ -36,7 +37,6 @@ def has_settled(run: Run, job: Job) -> bool:
 
 
 _FAILURES = (JobState.FAILED, JobState.DEAD)
-_UPSTREAM_SINCE = 3  # the version from which a failure counts below jobs that were skipped for it
 
 
 def fires_early(trigger: str, state: JobState) -> bool:
@@ -109,7 +109,7 @@ def assess(run: Run, job: Job, *, as_pending: Container[JobId] = ()) -> Assessme
 def is_upstream_failed(run: Run, job: Job, culprit: Job) -> bool:
     """Whether a job that can never start, because of how this parent ended, has a failure above it. A
     branch that was not taken is none."""
-    if run.rules < _UPSTREAM_SINCE or job.trigger == "any_failed":
+    if run.rules < Since.UPSTREAM_FAILURES or job.trigger == "any_failed":
         return False
     if job.trigger == "any_success":
         return any(as_parent(run, run.jobs[name]) in _FAILURES for name in job.parents)

@@ -41,9 +41,9 @@ from titan.fsm.state.records import ChangedJob
 from titan.ids import JobId
 from titan.spec.job_texts import edited
 from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
 
 _FAILED: Final = (JobState.FAILED, JobState.DEAD)
-_REPAIR_SINCE: Final = 6  # the version of the cluster from which a rerun may have other fields
 
 
 class Draft:
@@ -117,7 +117,7 @@ class Draft:
         """Whether an earlier edit of the batch runs this failed job again, below the same parents."""
         is_rerun = job.state in _FAILED and self.fates.get(job.id) == "rerun"
         is_plain = to.depends_on is None and job.id not in self.run.services
-        return self.state.version >= _REPAIR_SINCE and is_rerun and is_plain
+        return self.state.version >= Since.RERUN_WITH_CHANGES and is_rerun and is_plain
 
     def _take_reroute(self, job: Job, edit: Reroute) -> Rejected | None:
         if edit.requirement is None and edit.affinity is None and not edit.restart:

@@ -14,14 +14,14 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Revision, RevisionHistory
 from titan.ids import RunId
+from titan.spec.version_gates import Since
 
-SINCE = 2  # the version of the cluster from which revisions are kept
 _encoder = msgspec.msgpack.Encoder()
 
 
 def next_number(state: State, run: Run, at: Stamp) -> int:
     """The number of the run's next revision: the log's index, or more when two share an entry."""
-    return max(at.index, run.revision + 1) if state.version >= SINCE else at.index
+    return max(at.index, run.revision + 1) if state.version >= Since.REVISIONS else at.index
 
 
 def who(state: State, at: Stamp, by: str) -> str:
@@ -33,7 +33,7 @@ def who(state: State, at: Stamp, by: str) -> str:
 def note(state: State, run: Run, revision: Revision) -> None:
     """The run's graph has changed. `revision` tells how, and its number is the run's from now on."""
     run.revision = revision.number
-    if state.version < SINCE:
+    if state.version < Since.REVISIONS:
         return
     revision = msgspec.structs.replace(revision, size=len(_encoder.encode(revision)))
     history = state.histories.pop(run.id, None) or RevisionHistory(revisions=[])

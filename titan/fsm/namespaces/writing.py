@@ -17,7 +17,8 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId
 from titan.limits import NAMESPACES_MAX
-from titan.spec.namespaces import MARK, SINCE, plain_text, qualified, why_not_namespace
+from titan.spec.namespaces import MARK, plain_text, qualified, why_not_namespace
+from titan.spec.version_gates import Since
 
 
 def namespace_for(state: State, proposal: Proposal) -> str:
@@ -52,8 +53,8 @@ def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
         return Rejected("other_namespace", why)
     if namespace == DEFAULT_NAMESPACE or namespace in state.namespaces:
         return None
-    if state.version < SINCE:
-        return Rejected("not_yet", f"namespaces need version {SINCE} on every master")
+    if state.version < Since.NAMESPACES:
+        return Rejected("not_yet", f"namespaces need version {Since.NAMESPACES} on every master")
     if problem := why_not_namespace(namespace):
         return Rejected("invalid", problem)
     if len(state.namespaces) >= NAMESPACES_MAX:

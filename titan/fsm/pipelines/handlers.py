@@ -7,7 +7,6 @@ of it, so that a client, a schedule or a job of another run can start it by name
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 import msgspec
 
@@ -38,8 +37,8 @@ from titan.spec.budgets import problem_of
 from titan.spec.inputs import as_typed, fill, why_not_input, with_truths
 from titan.spec.model import JobSpec, Scalar
 from titan.spec.namespaces import namespace_of, plain
+from titan.spec.version_gates import Since
 
-TRUTHS_SINCE: Final = 3  # the version of the cluster from which `on` and `off` are truth values
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(tuple[JobSpec, ...])
 
@@ -243,7 +242,7 @@ def prepare(
 def _meant(
     version: PipelineVersion, given: dict[str, Scalar], *, cluster: int
 ) -> dict[str, Scalar]:
-    return with_truths(version.inputs, given) if cluster >= TRUTHS_SINCE else given
+    return with_truths(version.inputs, given) if cluster >= Since.ON_OFF_BOOLEANS else given
 
 
 def why_not_given(

@@ -45,7 +45,6 @@ from titan.fsm.state.propagation import (
 from titan.ids import AttemptId, RunId
 
 _SUPERSEDED: Final = Rejected("attempt_not_live", "the attempt that asks was superseded")
-SINCE: Final = 2  # the version of the cluster from which entries have a budget
 
 
 def why_not_now(state: State, run: Run) -> Rejected | None:

@@ -21,9 +21,8 @@ from titan.fsm.state.records import Added
 from titan.fsm.state.watched import read_only
 from titan.ids import Digest, JobId
 from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
 
-SINCE: Final = 5  # the version of the cluster from which a run remembers who has added its jobs
-_PICKLES_SINCE: Final = 6  # the version from which the bytes of pickled arguments may differ
 _DIGEST_BYTES: Final = 16
 _FAILED: Final = (JobState.FAILED, JobState.DEAD)
 _encoder = msgspec.msgpack.Encoder(order="sorted")
@@ -53,7 +52,10 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             or added.attempt >= attempt.number
         ):
             left.append(spec)
-        elif all(added.declared != _digest(spec, version=one) for one in (state.version, SINCE)):
+        elif all(
+            added.declared != _digest(spec, version=one)
+            for one in (state.version, Since.ADDED_JOBS)
+        ):
             why = (
                 f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
                 " declared differently; give this one another name"
@@ -107,7 +109,7 @@ def orphans(run: Run) -> list[JobId]:
 
 def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
     """The attempt that lets its own run grow."""
-    attempt = state.attempts.get(at.attempt) if state.version >= SINCE else None
+    attempt = state.attempts.get(at.attempt) if state.version >= Since.ADDED_JOBS else None
     return attempt if attempt is not None and attempt.run == run.id else None
 
 
@@ -133,7 +135,7 @@ def _is_resumed_for(job: Job, task: Job) -> bool:
 def _digest(spec: JobSpec, *, version: int) -> bytes:
     """Of the declaration. The code of a call is that of its caller, which may have been mended. Equal
     values pickle to different bytes, so of a pickled call only the id tells the arguments."""
-    if spec.call is not None and spec.call.serializer and version >= _PICKLES_SINCE:
+    if spec.call is not None and spec.call.serializer and version >= Since.UNSTABLE_PICKLES:
         spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
     if spec.call is not None and spec.bundle:
         spec = msgspec.structs.replace(spec, bundle=Digest(""))

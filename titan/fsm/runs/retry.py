@@ -25,13 +25,9 @@ from titan.fsm.runs import subrun_links
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.propagation import Retrying
 from titan.fsm.state.records import Revision
+from titan.spec.version_gates import Since
 
 _BAD: Final = (JobState.SKIPPED, JobState.CANCELLED, JobState.FAILED, JobState.DEAD)
-_WHOLE_SINCE: Final = (
-    3  # the version of the cluster from which descendants that completed run again too
-)
-
-_HELPERS_GO_ON_SINCE: Final = 4
 
 
 @handles(RetryJob)
@@ -51,7 +47,7 @@ def retry_job(state: State, cmd: RetryJob, at: Stamp) -> Outcome:
         return refusal
     if not job.state.is_over:
         return Rejected("not_over", f"job '{cmd.job}' has not ended")
-    is_whole = state.version >= _WHOLE_SINCE and job.state is not JobState.COMPLETED
+    is_whole = state.version >= Since.RERUN_DESCENDANTS and job.state is not JobState.COMPLETED
     first = _first(run, job, is_whole=is_whole)
     found = assess(run, first)
     if found.culprit is not None:
@@ -104,7 +100,7 @@ def _work(turn: Turn, run: Run, job: Job, *, first: Job, is_whole: bool) -> Retr
 def begin(turn: Turn, run: Run, job: Job, *, waiting_for: int) -> Retrying:
     """Reopen a job that can start once so many parents have ended; the rest is left to
     `go_on_with_retry`."""
-    is_whole = turn.state.version >= _WHOLE_SINCE
+    is_whole = turn.state.version >= Since.RERUN_DESCENDANTS
     first = _first(run, job, is_whole=is_whole)
     if first is not job:
         found = assess(run, first)
@@ -281,7 +277,7 @@ class _Piece:
         """End what works on results that are made anew. A service that runs is left to people, and what
         runs because of the failure goes on: it may be what has asked for this."""
         turn, run = self._turn, self._run
-        if child.trigger == "any_failed" and turn.state.version >= _HELPERS_GO_ON_SINCE:
+        if child.trigger == "any_failed" and turn.state.version >= Since.RERUN_FAILURE_HANDLERS:
             return
         if child.id in run.services or child.state not in (JobState.RUNNING, JobState.WAITING):
             return

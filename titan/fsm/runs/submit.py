@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -51,8 +51,7 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.conditions import why_not_keys
 from titan.spec.labels import problem_of
 from titan.spec.model import Concurrency, Scalar
-
-FILLED_SINCE: Final = 5  # the version of the cluster from which labels take expressions
+from titan.spec.version_gates import Since
 
 
 @handles(SubmitRun)
@@ -130,7 +129,7 @@ def launch(
     run.created_ms = turn.at.now_ms
     run.revision = turn.at.index
     run.rules = max(run.rules, turn.state.version)
-    if run.labels and turn.state.version >= FILLED_SINCE:
+    if run.labels and turn.state.version >= Since.LABEL_EXPRESSIONS:
         run.labels = filled_labels(run)
     turn.state.runs[run.id] = run
     if run.bundle:

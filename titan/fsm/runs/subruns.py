@@ -34,8 +34,8 @@ from titan.spec.json_text import as_json
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
-from titan.spec.typed_values import SINCE as TYPED_SINCE
 from titan.spec.typed_values import output_json
+from titan.spec.version_gates import Since
 
 _NAMES_SHOWN: Final = 4
 _END: Final = {
@@ -138,7 +138,7 @@ def _runs_for(child: Run, run: Run, job: Job) -> bool:
 
 def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
     to = JobState.SKIPPED if child.skipped else _END.get(child.state, JobState.FAILED)
-    is_typed = turn.state.version >= TYPED_SINCE
+    is_typed = turn.state.version >= Since.TYPED_VALUES
     output, left_out = outputs_of(child, as_json=output_json if is_typed else as_json)
     reason = f"run {child.id} is {child.state.value}" if to is not JobState.COMPLETED else ""
     if to is JobState.COMPLETED:

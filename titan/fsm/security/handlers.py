@@ -43,11 +43,10 @@ from titan.limits import (
 )
 from titan.spec.namespaces import why_not_roles
 from titan.spec.scopes import why_not_scopes
+from titan.spec.version_gates import Since
 
 ROLES = ("master", "worker", "admin")
 USER_ROLES = ("viewer", "submitter", "operator", "admin")
-BARRED_LEAVE_SINCE = 4  # the version from which on a worker that is shut out loses its jobs at once
-SESSIONS_SINCE = 4  # the version of the cluster whose masters know sessions
 
 
 @handles(TrustRoot)
@@ -155,7 +154,7 @@ def bar(state: State, cmd: Bar, at: Stamp) -> Outcome:
 def _expire(state: State, holder: str, at: Stamp) -> Outcome:
     """What runs on a worker that is shut out is to run elsewhere at once."""
     worker = state.workers.get(WorkerId(holder.removeprefix("worker/")))
-    if worker is None or not worker.online or state.version < BARRED_LEAVE_SINCE:
+    if worker is None or not worker.online or state.version < Since.BARRED_WORKERS:
         return Applied()
     order = ExpireWorker(worker=worker.id, incarnation=worker.incarnation, cause="barred")
     return expire_worker(state, order, at)
@@ -177,7 +176,7 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
     }
     if cmd.role is not None and known is not None and known.is_provided:
         given["is_provided"] = False  # from now on an admin says what they may do
-    if cmd.password is not None and state.version >= SESSIONS_SINCE:
+    if cmd.password is not None and state.version >= Since.SESSIONS:
         given["sessions_from"] = at.index
     made = msgspec.structs.replace(known or new_user(state, at, role="viewer"), **given)
     if made.may and made.role in ("operator", "admin"):
@@ -192,7 +191,7 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
 
 def new_user(state: State, at: Stamp, *, role: str) -> User:
     """A person; sessions of an earlier one of that name stay ended."""
-    begins = at.index if state.version >= SESSIONS_SINCE else 0
+    begins = at.index if state.version >= Since.SESSIONS else 0
     return User(role=role, added_ms=at.now_ms, sessions_from=begins, added_at=begins)
 
 

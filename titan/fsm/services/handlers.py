@@ -30,11 +30,8 @@ from titan.ids import AttemptId, JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
 from titan.spec.namespaces import qualified
 from titan.spec.service import DEFAULT_HEALTH
+from titan.spec.version_gates import Since
 
-_TRIED_SINCE = 3  # the version of the cluster from which one healthy answer is not enough
-_EXCHANGED_SINCE = (
-    3  # the version of the cluster from which services of one deployment exchange ports
-)
 _HEALTHS = (STARTING, HEALTHY, UNHEALTHY)
 
 
@@ -163,7 +160,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
     turn = Turn(state, at, list(made.events))
     for name in names:
         _begin(turn, name, cmd)
-    if state.version >= _EXCHANGED_SINCE:
+    if state.version >= Since.SERVICE_PORT_SWAP:
         _exchange_ports(turn, state.runs[cmd.run], names)
     return turn.done(cmd.run)
 
@@ -281,7 +278,7 @@ def _try_out(turn: Turn, run: Run, job: Job) -> None:
     if run.services[job.id].health != HEALTHY:
         deployments.not_proven(turn, run, job)
         return
-    is_tried = state.version >= _TRIED_SINCE and known.current
+    is_tried = state.version >= Since.SERVICE_TRIAL and known.current
     min_ms = (service_policy_of(job).health or DEFAULT_HEALTH).min_healthy_ms if is_tried else 0
     if not min_ms:
         _promote(turn, known)

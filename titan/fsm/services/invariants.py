@@ -11,6 +11,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.ids import AttemptId, RunId
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 Counted = dict[tuple[str, tuple[str, ...]], int]
 
@@ -61,7 +62,7 @@ def _validate_deployment(state: State, known: Deployment, counted: Counted) -> N
     assert bool(known.candidate) == bool(known.deadline_ms), f"{known} has no deadline, or no need"
     if known.candidate:
         service = state.runs[known.candidate].services[known.name]
-        is_tried = state.version >= 3 and known.proven_ms == 0
+        is_tried = state.version >= Since.SERVICE_TRIAL and known.proven_ms == 0
         assert is_tried or service.released == bool(known.proven_ms), f"{known} should be promoted"
         due_ms = counted.get((timers.ROLLOUT, (key_of(state.runs[known.candidate], known.name),)))
         assert due_ms == (known.proven_ms or known.deadline_ms), f"{known} is never decided"

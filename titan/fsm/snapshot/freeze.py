@@ -14,20 +14,17 @@ from typing import Any, Final, Self
 import msgspec
 
 from titan import limits
-from titan.fsm.mutations import revisions
 from titan.fsm.snapshot.codec import SNAPSHOT_FORMAT, Header, JobsBlock, SavedBlock
 from titan.fsm.snapshot.codec import encode_block as _block
 from titan.fsm.snapshot.frozen_runs import FrozenRuns, Later, in_blocks
 from titan.fsm.state.model import State
 from titan.fsm.state.security import Trust
+from titan.spec.version_gates import Since
 
 _ROWS_PER_BLOCK: Final = 1024
 _BYTES_PER_BLOCK: Final = 512 * 1024
 _ROW_BYTES: Final = 128  # what a row costs besides its value
 _LATER_ROW_BYTES: Final = 8  # noting a row takes as long as encoding so many
-_NEEDS_SINCE: Final = (
-    5  # masters that are older do not look at the version, and know no such section
-)
 _SEEN_BYTES: Final = 24  # of an event that a trigger remembers
 
 
@@ -80,7 +77,7 @@ class Frozen:
 
 def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
     """Everything but the header, in the order of the file."""
-    if state.version >= _NEEDS_SINCE:
+    if state.version >= Since.SNAPSHOT_VERSION:
         yield _block("needs", state.version)
     yield from runs.parts(state)
     for section, rows in _tables(state):
@@ -107,7 +104,7 @@ def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
     for part in _parts_by_size(state.triggers, size_of=lambda one: _SEEN_BYTES * len(one.seen)):
         yield _block("triggers", part)  # from version 5 on only
     # An older master may get the snapshot while the cluster's version says that it is one of it.
-    dead = iter(state.dead if state.version >= revisions.SINCE else ())
+    dead = iter(state.dead if state.version >= Since.REVISIONS else ())
     while letters := list(islice(dead, _ROWS_PER_BLOCK)):
         yield _block("dead", letters)
     for start in range(0, len(state.timers), _ROWS_PER_BLOCK):

@@ -26,9 +26,9 @@ from titan.limits import (
     WORKER_FORGET_MS,
     WORKERS_MAX,
 )
+from titan.spec.version_gates import Since
 
 MODES: Final = ("open", "cordoned", "draining")
-BARRED_SINCE: Final = 4  # the version from which on one that was shut out cannot join
 
 
 @handles(JoinWorker)
@@ -81,7 +81,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
 def _why_not(state: State, cmd: JoinWorker) -> Rejected | None:
     if not cmd.worker or len(cmd.worker) > NAME_CHARS_MAX:
         return Rejected("invalid", f"a worker id has 1 to {NAME_CHARS_MAX} characters")
-    if state.version >= BARRED_SINCE and f"worker/{cmd.worker}" in state.trust.barred:
+    if state.version >= Since.BARRED_WORKERS and f"worker/{cmd.worker}" in state.trust.barred:
         return Rejected("barred", "this worker was shut out of the cluster")
     if not 1 <= cmd.slots <= SLOTS_PER_WORKER_MAX:
         return Rejected("invalid", f"a worker has 1 to {SLOTS_PER_WORKER_MAX} slots")

@@ -24,6 +24,7 @@ from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
 from titan.master.membership.peers import Peers
 from titan.master.state.replica import Replica
+from titan.spec.version_gates import Since
 from titan.wire.channel import Stream
 from titan.wire.messages import BlobAt, BlobOffset, BlobStored, GetBlob, Message, Ok, PutBlob
 
@@ -31,7 +32,6 @@ log = logging.getLogger(__name__)
 
 _APPLY_TIMEOUT_S = 10.0  # to catch up with the master that hands over a copy
 FETCH_AGAIN_S = 3.0  # after nobody could give a published blob
-_RESUMED_SINCE = 2  # the version of the cluster in which masters take up what was cut off
 _REFETCHES_MAX = 2  # of a blob that turns out damaged while it is being sent
 
 Publish = Callable[[BlobStored], Awaitable[Message]]
@@ -102,7 +102,7 @@ class BlobKeeper:
             digest=digest,
             size=size,
             after=self._replica.state.index,
-            may_ask=self._replica.state.version >= _RESUMED_SINCE,
+            may_ask=self._replica.state.version >= Since.RESUMABLE_UPLOADS,
         )
         try:
             async with copies:

@@ -9,9 +9,8 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.ids import Digest
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.state.replica import Replica
+from titan.spec.version_gates import Since
 from titan.wire.messages import BlobList, BlobMissing, BlobStored, Ok
-
-_RENEWED_SINCE = 2  # the version of the cluster that has leases
 
 
 class BlobLedger:
@@ -33,7 +32,7 @@ class BlobLedger:
         whoever hears that a blob is there need not send it, so it must not go before it is used."""
         state = self._replica.state
         missing = [one for one in message.digests if one not in state.blobs]
-        if state.version < _RENEWED_SINCE:
+        if state.version < Since.BLOB_LEASES:
             return BlobList(digests=tuple(missing))
         soon_ms = state.now_ms + state.retention.lease_ms // 2
         stale = [

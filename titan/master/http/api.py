@@ -38,6 +38,7 @@ from titan.master.state.replica import Replica
 from titan.master.watch.feed import Feed
 from titan.security.permissions import ADMIN, EVERYBODY, Principal
 from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 from titan.wire.messages import ClusterInfo, Message, PutSecret, RotateSecrets, Write, WriteDone
 from titan.wire.messages.base import Scoped
 from titan.wire.refusals import refusal
@@ -45,9 +46,6 @@ from titan.wire.session import ClientSession
 
 WRITE_TIMEOUT_S: Final = 10.0
 SEEN_TIMEOUT_S: Final = 2.0  # a master that lags more answers before it can show what was written
-NAMED_SINCE: Final = (
-    3  # the version of the cluster in which all masters number keyed requests alike
-)
 _UNNAMED: Final = 1  # the number that older masters give the only request of a key
 _Request = TypeVar("_Request", bound=Message)
 
@@ -208,7 +206,7 @@ class Api:
 
     async def _number(self, client: str) -> int:
         """The number of this request under its key. Raises `KeyReused` when that has stood for another."""
-        if self.state.version < NAMED_SINCE:
+        if self.state.version < Since.IDEMPOTENCY_KEYS:
             return _UNNAMED
         await self.catch_up()
         session = self.state.sessions.get(client)

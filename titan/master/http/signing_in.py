@@ -21,8 +21,7 @@ from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.identities import COOKIE, DEVICE, DEVICE_S, SESSION, SESSION_MS, SignIn
 from titan.security.permissions import OPERATE, Principal
 from titan.security.tokens import ACCESS, Token
-
-SESSIONS_SINCE: Final = 4  # the version of the cluster whose masters all know sessions
+from titan.spec.version_gates import Since
 
 
 class Pass(msgspec.Struct, frozen=True):
@@ -38,7 +37,7 @@ async def sign_in(api: Api, call: Call) -> web.Response:
     identities = api.identities
     address = call.request.remote or ""
     device = ""
-    if api.state.version < SESSIONS_SINCE:
+    if api.state.version < Since.SESSIONS:
         text = given.token.strip() or await _begin_by_token(api, given, address=address)
     elif given.token:
         owner = identities.known(given.token).owner

@@ -21,7 +21,7 @@ from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.waits import ResumeJob, ReturnSlot
 from titan.api.workers import ExpireWorker
 from titan.errors import NotLeader, TitanError
-from titan.fsm.jobs.attempts import PREEMPTED, PREEMPTED_SINCE
+from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.events import (
     AnyEvent,
     AttemptAssigned,
@@ -47,6 +47,7 @@ from titan.sched.explain_types import Why
 from titan.sched.liveness import Leases, online_workers
 from titan.sched.lookahead import foresee
 from titan.sched.planner import Planner
+from titan.spec.version_gates import Since
 from titan.wire.messages import Retract
 
 log = logging.getLogger(__name__)
@@ -290,7 +291,7 @@ class Leadership:
         for attempt in self.planner.preemptions(now_ms=self._now_ms()):
             worker = self.state.attempts[attempt].worker
             session = self.sessions.get(worker)
-            if session is not None and session.reads >= PREEMPTED_SINCE:
+            if session is not None and session.reads >= Since.PREEMPTION:
                 order = Retract(attempt=attempt, epoch=self.epoch, is_displaced=True)
                 self.sessions.tell(worker, order)
                 continue

@@ -28,12 +28,12 @@ from titan.limits import (
 )
 from titan.master.leader.deferred import DeferredProposals
 from titan.master.state.replica import AppliedEntry
+from titan.spec.version_gates import Since
 from titan.wire.messages import WriteDone
 from titan.wire.promise import Promise
 
 PIPELINE_BYTES: Final = 64 * 1024  # so much waiting is worth a second entry in flight
 IN_FLIGHT_MAX: Final = 8
-_CORRECTED_SINCE: Final = 3  # the version of the cluster that knows `Entry.wall_ms`
 _ENTRY_OVERHEAD_BYTES: Final = 64
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -187,7 +187,7 @@ class Proposer:
     def _send(self, batch: list[_Waiting], *, epoch: int) -> None:
         proposals = [msgspec.Raw(one.proposal) for one in batch]
         parts = (ENTRY_FORMAT, epoch, self._now_ms(), proposals)
-        corrected_ms = self._corrected_ms() if self._version() >= _CORRECTED_SINCE else 0
+        corrected_ms = self._corrected_ms() if self._version() >= Since.WALL_CLOCK else 0
         entry = _encode((*parts, corrected_ms) if corrected_ms else parts)
         try:
             applied = self._raft.propose(entry)

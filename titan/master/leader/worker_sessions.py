@@ -16,12 +16,11 @@ import msgspec
 from titan.api.base import Command
 from titan.api.commands import VERSION
 from titan.api.jobs import FinishAttempt, ReleaseAttempt
-from titan.api.secrets import SINCE as SECRETS_SINCE
 from titan.api.services import SetServiceHealth
 from titan.api.waits import LendSlot
 from titan.api.workers import DescribeWorker, ExpireWorker, JoinWorker, SetWorkerMode
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
-from titan.fsm.jobs.attempts import LEFT_SINCE, PREEMPTED
+from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.state.model import Attempt, Run, State
@@ -33,6 +32,7 @@ from titan.sched.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
 from titan.spec.gpu_shares import MILLI
 from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
 from titan.spec.versions import known_to
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
@@ -68,8 +68,6 @@ TokenOf = Callable[[Attempt], str]  # what the job of an attempt shows, in a saf
 TraceOf = Callable[[Attempt], str]  # its `traceparent`, "" for none
 HEARTBEAT_MS: Final = 1000
 NEVER_STARTED: Final = 126  # the exit code of what could not be run
-MASTERS_SINCE: Final = 4  # what a worker reads that knows the message
-PARTS_SINCE: Final = 5  # the version of the cluster from which parts of GPUs count
 REPEAT_S: Final = 0.25  # until a result that the log did not take is proposed again
 
 
@@ -181,7 +179,7 @@ class WorkerSessions:
         """A worker that knows only those of long ago would be lost with them."""
         self._masters = masters
         for session in self:
-            if session.is_open and session.reads >= MASTERS_SINCE:
+            if session.is_open and session.reads >= Since.MASTER_LIST:
                 session.tell(MastersAre(masters=masters))
 
     def __len__(self) -> int:
@@ -238,7 +236,7 @@ class WorkerSessions:
 
     def _offered(self, message: Register) -> dict[str, int]:
         """Parts of cards count once every master counts them alike."""
-        if self._state.version >= PARTS_SINCE:
+        if self._state.version >= Since.FRACTIONAL_GPUS:
             return message.resources
         return {name: much for name, much in message.resources.items() if name != MILLI}
 
@@ -288,7 +286,7 @@ class WorkerSessions:
     async def _tell_with_secrets(self, session: WorkerSession, attempt: Attempt, run: Run) -> None:
         """The values are in the order alone. When they cannot be had, the job fails before its start."""
         try:
-            if session.reads < SECRETS_SINCE:
+            if session.reads < Since.SECRETS:
                 raise Unavailable(f"worker {session.worker} is too old to be given secrets")
             assert self._secrets is not None
             values = await self._secrets.of_job(run, run.jobs[attempt.job])
@@ -351,7 +349,11 @@ class WorkerSessions:
             self._leadership.let_rest(session.worker, message.rest_ms, why=message.trouble)
         self._leadership.fleet.heard(session.worker, message)
         worker = self._state.workers.get(session.worker)
-        if session.offers is not None and worker is not None and self._state.version >= PARTS_SINCE:
+        if (
+            session.offers is not None
+            and worker is not None
+            and self._state.version >= Since.FRACTIONAL_GPUS
+        ):
             if worker.resources != session.offers.resources:
                 self._insist(session, self._join(session.offers))
             session.offers = None
@@ -378,7 +380,7 @@ class WorkerSessions:
 
     def on_released(self, session: WorkerSession, message: AttemptReleased) -> None:
         """The worker gave an attempt back: before it started, or since both were told to end."""
-        has_left = message.was_running and self._state.version >= LEFT_SINCE
+        has_left = message.was_running and self._state.version >= Since.RELEASE_ON_LEAVE
         cause = "left" if has_left else "retracted"
         if has_left and self._leadership.has_displaced(message.attempt):
             cause = PREEMPTED

@@ -1,0 +1,67 @@
+"""Version gates: the cluster version that introduced each change in behaviour.
+
+Write `state.version >= Since.NAME`, never a number or a local constant. Released rows never change,
+because old logs replay through them. New commands and fields declare their version themselves
+(`titan/spec/versions.py`).
+"""
+
+from typing import Final
+
+
+class Since:
+    """The first cluster version with each behaviour."""
+
+    AUDIT: Final = 2  # commands are recorded in the audit log
+    BLOB_LEASES: Final = 2  # unreferenced blobs expire
+    RESUMABLE_UPLOADS: Final = 2  # followers also accept uploads
+    ATTEMPT_MEASUREMENTS: Final = 2  # small logs and CPU time are recorded
+    REVISIONS: Final = 2  # graph revisions are stored
+    ENTRY_BUDGET: Final = 2  # an entry propagates a bounded number of steps
+    FLEET_QUERY: Final = 2
+
+    CASELESS_APPROVERS: Final = 3  # Ann and ann are the same approver
+    ON_OFF_BOOLEANS: Final = 3  # inputs accept `on` and `off`
+    RELEASE_ON_LEAVE: Final = 3  # an attempt can be released because its worker left
+    COMPLETION_REMARKS: Final = 3  # a completed job keeps its worker's remark
+    TYPED_VALUES: Final = 3  # expressions see typed values
+    UNTAKEN_BRANCHES: Final = 3  # reading an untaken branch does not fail a job
+    UPSTREAM_FAILURES: Final = 3  # a failure propagates through skipped jobs
+    RERUN_DESCENDANTS: Final = 3  # a rerun includes completed descendants
+    SERVICE_TRIAL: Final = 3  # one passed health check does not finish a rollout
+    SERVICE_PORT_SWAP: Final = 3  # services of one deployment can swap ports
+    IDEMPOTENCY_KEYS: Final = 3  # all masters number keyed HTTP requests alike
+    WALL_CLOCK: Final = 3  # `Entry.wall_ms`
+    TRUST: Final = 3  # the state holds users and certificates
+
+    CHANNELS: Final = 4
+    SECRETS: Final = 4
+    SESSIONS: Final = 4
+    JOB_TOKENS: Final = 4
+    APPROVER_ROLES: Final = 4  # all roles of an approver count
+    GATE_BYPASS_CHECK: Final = 4  # only an approver can remove a dependency on a gate
+    RERUN_FAILURE_HANDLERS: Final = 4  # running `any_failed` jobs survive a rerun
+    BARRED_WORKERS: Final = 4  # a barred worker loses its jobs and cannot join
+    MASTER_LIST: Final = 4  # workers receive the list of masters
+
+    BACKUPS: Final = 5
+    PAUSES: Final = 5
+    TRIGGERS: Final = 5
+    PREEMPTION: Final = 5
+    STANDARD_STREAMS: Final = 5  # jobs read stdin and separate stdout from stderr
+    SESSION_GRACE: Final = 5  # an idle client session gets a second timeout
+    UNSTORABLE_RESULTS: Final = 5  # a result that cannot be stored is not retried
+    USAGE_HISTORY: Final = 5  # a job's history has each attempt's resource usage
+    REOPENED_RUNS: Final = 5  # a run records that it was reopened
+    ADDED_JOBS: Final = 5  # a run records which task added each job
+    LABEL_EXPRESSIONS: Final = 5
+    SNAPSHOT_VERSION: Final = 5  # a snapshot names the version that it needs
+    FRACTIONAL_GPUS: Final = 5
+
+    NAMESPACES: Final = 6
+    TEAMS: Final = 6
+    DEEP_PREFILL: Final = 6  # a worker can queue more attempts per slot
+    RUN_IDLE_TIME: Final = 6  # a run records the time before a rerun
+    RERUN_WITH_CHANGES: Final = 6  # a rerun can change a job's fields
+    UNSTABLE_PICKLES: Final = 6  # pickled arguments may differ when a job is added again
+
+    PORTABLE_APPLY: Final = 7  # the digest covers no message text
