@@ -24,7 +24,7 @@ from titan.api.runs import AddJobs, RetryJob, SubmitRun
 from titan.api.workers import ExpireWorker
 from titan.fsm.files import log_packs
 from titan.fsm.files.log_packs import packs_with
-from titan.fsm.kernel.events import BlobForgotten, LogTailGrew
+from titan.fsm.kernel.events import BlobForgotten
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
 from titan.fsm.views import read
@@ -272,17 +272,11 @@ def test_the_tail_is_bounded_and_asks_to_be_packed(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_packs, "LOG_TAIL_BYTES_MAX", TAIL_BYTES)
-    monkeypatch.setattr(log_packs, "LOG_TAIL_PACK_BYTES", TAIL_BYTES // 8)
     text = b"x" * LOG_INLINE_BYTES_MAX
     entries = TAIL_BYTES // len(text) + 10
-    asked = 0
     for _ in range(entries):
         run_printing(machine, text)
-        is_enough = machine.state.log_tail_bytes >= TAIL_BYTES // 8
-        assert is_enough == any(isinstance(event, LogTailGrew) for event in machine.events)
-        asked += is_enough
     assert machine.state.log_tail_bytes <= TAIL_BYTES
-    assert 0 < asked < entries
     run_printing(machine, text + b"x")
     assert b"x" * (len(text) + 1) not in [log.text for log in machine.state.log_tail.values()]
 

@@ -26,7 +26,7 @@ from titan.api.triggers import (
 from titan.fsm.views import read
 from titan.ids import RunId
 from titan.limits import TRIGGER_EVENTS_KEPT, TRIGGER_HOPS_MAX, TRIGGER_REMEMBERED_MAX
-from titan.master.leader.happenings import command_for
+from titan.master.leader.event_triggers import command_for
 from titan.spec.model import Input, TriggerSpec
 
 PUSH = TriggerSpec(

@@ -14,7 +14,7 @@ from titan.api.security import SetUser, TrustRoot
 from titan.api.workers import ExpireWorker
 from titan.errors import Conflict
 from titan.ids import WorkerId
-from titan.master.authorities import Authorities
+from titan.master.authorities import Authorities, CaRotation
 from titan.master.leader.proposer import Settled
 from titan.master.security import new_authority_key
 from titan.security.keyring import AUTHORITY, Keyring
@@ -44,8 +44,6 @@ class Leader:
             state=lambda: self.machine.state,
             leadership=SimpleNamespace(need=lambda: self),
             proposer=self,
-            members=lambda: frozenset(self.members),
-            authorities=lambda: (self.machine.state.trust.issuer,),
         )
 
     async def share(self, key):
@@ -70,7 +68,8 @@ class Leader:
         self.machine.do(RecordCertificate(holder=holder, authority=authority, until_ms=until_ms))
 
     async def is_gone(self):
-        await self.authorities._drop_old()
+        self.state = self.machine.state
+        await CaRotation(self, self.keyring, None, lambda: self.members, tuple)._drop_old()
         return self.old.id not in self.machine.state.trust.roots
 
 

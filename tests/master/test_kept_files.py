@@ -7,6 +7,7 @@ import hashlib
 import io
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 from tests.cluster.cluster import wait_until
@@ -142,21 +143,11 @@ async def test_small_logs_read_alike_before_and_after_they_are_packed(
         assert await read(alone, RunId("r-3"), attempts["r-3"], since_ms=later) == b""
         if when == "in the state":
             monkeypatch.setattr(kept_logs, "LOG_TAIL_PACK_BYTES", 1)
-            packer = LogPacker(alone.replica, cast(Any, alone), alone.keeper)
-            packing = asyncio.create_task(packer.run())
-            await asyncio.sleep(0)
-            packer._grew.set()
-            await wait_until(_state_of(alone), lambda tail: tail == 0, timeout_s=10)
-            packing.cancel()
+            term = SimpleNamespace(state=alone.replica.state, propose=alone.propose)
+            await LogPacker(cast(Any, term), alone.keeper).tick()
+            assert not term.state.log_tail
     assert len(alone.replica.state.log_packs) == 1
     assert await read(alone, RUN, AttemptId(99)) is None
-
-
-def _state_of(alone: Alone) -> Any:
-    async def look() -> int:
-        return len(alone.replica.state.log_tail)
-
-    return look
 
 
 async def test_a_large_log_is_read_from_a_workers_pack_by_time_and_text(tmp_path: Path) -> None:

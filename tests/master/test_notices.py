@@ -24,13 +24,13 @@ from tests.fsm.driver import MachineDriver
 from titan.api.backups import NoteBackup, PlanBackups
 from titan.api.channels import NoteTrouble, NoticeView, SetChannel
 from titan.ids import JobId, RunId
-from titan.master.notices.carrier import NotTaken
-from titan.master.notices.lookout import Lookout
+from titan.master.notices.alert_monitor import AlertMonitor
 from titan.master.notices.mail import Mailer
 from titan.master.notices.message import Message, compose, gathered
 from titan.master.notices.others import Others
-from titan.master.notices.outbox import Outbox
+from titan.master.notices.outbox import Notifier
 from titan.master.notices.web import WebHook, request_of
+from titan.master.outbound import DeliveryError
 from titan.security import certificates
 from titan.spec.notify import KINDS
 from titan.wire.messages import MasterInfo, OwnTrouble
@@ -56,8 +56,8 @@ def answering(status: int, text: str = "", **headers: str) -> Any:
     return answer
 
 
-async def refused(carrier: Any, address: str) -> NotTaken:
-    with pytest.raises(NotTaken) as raised:
+async def refused(carrier: Any, address: str) -> DeliveryError:
+    with pytest.raises(DeliveryError) as raised:
         await carrier.send(address, MESSAGE, fill=str)
     return raised.value
 
@@ -146,13 +146,12 @@ class Told:
     """A leader whose machine takes what it proposes, and a channel that gets all it sends."""
 
     def __init__(self, machine: MachineDriver) -> None:
-        self.machine, self.current, self.is_on = machine, self, True
+        self.machine = machine
         self.got: list[Message] = []
         self.outbox = self.elected()
 
-    def elected(self) -> Outbox:
-        return Outbox(
-            self,  # type: ignore[arg-type]
+    def elected(self) -> Notifier:
+        return Notifier(
             self,  # type: ignore[arg-type]
             self,  # type: ignore[arg-type]
             now_ms=lambda: self.machine.now_ms,
@@ -174,8 +173,8 @@ class Told:
         """The titles that arrive now."""
         self.machine.now_ms += after_ms
         self.got.clear()
-        await self.outbox._look()
-        await asyncio.gather(*self.outbox._sending.values())
+        await self.outbox.tick()
+        await asyncio.gather(*self.outbox.tasks.values())
         return [one.title for one in self.got]
 
 
@@ -213,16 +212,18 @@ async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it()
     async def asked() -> list[MasterInfo]:
         return infos
 
-    led: Any = SimpleNamespace(fleet=SimpleNamespace(workers={}), propose=propose)
+    led: Any = SimpleNamespace(
+        fleet=SimpleNamespace(workers={}), propose=propose, state=machine.state
+    )
     around: Any = SimpleNamespace(infos=asked)
-    lookout = Lookout(around, machine, around, around, address="m1", own=lambda: (full,))  # type: ignore[arg-type]
-    await lookout._look_at_machines(led)
-    lookout._own = tuple
+    monitor = AlertMonitor(led, around, around, address="m1", own=lambda: (full,))  # type: ignore[arg-type]
+    await monitor._look_at_machines()
+    monitor.own = tuple
     infos[0] = MasterInfo(id="", address="m2")
-    await lookout._look_at_machines(led)
+    await monitor._look_at_machines()
     assert list(machine.state.troubles) == ["disk-full m1:/data"]
     infos[0] = MasterInfo(id="", address="m2", role="follower")
-    await lookout._look_at_machines(led)
+    await monitor._look_at_machines()
     assert [one.is_over for one in machine.state.notices.values()] == [False, True]
 
 
@@ -235,12 +236,12 @@ async def test_backups_that_fail_are_told_until_one_is_made() -> None:
     async def propose(command: Any) -> None:
         machine.do(command)
 
-    led: Any = SimpleNamespace(propose=propose, planner=None)
+    led: Any = SimpleNamespace(propose=propose, state=machine.state, planner=None)
     around: Any = SimpleNamespace()
-    lookout = Lookout(around, machine, around, around, address="m1", own=tuple)  # type: ignore[arg-type]
+    monitor = AlertMonitor(led, around, around, address="m1", own=tuple)  # type: ignore[arg-type]
     for problem in ("no such folder", "no such folder", ""):
         machine.do(msgspec.structs.replace(note, problem=problem))
-        await lookout._look(led)
+        await monitor.tick()
     told = [(one.is_over, one.subject.what) for one in machine.state.notices.values()]
     assert told == [(False, "/b: no such folder"), (True, "/b")]
 
@@ -324,7 +325,7 @@ async def test_a_password_travels_by_tls_from_a_server_that_is_trusted(
         def fill(text: str) -> str:
             return text.replace("${{ secrets.SMTP }}", "s3&cret")
 
-        with pytest.raises(NotTaken, match="cannot be used"):
+        with pytest.raises(DeliveryError, match="cannot be used"):
             await Mailer().send(address, MESSAGE, fill=fill)
         assert not given
         monkeypatch.setenv("SSL_CERT_FILE", str(trusted))

@@ -18,9 +18,10 @@ import pytest
 from aiohttp import web
 
 from titan.limits import LAUNCHED_KEPT_MAX
+from titan.master.outbound import retry_after_s
 from titan.master.providers.base import ProviderFailed, WorkerOrder
 from titan.master.providers.local import Folder, LocalProvider, end_launched, launched_home
-from titan.master.providers.webhook import WebhookProvider, retry_after_s
+from titan.master.providers.webhook import WebhookProvider
 
 SECRET = "a secret that nobody may see"
 
@@ -129,7 +130,7 @@ async def test_a_failure_that_may_pass_is_tried_again(receiver: Receiver) -> Non
 
 async def test_nothing_is_asked_again_before_the_time_that_was_named(receiver: Receiver) -> None:
     receiver.answers, receiver.headers = [503], {"Retry-After": "60"}
-    with pytest.raises(ProviderFailed, match="status 503"):
+    with pytest.raises(ProviderFailed, match="503 Service Unavailable"):
         await webhook(deadline_s=1).launch(order(receiver.url))
     assert receiver.calls == 1
     assert retry_after_s("Thu, 01 Jan 1970 00:02:00 GMT", now_s=30) == 90
@@ -153,9 +154,9 @@ async def test_a_webhook_elsewhere_is_called_through_the_proxy_of_the_environmen
 
 async def test_a_refusal_is_final(receiver: Receiver) -> None:
     receiver.answers = [422]
-    with pytest.raises(ProviderFailed, match="status 422"):
+    with pytest.raises(ProviderFailed, match="refused launch: 422"):
         await webhook().launch(order(receiver.url))
-    with pytest.raises(ProviderFailed, match="status 401"):
+    with pytest.raises(ProviderFailed, match="refused launch: 401"):
         await webhook().launch(order(receiver.url, secret="wrong"))
     assert (receiver.calls, receiver.forged, receiver.effects) == (2, 1, {})
 

@@ -11,7 +11,7 @@ from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun
 from titan.api.schedules import BackfillSchedule, FireSchedule, PauseSchedule, SetSchedule
 from titan.limits import BACKFILLS_RUNNING_MAX
-from titan.master.leader.due_schedules import DueSchedules, choose
+from titan.master.leader.due_schedules import CronScheduler, choose
 from titan.spec.model import ScheduleSpec
 
 MINUTE = 60_000
@@ -22,23 +22,19 @@ class Leader:
 
     def __init__(self, machine: MachineDriver) -> None:
         self.machine = machine
-        self.current = self
         self.proposed: list[FireSchedule] = []
         self.timetable = self.elected()
 
-    def elected(self) -> DueSchedules:
+    def elected(self) -> CronScheduler:
         """A leader that has nothing but the state."""
-        self.timetable = DueSchedules(  # type: ignore[arg-type]
-            self, self, now_ms=lambda: self.machine.wall_ms or self.machine.now_ms
+        self.timetable = CronScheduler(  # type: ignore[arg-type]
+            self, now_ms=lambda: self.machine.wall_ms or self.machine.now_ms
         )
         return self.timetable
 
     @property
     def state(self) -> Any:
         return self.machine.state
-
-    def need(self) -> Leader:
-        return self
 
     async def propose(self, command: FireSchedule) -> None:
         self.proposed.append(command)
@@ -47,7 +43,7 @@ class Leader:
     async def pass_time(self, ms: int, *, looks: int = 1) -> None:
         for _ in range(looks):
             self.machine.now_ms += ms // looks
-            await self.timetable.fire_what_is_due()
+            await self.timetable.tick()
 
     def fired(self) -> list[tuple[int, str]]:
         """Minutes after the start, and what became of them."""
@@ -127,7 +123,7 @@ async def test_what_a_clock_a_year_ahead_has_fired_does_not_silence_a_schedule_f
     today = leader.machine.now_ms
     await leader.pass_time(365 * 24 * 60 * MINUTE, looks=1)
     while not leader.state.schedules["s"].firings:
-        await leader.timetable.fire_what_is_due()
+        await leader.timetable.tick()
     leader.proposed.clear()
     leader.machine.wall_ms = today
     await pass_both(leader, 5 * MINUTE, looks=5)  # the first look notices
@@ -140,7 +136,7 @@ async def test_a_year_of_missed_minutes_is_counted_in_small_steps(leader: Leader
     declare(leader, catchup="last")
     leader.machine.now_ms += 7 * 24 * 60 * MINUTE
     for _ in range(40):
-        await leader.timetable.fire_what_is_due()
+        await leader.timetable.tick()
     firings = leader.state.schedules["s"].firings
     assert [one.outcome for one in firings] == ["started"]
     assert firings[0].missed == 7 * 24 * 60 - 1
@@ -153,13 +149,13 @@ async def test_a_backfill_runs_a_few_at_a_time_and_each_once(leader: Leader) -> 
     leader.machine.do(PauseSchedule(name="s", is_paused=True))
     leader.machine.do(BackfillSchedule(name="s", from_ms=now - 10 * MINUTE, until_ms=now))
     for _ in range(8):
-        await leader.timetable.fire_what_is_due()
+        await leader.timetable.tick()
     assert len(leader.state.runs) == BACKFILLS_RUNNING_MAX
     for _ in range(20):
         for run in list(leader.state.runs):
             leader.machine.do(CancelRun(run=run))
         leader.elected()
-        await leader.timetable.fire_what_is_due()
+        await leader.timetable.tick()
     assert len(leader.state.runs) == 10
     assert leader.state.schedules["s"].backfill is None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -274,19 +273,18 @@ async def test_the_next_leader_sends_what_was_not_noted_and_a_receiver_that_is_a
     monkeypatch.setattr(exporter, "PERIOD_S", 0.01)
     monkeypatch.setattr(exporter, "PAUSE_LAST_S", 0.05)
     replica = FakeReplica()
-    leadership: Any = SimpleNamespace(current=None)
     async with receiving_traces() as receiver:
         traces = Traces(replica, now_ms=lambda: replica.machine.now_ms)  # type: ignore[arg-type]
         assert traces.set_up({ENDPOINT: receiver.url, "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip"})
-        sending = asyncio.create_task(traces.run(leadership))
         replica.run()
         index = replica.state.index
         replica.listener(index, (SpansSent(index),))  # the leader of then has sent that
         replica.run()
         receiver.status = 503
-        leadership.current = leader = Leader(replica)
+        leader: Any = Leader(replica)
+        sending = asyncio.create_task(exporter.TraceExporter(leader, traces).run())
         await until(lambda: len(receiver.headers) > 2)
-        assert traces.problem == "127.0.0.1 says 503 Service Unavailable"
+        assert traces.problem == "503 Service Unavailable"
         receiver.status = 200
         await until(lambda: leader.notes)
         assert [one.name for one in receiver.spans] == ["attempt 1", "a", "RUN test"]
@@ -296,7 +294,7 @@ async def test_the_next_leader_sends_what_was_not_noted_and_a_receiver_that_is_a
         receiver.status = 401
         replica.run()
         await until(lambda: traces.dropped == 3)
-        assert traces.problem == "127.0.0.1 says 401 Unauthorized"
+        assert traces.problem == "401 Unauthorized"
         receiver.status, receiver.refuses = 200, 1
         replica.run()
         await until(lambda: traces.dropped == 4)
@@ -309,7 +307,7 @@ def test_the_queue_has_a_bound_and_drops_the_oldest(monkeypatch: pytest.MonkeyPa
     replica = FakeReplica()
     traces = Traces(replica, now_ms=lambda: replica.machine.now_ms)  # type: ignore[arg-type]
     assert traces.set_up({ENDPOINT: "http://127.0.0.1:9"})
-    traces._leads = True
+    traces._term = Leader(replica)
     for _ in range(3):
         replica.run()
     assert traces.dropped == 5

@@ -17,14 +17,11 @@ class Cluster:
     voters = ("a:1", "b:1", "c:1")
 
     def __init__(self, **versions: int) -> None:
-        self.versions = versions
+        self.versions, self.state = versions, Replica().state
         self.proposed: list[object] = []
 
     @property
     def status(self) -> Cluster:
-        return self
-
-    def need(self) -> Cluster:
         return self
 
     async def propose(self, command: object) -> None:
@@ -38,8 +35,8 @@ class Cluster:
 
 
 async def looked(cluster: Any, *, reads: int = 3) -> list[object]:
-    upgrade = VersionUpgrade(cluster, Replica(), cluster, cluster, reads=lambda: reads)
-    await upgrade.raise_if_all_can()
+    upgrade = VersionUpgrade(cluster, cluster, cluster, reads=lambda: reads)
+    await upgrade.tick()
     found: list[object] = cluster.proposed
     return found
 

@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Final
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.model import State
-from titan.master.notices.carrier import Fill, NotTaken
+from titan.master.notices.carrier import Fill
 from titan.master.notices.message import Message
+from titan.master.outbound import DeliveryError
 from titan.sdk.async_client import AsyncClient
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ class Messages:
         await asyncio.sleep(self._rng.random() * 0.1)
         if self._refused[message.id] < _REFUSALS_MAX and self._rng.random() < 0.2:
             self._refused[message.id] += 1
-            raise NotTaken("busy")
+            raise DeliveryError("busy")
         self._got[message.id] += 1
         self._texts.setdefault(message.id, {})[message.text] = None
         self._world.happened("message told again" if self._got[message.id] > 1 else "message told")

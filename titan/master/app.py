@@ -40,14 +40,16 @@ from titan.master.http.identities import Identities
 from titan.master.http.server import Http
 from titan.master.http.trusted_proxies import TrustedProxies
 from titan.master.key_exchange import KeyExchange
-from titan.master.leader.arrivals import Arrivals
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.clock_check import ClockCheck
-from titan.master.leader.due_backups import DueBackups
-from titan.master.leader.due_schedules import DueSchedules
+from titan.master.leader.due_backups import BackupScheduler
+from titan.master.leader.due_schedules import CronScheduler
 from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.happenings import Happenings
+from titan.master.leader.event_triggers import EventTriggers
+from titan.master.leader.file_triggers import FileTriggers
+from titan.master.leader.leadership import Leadership
 from titan.master.leader.proposer import Proposer
+from titan.master.leader.services import LeaderService
 from titan.master.leader.version_upgrade import VersionUpgrade
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.leader_forwarding import LeaderForwarding
@@ -60,8 +62,8 @@ from titan.master.membership.peers import Peers, hello_of_master
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
 from titan.master.metrics.throughput import Pulse
-from titan.master.notices.lookout import Lookout
-from titan.master.notices.outbox import Outbox, carriers
+from titan.master.notices.alert_monitor import AlertMonitor
+from titan.master.notices.outbox import Notifier, carriers
 from titan.master.providers.local import LocalProvider, end_launched, launched_home
 from titan.master.providers.strays import Strays
 from titan.master.providers.webhook import WebhookProvider
@@ -69,7 +71,7 @@ from titan.master.public_url import PublicUrl
 from titan.master.runtime import Runtime
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
-from titan.master.traces.exporter import Traces
+from titan.master.traces.exporter import TraceExporter, Traces
 from titan.master.watch.runs import RunWatches
 from titan.master.worker_relay import WorkerRelay
 from titan.security.keyring import Keyring
@@ -170,10 +172,10 @@ class Master:
             token_of=None if self._security is None else self._security.jobs.token_of,
             trace_of=self._traces.header_of,
             secrets=self._secrets,
+            services=self._leader_services,
         )
         self._routes = LeaderForwarding(raft=self._raft, proposer=self._proposer, peers=self._peers)
         self._ledger = BlobLedger(self._replica, self._leadership)
-        self._timetable = DueSchedules(self._replica, self._leadership, now_ms=clock.time_of_day_ms)
         self._blobs = BlobKeeper(
             BlobStore(config.data_dir / "blobs"),
             self._replica,
@@ -189,32 +191,45 @@ class Master:
             leads=lambda: self._proposer.leads,
             pulse=self._pulse,
         )
-        self._notices = Outbox(
-            self._replica,
-            self._leadership,
-            self._secrets,
-            now_ms=clock.now_ms,
-            pages=pages,
-            carriers=around.carriers or carriers(),
-        )
-        self._backups = DueBackups(
-            self._raft,
-            self._replica,
-            self._leadership,
-            self._secrets,
-            self._blobs,
-            now_ms=clock.now_ms,
-            folder=config.data_dir,
-        )
-        self._packer = LogPacker(self._replica, self._leadership, self._blobs)
-        self._gateway = self._make_gateway()
-        self._gateway.keys, self._gateway.secrets = self._keys, self._secrets
+        self._carriers = around.carriers or carriers()
         if self._security is not None:
-            self._gateway.enroll = self._security.enrolled
-            self._gateway.authorities = self._make_authorities(self._security)
-            self._gateway.sign_ins = self._security.sign_ins = self._make_sign_ins(self._security)
+            self._security.sign_ins = self._make_sign_ins(self._security)
+        self._gateway = self._make_gateway(self._security)
         self._raft.on_status(lambda status: self._leadership.masters_changed(status.voters))
         self._replica.listen(self._learn_cluster_id)
+
+    def _leader_services(self, term: Leadership) -> list[LeaderService]:
+        """The services that run during one term."""
+        raft, peers, config, now_ms = self._raft, self._peers, self._config, self._clock.now_ms
+        pages = str(PublicUrl.parse(config.public_url))
+        services = [
+            VersionUpgrade(term, raft, peers, self._reads),
+            ClockCheck(term, raft, peers, self._time_of_day_ms),
+            CronScheduler(term, self._clock.time_of_day_ms),
+            EventTriggers(term),
+            FileTriggers(term),
+            Notifier(term, self._secrets, now_ms, self._carriers, pages),
+            AlertMonitor(term, raft, peers, config.listen, self._troubles),
+            LogPacker(term, self._blobs),
+            TraceExporter(term, self._traces),
+        ]
+        if self._is_real:
+            services.append(
+                BackupScheduler(term, raft, self._secrets, self._blobs, now_ms, config.data_dir)
+            )
+        if security := self._security:
+            from titan.master.authorities import CaRotation
+
+            services.append(
+                CaRotation(
+                    term,
+                    security.keyring,
+                    self._keys,
+                    self._member_ids,
+                    lambda: security.authorities,
+                )
+            )
+        return services
 
     def _make_security(self) -> Security:
         from titan.master.security import Cluster, Security  # open clusters need none of it
@@ -251,8 +266,6 @@ class Master:
             state=lambda: self._replica.state,
             leadership=self._leadership,
             proposer=self._proposer,
-            authorities=lambda: security.authorities,
-            members=self._member_ids,
         )
 
     def _make_sign_ins(self, security: Security) -> SignIns:
@@ -302,7 +315,7 @@ class Master:
         )
         return transport, node
 
-    def _make_gateway(self) -> Gateway:
+    def _make_gateway(self, security: Security | None) -> Gateway:
         members = Members(
             self._raft,
             self._peers,
@@ -325,6 +338,11 @@ class Master:
             foresee=self._leadership.foresee,
             ledger=self._ledger,
             routes=self._routes,
+            keys=self._keys,
+            secrets=self._secrets,
+            enroll=security.enrolled if security else None,
+            authorities=self._make_authorities(security) if security else None,
+            sign_ins=security.sign_ins if security else None,
         )
 
     def _look_at_fleet(self, asked: AskFleet) -> FleetStatus:
@@ -398,7 +416,8 @@ class Master:
                 self._config.listen,
             )
         # 2. The log: snapshot and journal are loaded and checked before anything is answered.
-        has_traces = self._is_real and self._traces.set_up(os.environ)
+        if self._is_real:
+            self._traces.set_up(os.environ)
         await self._raft.open()
         stack.push_async_callback(self._raft.close)
         self._learn_cluster_id(0, ())
@@ -412,40 +431,18 @@ class Master:
         tasks = {
             "reigns": self._leadership.run(),
             "blobs": self._blobs.run(),
-            "log packs": self._packer.run(),
-            "timetable": self._timetable.run(),
-            "happenings": Happenings(self._replica, self._leadership).run(),
-            "arrivals": Arrivals(self._replica, self._leadership).run(),
-            "notices": self._notices.run(),
-            "lookout": Lookout(
-                self._raft,
-                self._replica,
-                self._leadership,
-                self._peers,
-                address=self._config.listen,
-                own=self._troubles,
-            ).run(),
             "keys": self._keys.run(),
             "time": self._clock.run(follows=self._follows),
-            "clocks": ClockCheck(self._raft, self._peers, now_ms=self._time_of_day_ms).run(),
-            "versions": VersionUpgrade(
-                self._raft, self._replica, self._leadership, self._peers, reads=self._reads
-            ).run(),
         }
         if self._security is not None:
             tasks["security"] = self._security.run()
-        if self._gateway.authorities is not None:
-            tasks["authorities"] = self._gateway.authorities.run()
         if http is not None:
             tasks["http"] = http.run()
             tasks["pulse"] = self._pulse.run()
         if self._config.join:
             tasks["join"] = self._join()
         if self._is_real:  # the collector belongs to the process, and virtual time has no lag
-            if has_traces:
-                tasks["traces"] = self._traces.run(self._leadership)
             tasks["lag"] = self._lag.run()
-            tasks["backups"] = self._backups.run()
             tasks["strays"] = Strays(self._local, self._raft, self._replica).run()
             tasks["garbage"] = keep_garbage_small(may_pause=lambda: not self._proposer.leads)
         return tasks

@@ -7,16 +7,16 @@ when nobody has a certificate of it any more. Its key is forgotten everywhere.
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 import logging
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from titan.api.authorities import RecordCertificate, RotateAuthority
 from titan.api.commands import encode_command
 from titan.api.security import DropRoot
-from titan.errors import Conflict, TitanError
+from titan.errors import Conflict
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.security.authorities import holders
 from titan.fsm.state.model import State
@@ -25,6 +25,7 @@ from titan.limits import WHO_CHARS_MAX
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
+from titan.master.leader.services import LeaderService
 from titan.master.security import new_authority_key
 from titan.security import certificates
 from titan.security.certificates import Authority
@@ -33,14 +34,12 @@ from titan.wire.messages import AuthoritiesAre, Ok, ReplaceAuthority
 
 log = logging.getLogger(__name__)
 
-LOOK_S: Final = 1.0  # between two looks whether somebody still needs an old authority
 RENEWALS_PER_S: Final = 200  # of workers: each takes a master some milliseconds
 _NAMED_MAX: Final = 5
 
 
 class Authorities:
-    """Of one master; acts while it leads. `members`: the ids of all masters; `authorities`: digests,
-    of the one that signs first."""
+    """Starts a CA rotation on request."""
 
     def __init__(
         self,
@@ -51,8 +50,6 @@ class Authorities:
         state: Callable[[], State],
         leadership: CurrentLeadership,
         proposer: Proposer,
-        members: Callable[[], frozenset[str]],
-        authorities: Callable[[], tuple[str, ...]],
     ) -> None:
         self._keyring = keyring
         self._keys = keys
@@ -60,8 +57,6 @@ class Authorities:
         self._state = state
         self._leadership = leadership
         self._proposer = proposer
-        self._members = members
-        self._authorities = authorities
 
     async def replace(self, order: ReplaceAuthority) -> Ok:
         """Let a new authority sign; a repeat changes nothing. Raises `Conflict`, and `Unavailable`
@@ -123,23 +118,26 @@ class Authorities:
         newest = self._keyring.newest(AUTHORITY)
         return None if newest is None or newest.id in self._state().trust.roots else newest
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            leadership = self._leadership.current
-            if leadership is None or not leadership.is_on or not self._state().trust.issuer:
-                continue
-            try:
-                self._tell_workers()
-                if len(self._state().trust.roots) > 1:
-                    await self._drop_old()
-                await self._forget_keys()
-            except TitanError as error:
-                log.info("the old authority stays for now: %s", error)
+
+@dataclass
+class CaRotation(LeaderService):
+    """Completes a rotation. `members`: the ids of all masters. `authorities`: digests, issuer first."""
+
+    keyring: Keyring
+    keys: KeyExchange
+    members: Callable[[], frozenset[str]]
+    authorities: Callable[[], tuple[str, ...]]
+    period_s = 1.0
+
+    async def tick(self) -> None:
+        """Ask workers to renew, and drop the CAs that are no longer used."""
+        if self.term.state.trust.issuer:
+            self._tell_workers()
+            await self._drop_old()
+            await self._forget_keys()
 
     def _tell_workers(self) -> None:
-        sessions, authorities = self._leadership.need().sessions, self._authorities()
+        sessions, authorities = self.term.sessions, self.authorities()
         spread_ms = len(sessions) * 1000 // RENEWALS_PER_S
         for session in sessions:
             if (
@@ -151,40 +149,40 @@ class Authorities:
                 session.tell(AuthoritiesAre(authorities=authorities, within_ms=spread_ms))
 
     async def _drop_old(self) -> None:
-        state = self._state()
+        state = self.term.state
         for digest in [each for each in state.trust.roots if each != state.trust.issuer]:
             is_needed = next(self._who_needs(digest), None) is not None
             is_kept = state.now_ms < state.trust.kept_until_ms and not state.trust.hurries
             if not is_needed and not is_kept:
-                settled = await self._leadership.need().propose(DropRoot(digest=digest))
+                settled = await self.term.propose(DropRoot(digest=digest))
                 if not isinstance(settled.outcome, Rejected):
                     log.info("nobody needs the authority %s any more", digest[:12])
 
     def _who_needs(self, digest: str) -> Iterator[str]:
         """Masters always count: whoever is off could not come back. Others do unless there is a hurry."""
-        state, members = self._state(), self._members()
+        state, members = self.term.state, self.members()
         yield from (f"master/{one}" for one in members if f"master/{one}" not in state.certificates)
         for holder in holders(state, digest):
             role, _, name = holder.partition("/")
             if role == "master" and name not in members:
                 gone = RecordCertificate(holder=holder, authority="", until_ms=0)
-                self._leadership.need().submit(gone)
+                self.term.submit(gone)
             elif role == "master" or not state.trust.hurries or self._is_here(role, name):
                 yield holder
 
     def _is_here(self, role: str, name: str) -> bool:
-        worker = self._state().workers.get(WorkerId(name))
+        worker = self.term.state.workers.get(WorkerId(name))
         return role == "worker" and worker is not None and worker.online
 
     async def _forget_keys(self) -> None:
         """Keys of authorities that were dropped; a newer one may be about to be announced."""
-        trust = self._state().trust
-        if trust.issuer not in self._keyring:
+        trust = self.term.state.trust
+        if trust.issuer not in self.keyring:
             return
-        since_ms = self._keyring.get(trust.issuer).made_ms
-        for key in self._keyring.keys:
+        since_ms = self.keyring.get(trust.issuer).made_ms
+        for key in self.keyring.keys:
             if key.kind == AUTHORITY and key.id not in trust.roots and key.made_ms <= since_ms:
-                await self._keys.drop(key.id)
+                await self.keys.drop(key.id)
 
 
 def _now() -> datetime.datetime:

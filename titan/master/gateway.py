@@ -148,6 +148,11 @@ class Gateway:
         fleet: Callable[[AskFleet], FleetStatus],
         foresee: Callable[[ClientCommand], None],
         routes: LeaderForwarding,
+        keys: KeyExchange | None = None,
+        secrets: Secrets | None = None,
+        enroll: Callable[[Enroll], Awaitable[Message]] | None = None,
+        authorities: Authorities | None = None,
+        sign_ins: SignIns | None = None,
     ) -> None:
         self._raft = raft
         self._replica = replica
@@ -163,11 +168,8 @@ class Gateway:
         self._fleet = fleet
         self._foresee = foresee
         self._routes = routes
-        self.enroll: Callable[[Enroll], Awaitable[Message]] | None = None  # in a safe cluster
-        self.keys: KeyExchange | None = None
-        self.secrets: Secrets | None = None
-        self.authorities: Authorities | None = None  # in a safe cluster
-        self.sign_ins: SignIns | None = None  # in a safe cluster
+        self.keys, self.secrets = keys, secrets
+        self.enroll, self.authorities, self.sign_ins = enroll, authorities, sign_ins  # with TLS
 
     # --- calls --------------------------------------------------------------------------------
 

@@ -13,7 +13,6 @@ import msgspec
 
 from titan.api.files import KeepLogs, PackLogs
 from titan.fsm.files import blob_refs
-from titan.fsm.kernel.events import LogTailGrew
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import Attempt, State
@@ -24,7 +23,6 @@ from titan.limits import (
     LOG_PACK_ATTEMPTS_MAX,
     LOG_TAIL_BYTES_MAX,
     LOG_TAIL_ENTRY_BYTES,
-    LOG_TAIL_PACK_BYTES,
 )
 
 
@@ -39,8 +37,6 @@ def note(turn: Turn, attempt: Attempt, *, text: bytes, samples: bytes) -> None:
     state.log_tail_bytes += size_of(state.log_tail[attempt.id])
     while state.log_tail_bytes > LOG_TAIL_BYTES_MAX:
         _drop(state, next(iter(state.log_tail)))
-    if state.log_tail_bytes >= LOG_TAIL_PACK_BYTES:
-        turn.events.append(LogTailGrew())
 
 
 def size_of(log: TailLog) -> int:

@@ -195,10 +195,6 @@ class BlobForgotten(Event, frozen=True, tag="blob.forgotten"):
     digest: Digest
 
 
-class LogTailGrew(Event, frozen=True, tag="logs.tail"):
-    """There are enough small logs in the state to be packed."""
-
-
 class EpochOpened(Event, frozen=True, tag="epoch.opened"):
     """A leader's term began."""
 
@@ -293,7 +289,6 @@ AnyEvent = (
     | MailChanged
     | BlobPublished
     | BlobForgotten
-    | LogTailGrew
     | EpochOpened
     | NoticeChanged
     | PausesChanged

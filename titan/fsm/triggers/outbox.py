@@ -1,8 +1,8 @@
 """What happens inside the cluster, kept for triggers that wait for it: runs that end, keys that change.
 
 Noted while it is applied, so no failover loses any. The leader then looks at it, asks the condition of the
-trigger and proposes `TakeEvent` (`titan/master/leader/happenings.py`): so expressions over large outputs
-hold up no entry. Several changes of one key before the leader looks are one event, about the last of them.
+trigger and proposes `TakeEvent` (`titan/master/leader/event_triggers.py`): so expressions over large
+outputs hold up no entry. Several changes of one key before the leader looks are one event, about the last.
 """
 
 from __future__ import annotations

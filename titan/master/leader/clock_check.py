@@ -1,7 +1,7 @@
 """Gives the leadership away when this master's clock is wrong, as the clocks of the others say.
 
 Schedules go by the leader's time of day. Of three clocks or more the one in the middle is believed; with
-fewer nobody knows who is wrong. A side task that acts on the leader only.
+fewer nobody knows who is wrong.
 """
 
 from __future__ import annotations
@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from statistics import median_low
 from typing import Final
 
 from titan.consensus.api import Raft
-from titan.errors import TitanError
+from titan.master.leader.services import LeaderService
 from titan.master.membership.peers import Peers
 
 log = logging.getLogger(__name__)
@@ -23,25 +24,19 @@ WRONG_MS: Final = 30_000  # far above what answers take, and half of what a sche
 TRANSFER_TIMEOUT_S: Final = 2.0
 
 
-class ClockCheck:
+@dataclass
+class ClockCheck(LeaderService):
     """Asks the other masters what time it is."""
 
-    def __init__(self, raft: Raft, peers: Peers, *, now_ms: Callable[[], int]) -> None:
-        self._raft = raft
-        self._peers = peers
-        self._now_ms = now_ms
+    raft: Raft
+    peers: Peers
+    now_ms: Callable[[], int]
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        while True:
-            await asyncio.sleep(PERIOD_S)
-            if self._raft.status.is_ready and len(self._raft.status.voters) > 2:
-                await self.look()
-
-    async def look(self) -> None:
-        """Compare once."""
-        infos = await self._peers.infos()
-        now_ms, voters = self._now_ms(), self._raft.status.voters
+    async def tick(self) -> None:
+        """Wait first, so that leadership cannot bounce between masters, then compare."""
+        await asyncio.sleep(PERIOD_S)
+        infos = await self.peers.infos()
+        now_ms, voters = self.now_ms(), self.raft.status.voters
         ahead_ms = {
             info.address: info.now_ms - now_ms
             for info in infos
@@ -54,10 +49,7 @@ class ClockCheck:
             "the clock of this master is %.0f s off: %s leads instead",
             abs(ahead_ms[better]) / 1000, better,
         )  # fmt: skip
-        try:
-            await self._raft.transfer(better, timeout_s=TRANSFER_TIMEOUT_S)
-        except TitanError as error:
-            log.info("the leadership stays: %s", error)
+        await self.raft.transfer(better, timeout_s=TRANSFER_TIMEOUT_S)
 
 
 def right_clock(ahead_ms: Mapping[str, int]) -> str:

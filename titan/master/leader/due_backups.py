@@ -1,8 +1,7 @@
 """The leader makes the backups that are due, each in a process of its own, and says in the log how it went.
 
 Owns no state: when the next one is due is in the plan (`titan/fsm/backups`). A leader that dies half-way
-leaves files that the next one need not bring again, or a whole backup, which then counts. A side task of
-every master that acts on the leader only.
+leaves files that the next one need not bring again, or a whole backup, which then counts.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from functools import partial
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -26,85 +25,46 @@ from titan.fsm.state.backups import BackupPlan
 from titan.ids import Digest
 from titan.limits import BACKUP_RETRY_MS_FIRST, BACKUP_RETRY_MS_LAST, BACKUP_STILL_S
 from titan.master.blobs.keeper import BlobKeeper
-from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.leadership import Leadership
+from titan.master.leader.services import LeaderService
 from titan.master.secrets import Secrets
 from titan.master.state.backup_place import name_of
 from titan.master.state.backup_process import BROUGHT, Answer, Order
-from titan.master.state.replica import Replica
 from titan.spec import secrets as references
 from titan.spec.backups import next_ms
 
 log = logging.getLogger(__name__)
 
-LOOK_PERIOD_S: Final = 0.5
 USER: Final = "backups"  # as which it uses secrets
 _SNAPSHOT_TIMEOUT_S: Final = 120.0
-_SETTLE_PAUSE_S: Final = 1.0
 _LEFT_OUT_NAMED: Final = 5
 _ANSWER_BYTES_MAX: Final = 64 << 20  # with a digest for each of a million files
 _PROCESS: Final = (sys.executable, "-P", "-m", "titan.master.state.backup_process")
 
 
-class DueBackups:
-    """See the module. `folder`: this master's data."""
+@dataclass
+class BackupScheduler(LeaderService):
+    """Runs one task per destination. `folder` is this master's data directory."""
 
-    def __init__(
-        self,
-        raft: Raft,
-        replica: Replica,
-        leadership: CurrentLeadership,
-        secrets: Secrets,
-        blobs: BlobKeeper,
-        *,
-        now_ms: Callable[[], int],
-        folder: Path,
-    ) -> None:
-        self._raft = raft
-        self._replica = replica
-        self._leadership = leadership
-        self._secrets = secrets
-        self._blobs = blobs
-        self._now_ms = now_ms
-        self._folder = folder
-        self._led: Leadership | None = None
-        self._making: dict[tuple[str, int], asyncio.Task[None]] = {}  # by place and revision
+    raft: Raft
+    secrets: Secrets
+    blobs: BlobKeeper
+    now_ms: Callable[[], int]
+    folder: Path
+    period_s = 0.5
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        try:
-            while True:
-                await self.look()
-                await asyncio.sleep(LOOK_PERIOD_S)
-        finally:
-            await self._stop(list(self._making))
-
-    async def look(self) -> None:
-        """Begin what is due, and end what is not wanted any more."""
-        current = self._leadership.current
-        led = current if current is not None and current.is_on else None
-        plans = self._replica.state.backups if led is not None else {}
-        wanted = {(plan.to, plan.revision) for plan in plans.values()}
-        await self._stop([key for key in self._making if led is not self._led or key not in wanted])
-        self._led = led
-        for plan in plans.values():
-            key = (plan.to, plan.revision)
-            if led is not None and key not in self._making and 0 < plan.next_ms <= self._now_ms():
-                task = asyncio.create_task(self._make(led, plan), name=f"backup to {plan.to}")
-                self._making[key] = task
-                task.add_done_callback(partial(self._made, key))
-
-    def _made(self, key: tuple[str, int], _: asyncio.Task[None]) -> None:
-        self._making.pop(key, None)
-
-    async def _stop(self, keys: list[tuple[str, int]]) -> None:
-        tasks = [self._making[key] for key in keys]
-        for task in tasks:
+    async def tick(self) -> None:
+        """Start the backups that are due, and cancel those whose plan has changed."""
+        plans = {(plan.to, plan.revision): plan for plan in self.term.state.backups.values()}
+        outdated = [task for key, task in self.tasks.items() if key not in plans]
+        for task in outdated:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*outdated, return_exceptions=True)
+        for key, plan in plans.items():
+            if key not in self.tasks and 0 < plan.next_ms <= self.now_ms():
+                self.spawn(key, self._make(plan))
 
-    async def _make(self, led: Leadership, plan: BackupPlan) -> None:
-        began_ms, due_ms = self._now_ms(), plan.next_ms
+    async def _make(self, plan: BackupPlan) -> None:
+        began_ms, due_ms = self.now_ms(), plan.next_ms
         note = NoteBackup(to=plan.to, revision=plan.revision, next_ms=0)
         try:
             files, answer = await self._back_up(plan, due_ms=due_ms)
@@ -129,28 +89,17 @@ class DueBackups:
         if problem:
             log.warning("no backup to %s: %s", plan.to, problem)
             pause_ms = min(BACKUP_RETRY_MS_FIRST << min(plan.failures, 16), BACKUP_RETRY_MS_LAST)
-            again_ms = self._now_ms() + pause_ms
+            again_ms = self.now_ms() + pause_ms
             note = msgspec.structs.replace(note, next_ms=again_ms, problem=problem)
-        await self._note(led, note)
-
-    async def _note(self, led: Leadership, note: NoteBackup) -> None:
-        """Until the log has it, or another leads, who finds the backup where it is."""
-        while self._leadership.current is led:
-            try:
-                await led.propose(note)
-            except TitanError as error:
-                log.info("the backup to %s is not noted yet: %s", note.to, error)
-                await asyncio.sleep(_SETTLE_PAUSE_S)
-            else:
-                return
+        await self.commit(note)
 
     async def _back_up(self, plan: BackupPlan, *, due_ms: int) -> tuple[int, Answer]:
         """How many files the state names, and what became of it. Raises `TitanError`."""
         options, values = await self._options(plan)
-        state = self._folder / f"backup-{plan.revision}.titan"
+        state = self.folder / f"backup-{plan.revision}.titan"
         files = self._files()
-        taken = await self._raft.backup(timeout_s=_SNAPSHOT_TIMEOUT_S)
-        now_ms = self._now_ms()
+        taken = await self.raft.backup(timeout_s=_SNAPSHOT_TIMEOUT_S)
+        now_ms = self.now_ms()
         state.unlink(missing_ok=True)
         os.link(taken, state)  # its own name goes with the next snapshots
         try:
@@ -159,11 +108,11 @@ class DueBackups:
                 to=plan.to,
                 options=options,
                 keep=plan.keep,
-                cluster_id=self._replica.state.cluster_id,
+                cluster_id=self.term.state.cluster_id,
                 name=name_of(written_ms=now_ms, index=int(taken.stem.rpartition("-")[2])),
                 due_ms=due_ms,
                 state=str(state),
-                blobs=str(self._blobs.store.folder),
+                blobs=str(self.blobs.store.folder),
                 files=files,
             )
             answer = await self._order(order, values)
@@ -172,24 +121,24 @@ class DueBackups:
                     await self._mend(digest)
                 answer = await self._order(msgspec.structs.replace(order, is_last_try=True), values)
         finally:
-            state.unlink(missing_ok=True)
+            await asyncio.to_thread(state.unlink, missing_ok=True)
         return len(files), answer
 
     def _files(self) -> dict[Digest, int]:
         """Looked at before and after the snapshot: what it names is among them."""
-        return {blob.digest: blob.size for blob in self._replica.state.blobs.values()}
+        return {blob.digest: blob.size for blob in self.term.state.blobs.values()}
 
     async def _mend(self, digest: Digest) -> None:
         """Read the file once: what is missing or damaged comes from another master, if one has it."""
         with suppress(TitanError):
-            async with aclosing(self._blobs.stream(digest)) as pieces:
+            async with aclosing(self.blobs.stream(digest)) as pieces:
                 async for _ in pieces:
                     pass
 
     async def _options(self, plan: BackupPlan) -> tuple[dict[str, str], list[str]]:
         """What the store wants, and what of it nobody may read."""
         values = {
-            name: await self._secrets.value(name, user=USER)
+            name: await self.secrets.value(name, user=USER)
             for name in references.names_in(plan.options)
         }
         return references.filled_in(plan.options, values.__getitem__), list(values.values())

@@ -1,8 +1,7 @@
 """What schedules are due: the leader's clock and calendar, and nothing else.
 
 Computes nominal times from the state and proposes them; the state machine takes each once. Forgetting
-everything here costs nothing: the next leader computes the same from the same state. Runs as a side task
-that acts on the leader only.
+everything here costs nothing: the next leader computes the same from the same state.
 """
 
 from __future__ import annotations
@@ -11,11 +10,11 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
 from titan.api.schedules import FireSchedule
-from titan.errors import TitanError
 from titan.fsm.schedules.firing import is_live, jitter_of
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Schedule
@@ -25,14 +24,12 @@ from titan.limits import (
     SCHEDULE_AHEAD_MS,
     SCHEDULE_LATE_MS,
 )
-from titan.master.leader.elections import CurrentLeadership
-from titan.master.state.replica import Replica
+from titan.master.leader.services import LeaderService
 from titan.spec.cron import Calendar
 from titan.spec.namespaces import spelt
 
 log = logging.getLogger(__name__)
 
-LOOK_PERIOD_S: Final = 0.2  # how late a firing may be besides its own jitter
 SCAN_STEPS: Final = 500  # times looked at in one go: ten milliseconds
 _NEVER: Final = 2**62
 
@@ -56,16 +53,14 @@ class _Scan:
         return False
 
 
-class DueSchedules:
+@dataclass
+class CronScheduler(LeaderService):
     """Proposes the firings that are due. `now_ms` is the time of day as it is now, which is behind the
     time of the log after some master's clock was ahead."""
 
-    def __init__(
-        self, replica: Replica, leadership: CurrentLeadership, *, now_ms: Callable[[], int]
-    ) -> None:
-        self._replica = replica
-        self._leadership = leadership
-        self._now_ms = now_ms
+    now_ms: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self._calendars: dict[tuple[str, str], Calendar | None] = {}
         self._scans: dict[str, _Scan] = {}
         self._next: dict[str, tuple[tuple[int, int], int]] = {}  # name → computed from, next time
@@ -73,26 +68,20 @@ class DueSchedules:
             str, tuple[int, int]
         ] = {}  # name → last time, far ahead; since when instead
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        while True:
-            if self._leadership.current is not None and self._replica.state.schedules:
-                try:
-                    await self.fire_what_is_due()
-                except TitanError as error:
-                    log.info("schedules wait: %s", error)
-            await asyncio.sleep(LOOK_PERIOD_S)
-
-    async def fire_what_is_due(self) -> None:
-        """One look at every schedule. Raises when this master does not lead."""
-        state, now_ms = self._replica.state, self._now_ms()
+    async def tick(self) -> None:
+        """Fire every schedule that is due."""
+        state, now_ms = self.term.state, self.now_ms()
         for name in [name for name in self._next if name not in state.schedules]:
             del self._next[name]
             self._scans.pop(name, None)
             self._anew.pop(name, None)
         for schedule in tuple(state.schedules.values()):
+            if schedule.name in self._scans or not (
+                schedule.is_paused or schedule.name in self._next
+            ):
+                await asyncio.sleep(0)  # calendar arithmetic follows
             for command in self._due(state, schedule, now_ms=now_ms):
-                await self._leadership.need().propose(command)
+                await self.term.propose(command)
 
     def _due(self, state: State, schedule: Schedule, *, now_ms: int) -> Iterator[FireSchedule]:
         if schedule.queue and not any(is_live(state, run) for run in schedule.live):
@@ -108,7 +97,7 @@ class DueSchedules:
         A clock that was far ahead has fired times whose day has not come. The timetable does not wait for
         that day: it begins anew when this is noticed, as the state machine allows.
         """
-        last_ms, now_ms = schedule.last_nominal_ms, self._now_ms()
+        last_ms, now_ms = schedule.last_nominal_ms, self.now_ms()
         if last_ms > now_ms + SCHEDULE_AHEAD_MS:
             known = self._anew.get(schedule.name)
             if known is None or known[0] != last_ms:

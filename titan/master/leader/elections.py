@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from titan.api.base import Command
@@ -14,6 +14,7 @@ from titan.errors import NotLeader, TitanError
 from titan.ids import JobId, RunId
 from titan.master.leader.leadership import Leadership
 from titan.master.leader.proposer import Proposer
+from titan.master.leader.services import LeaderService
 from titan.master.leader.worker_sessions import TokenOf, TraceOf
 from titan.master.providers.base import Provider
 from titan.master.secrets import Secrets
@@ -43,6 +44,7 @@ class CurrentLeadership:
         token_of: TokenOf | None = None,
         trace_of: TraceOf | None = None,
         secrets: Secrets | None = None,
+        services: Callable[[Leadership], Sequence[LeaderService]] = lambda _: (),
     ) -> None:
         self._raft = raft
         self._replica = replica
@@ -54,6 +56,7 @@ class CurrentLeadership:
         self._token_of = token_of
         self._trace_of = trace_of
         self._secrets = secrets
+        self._services = services
         self._changed = asyncio.Event()
         self.current: Leadership | None = None
         raft.on_status(lambda _: self._changed.set())
@@ -89,7 +92,8 @@ class CurrentLeadership:
             secrets=self._secrets,
         )
         reigning = asyncio.create_task(
-            self.current.run(address=self._address), name=f"leadership {status.term}"
+            leadership.run(address=self._address, services=self._services(leadership)),
+            name=f"leadership {status.term}",
         )
         try:
             await self._until_over(status.term, reigning)

@@ -38,6 +38,7 @@ from titan.limits import RESULTS_WAIT_S, UNFIT_REST_LAST_MS
 from titan.master.leader.autoscaler import Autoscaler
 from titan.master.leader.fleet_status import FleetWatch
 from titan.master.leader.proposer import Answer, Proposer, Settled
+from titan.master.leader.services import LeaderService, running
 from titan.master.leader.worker_sessions import TokenOf, TraceOf, WorkerSessions
 from titan.master.providers.base import Provider
 from titan.master.secrets import Secrets
@@ -107,8 +108,8 @@ class Leadership:
         """The replicated state."""
         return self._replica.state
 
-    async def run(self, *, address: str) -> None:
-        """Reign until cancelled."""
+    async def run(self, *, address: str, services: Sequence[LeaderService] = ()) -> None:
+        """Lead, and run the leader services, until cancelled."""
         # 1. Open the epoch. From here on entries of earlier leaders are refused.
         cluster_id = os.urandom(8).hex()
         opening = OpenEpoch(epoch=self.epoch, leader=address, cluster_id=cluster_id)
@@ -121,16 +122,17 @@ class Leadership:
         self.is_on = True
         stop_listening = self._replica.listen(self.on_applied)
         log.info("leadership of epoch %d begins: %d runs", self.epoch, len(self.state.runs))
-        try:
-            # 4. Timers that fell due meanwhile fire; workers may register from now on, and each is
-            #    reconciled before it gets work (`WorkerSessions.register`). 5. Plan.
-            self._arm_timer()
-            self._schedule_plan()
-            await self._keep_watch()
-        finally:
-            stop_listening()
-            self._end()
-            await self.autoscaler.close()
+        async with running(services):
+            try:
+                # 4. Timers that fell due meanwhile fire; workers may register from now on, and each is
+                #    reconciled before it gets work (`WorkerSessions.register`). 5. Plan.
+                self._arm_timer()
+                self._schedule_plan()
+                await self._keep_watch()
+            finally:
+                stop_listening()
+                self._end()
+                await self.autoscaler.close()
 
     async def _keep_watch(self) -> None:
         while True:

@@ -1,6 +1,6 @@
 """Finished logs on the masters: from the state while they are few, from packs after that.
 
-`KeptLogs` finds and sends one; `LogPacker` is the leader's side task that turns small logs in the state
+`KeptLogs` finds and sends one; `LogPacker` is the leader service that turns small logs in the state
 into a blob when there are enough of them.
 """
 
@@ -9,16 +9,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
-import logging
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Final
+from dataclasses import dataclass
 
 from titan.api.files import PackLogs
-from titan.errors import NotFound, TitanError
+from titan.errors import NotFound
 from titan.fsm.files.log_packs import packs_with
-from titan.fsm.kernel.events import AnyEvent, LogTailGrew
 from titan.fsm.state.model import State
 from titan.fsm.state.records import TailLog
 from titan.ids import AttemptId, Digest, RunId
@@ -30,17 +28,13 @@ from titan.limits import (
     LOG_TAIL_PACK_BYTES,
 )
 from titan.master.blobs.keeper import BlobKeeper
-from titan.master.leader.elections import CurrentLeadership
+from titan.master.leader.services import LeaderService
 from titan.master.state.replica import Replica
 from titan.wire.channel import Stream
 from titan.wire.log_pack import FOOTER, PackedLog, PackWriter, Unpacker, index_size, read_index
 from titan.wire.log_text import Excerpt, Sample, chunks, read_samples, span_of
 from titan.wire.log_times import times_from
 from titan.wire.messages import LogEnd, ReadLog
-
-log = logging.getLogger(__name__)
-
-_LOOK_S: Final = 1.0  # after a pack that could not be stored
 
 
 class KeptLogs:
@@ -150,48 +144,28 @@ async def _send(channel: Stream, data: bytes) -> None:
         await channel.send(piece)
 
 
-class LogPacker:
-    """Packs small logs while this master leads. One pack at a time."""
+@dataclass
+class LogPacker(LeaderService):
+    """Moves small logs out of the state, one pack at a time."""
 
-    def __init__(self, replica: Replica, leadership: CurrentLeadership, blobs: BlobKeeper) -> None:
-        self._replica = replica
-        self._leadership = leadership
-        self._blobs = blobs
-        self._grew = asyncio.Event()
-        replica.listen(self._on_applied)
+    blobs: BlobKeeper
+    period_s = 0.1
 
-    def _on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
-        if any(isinstance(event, LogTailGrew) for event in events):
-            self._grew.set()
-
-    async def run(self) -> None:
-        """Pack whenever there is enough, until cancelled."""
-        while True:
-            await self._grew.wait()
-            self._grew.clear()
-            try:
-                while self._is_due():
-                    await self._pack()
-            except TitanError as error:
-                log.info("small logs stay in the state for now: %s", error)
-                await asyncio.sleep(_LOOK_S)
-                self._grew.set()
-
-    def _is_due(self) -> bool:
-        current = self._leadership.current
-        is_enough = self._replica.state.log_tail_bytes >= LOG_TAIL_PACK_BYTES
-        return is_enough and current is not None and current.is_on
+    async def tick(self) -> None:
+        """Pack while there is enough."""
+        while self.term.state.log_tail_bytes >= LOG_TAIL_PACK_BYTES:
+            await self._pack()
 
     async def _pack(self) -> None:
-        state = self._replica.state
+        state = self.term.state
         oldest = list(state.log_tail.items())[:LOG_PACK_ATTEMPTS_MAX]
         data = await asyncio.to_thread(_packed, _wanted(state, oldest))
         digest = Digest("")
         if data:
             digest = Digest(hashlib.sha256(data).hexdigest())
-            await self._blobs.keep(digest, data)
+            await self.blobs.keep(digest, data)
         attempts = tuple(attempt for attempt, _ in oldest)
-        await self._leadership.need().propose(PackLogs(digest=digest, attempts=attempts))
+        await self.term.propose(PackLogs(digest=digest, attempts=attempts))
 
 
 def _wanted(

@@ -10,8 +10,6 @@ import asyncio
 import smtplib
 import socket
 import ssl
-import threading
-from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.message import EmailMessage
@@ -19,8 +17,9 @@ from email.utils import format_datetime
 from typing import Final
 
 from titan.limits import NOTICE_TRY_TIMEOUT_S
-from titan.master.notices.carrier import Fill, NotTaken, why_of
+from titan.master.notices.carrier import Fill
 from titan.master.notices.message import Message
+from titan.master.outbound import DeliveryError, in_thread, why_of
 from titan.spec.channels import Mail, read_mail
 
 _TEMPORARY: Final = range(400, 500)  # replies after which it may go well later (RFC 5321, 4.2.1)
@@ -30,26 +29,29 @@ class Mailer:
     """Sends to mailto addresses."""
 
     async def send(self, address: str, message: Message, *, fill: Fill) -> str:
-        """Try once; what the server said. Raises `NotTaken`."""
+        """Try once; what the server said. Raises `DeliveryError`."""
         mail = _filled(read_mail(address), fill)
         letter = letter_of(mail, message)
-        server = _connection(mail)
+        server = await in_thread(lambda: _connection(mail), name="mail")
         try:
-            return await in_thread(lambda: _deliver(server, mail, letter), name="mail")
+            async with asyncio.timeout(2 * NOTICE_TRY_TIMEOUT_S):
+                return await in_thread(lambda: _deliver(server, mail, letter), name="mail")
         except TimeoutError:
-            raise NotTaken(f"{mail.host} did not answer in time") from None
+            raise DeliveryError(f"{mail.host} did not answer in time") from None
         except smtplib.SMTPRecipientsRefused as error:
             code, said = next(iter(error.recipients.values()))
             raise _refused(mail, code, said) from None
         except smtplib.SMTPResponseException as error:
             raise _refused(mail, error.smtp_code, error.smtp_error) from None
         except smtplib.SMTPNotSupportedError as error:
-            raise NotTaken(f"{mail.host}: {error}", is_final=True) from None
+            raise DeliveryError(f"{mail.host}: {error}", is_final=True) from None
         except smtplib.SMTPServerDisconnected:
             why = f"hung up, or said nothing for {NOTICE_TRY_TIMEOUT_S:g} s"
-            raise NotTaken(f"{mail.host}:{mail.port} {why}") from None
+            raise DeliveryError(f"{mail.host}:{mail.port} {why}") from None
         except (smtplib.SMTPException, OSError) as error:
-            raise NotTaken(f"{mail.host}:{mail.port} cannot be used: {why_of(error)}") from None
+            raise DeliveryError(
+                f"{mail.host}:{mail.port} cannot be used: {why_of(error)}"
+            ) from None
         finally:
             _hang_up(server)
 
@@ -76,7 +78,7 @@ def _filled(mail: Mail, fill: Fill) -> Mail:
 
 
 def _connection(mail: Mail) -> smtplib.SMTP:
-    """Not connected yet."""
+    """Not connected yet. Blocks: it resolves this host's name and loads CA certificates."""
     if mail.is_tls_first:
         return smtplib.SMTP_SSL(timeout=NOTICE_TRY_TIMEOUT_S, context=ssl.create_default_context())
     return smtplib.SMTP(timeout=NOTICE_TRY_TIMEOUT_S)
@@ -96,10 +98,10 @@ def _deliver(server: smtplib.SMTP, mail: Mail, letter: EmailMessage) -> str:
     return f"{mail.host} took it for {took} of {len(mail.to)}"
 
 
-def _refused(mail: Mail, code: int, said: bytes | str) -> NotTaken:
+def _refused(mail: Mail, code: int, said: bytes | str) -> DeliveryError:
     text = said.decode(errors="replace") if isinstance(said, bytes) else said
     line = " ".join(text.split())
-    return NotTaken(f"{mail.host} said {code} {line}", is_final=code not in _TEMPORARY)
+    return DeliveryError(f"{mail.host} said {code} {line}", is_final=code not in _TEMPORARY)
 
 
 def _hang_up(server: smtplib.SMTP) -> None:
@@ -108,31 +110,3 @@ def _hang_up(server: smtplib.SMTP) -> None:
         with suppress(OSError):
             server.sock.shutdown(socket.SHUT_RDWR)
     server.close()
-
-
-async def in_thread(work: Callable[[], str], *, name: str) -> str:
-    """What `work` answers, from a thread that nobody has to wait for when this process ends. Raises what it
-    raises, and `TimeoutError`."""
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[str] = loop.create_future()
-
-    def settle(answer: str, error: BaseException | None) -> None:
-        if done.done():
-            return
-        if error is None:
-            done.set_result(answer)
-        else:
-            done.set_exception(error)
-
-    def run() -> None:
-        answer, error = "", None
-        try:
-            answer = work()
-        except BaseException as raised:  # raised again where it is awaited
-            error = raised
-        with suppress(RuntimeError):  # the loop is closed: nobody waits any more
-            loop.call_soon_threadsafe(settle, answer, error)
-
-    threading.Thread(target=run, name=f"notice by {name}", daemon=True).start()
-    async with asyncio.timeout(2 * NOTICE_TRY_TIMEOUT_S):
-        return await done

@@ -5,12 +5,14 @@ Its addresses are documented by the library itself. It says no more than whether
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Any
 
-from titan.master.notices.carrier import Fill, NotTaken
-from titan.master.notices.mail import in_thread
+from titan.limits import NOTICE_TRY_TIMEOUT_S
+from titan.master.notices.carrier import Fill
 from titan.master.notices.message import Message
+from titan.master.outbound import DeliveryError, in_thread
 from titan.spec.channels import scheme_of
 
 MISSING = "needs the library apprise on every master: pip install 'titan-cluster[notify]'"
@@ -20,24 +22,24 @@ class Others:
     """Sends to addresses of any other scheme."""
 
     async def send(self, address: str, message: Message, *, fill: Fill) -> str:
-        """Try once. Raises `NotTaken`."""
-        scheme = scheme_of(address)
+        """Try once. Raises `DeliveryError`."""
         try:
-            import apprise
-        except ImportError:
-            raise NotTaken(f"{scheme}: {MISSING}", is_final=True) from None
-        sender = apprise.Apprise()
-        if not sender.add(fill(address)):
-            raise NotTaken(f"apprise knows no such address of {scheme}", is_final=True)
-
-        def notify() -> str:
-            capture: Any = apprise.LogCapture  # it has no types
-            with capture(level=logging.WARNING, fmt="%(message)s") as said:
-                if sender.notify(title=message.title, body=message.body):
-                    return "taken"
-                raise NotTaken(said.getvalue().strip().rpartition("\n")[2] or "not taken")
-
-        try:
-            return await in_thread(notify, name="apprise")
+            async with asyncio.timeout(2 * NOTICE_TRY_TIMEOUT_S):
+                return await in_thread(lambda: _notify(fill(address), message), name="apprise")
         except TimeoutError:
-            raise NotTaken(f"{scheme} did not answer in time") from None
+            raise DeliveryError(f"{scheme_of(address)} did not answer in time") from None
+
+
+def _notify(address: str, message: Message) -> str:
+    try:
+        import apprise
+    except ImportError:
+        raise DeliveryError(f"{scheme_of(address)}: {MISSING}", is_final=True) from None
+    sender = apprise.Apprise()
+    if not sender.add(address):
+        raise DeliveryError(f"apprise knows no such address of {scheme_of(address)}", is_final=True)
+    capture: Any = apprise.LogCapture  # it has no types
+    with capture(level=logging.WARNING, fmt="%(message)s") as said:
+        if sender.notify(title=message.title, body=message.body):
+            return "taken"
+        raise DeliveryError(said.getvalue().strip().rpartition("\n")[2] or "not taken")

@@ -11,22 +11,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from titan.api.channels import SettleNotice
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.channels import Notice
-from titan.limits import NOTICE_KEEP_TRYING_MS, NOTICES_SENT_AT_ONCE
-from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.leadership import Leadership
-from titan.master.notices.carrier import Carrier, NotTaken
+from titan.limits import NOTICE_CHARS_MAX, NOTICE_KEEP_TRYING_MS, NOTICES_SENT_AT_ONCE
+from titan.master.leader.services import LeaderService
+from titan.master.notices.carrier import Carrier
 from titan.master.notices.mail import Mailer
 from titan.master.notices.message import compose, gathered
 from titan.master.notices.others import Others
 from titan.master.notices.web import WebHook
+from titan.master.outbound import DeliveryError
 from titan.master.secrets import Secrets
-from titan.master.state.replica import Replica
 from titan.spec import secrets as references
 from titan.spec.channels import MAIL, SLACK, WEB, scheme_of
 from titan.spec.namespaces import namespace_of, plain, spelt
@@ -35,7 +35,6 @@ from titan.spec.pace import release_ms
 
 log = logging.getLogger(__name__)
 
-LOOK_PERIOD_S: Final = 0.2
 _PAUSE_FIRST_S: Final = 1.0
 _PAUSE_LAST_S: Final = 300.0
 _Batch: TypeAlias = tuple[Notice, ...]  # one message, which goes by the number of the first
@@ -46,50 +45,24 @@ def carriers() -> dict[str, Carrier]:
     return {**dict.fromkeys((*WEB, SLACK), WebHook()), MAIL: Mailer(), "": Others()}
 
 
-class Outbox:
-    """A side task of every master that acts on the leader only."""
+@dataclass
+class Notifier(LeaderService):
+    """Delivers notifications, with one task per channel."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        leadership: CurrentLeadership,
-        secrets: Secrets,
-        *,
-        now_ms: Callable[[], int],
-        pages: str = "",
-        carriers: Mapping[str, Carrier],
-    ) -> None:
-        self._replica = replica
-        self._leadership = leadership
-        self._secrets = secrets
-        self._now_ms = now_ms
-        self._pages = pages
-        self._carriers = carriers
-        self._led: Leadership | None = None
-        self._sending: dict[str, asyncio.Task[None]] = {}  # by lane
+    secrets: Secrets
+    now_ms: Callable[[], int]
+    carriers: Mapping[str, Carrier]
+    pages: str = ""
+
+    def __post_init__(self) -> None:
         self._failures: dict[int, int] = {}  # by notice
         self._rests: dict[int, float] = {}  # notice → when it is tried again, by the loop's clock
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        try:
-            while True:
-                await self._look()
-                await asyncio.sleep(LOOK_PERIOD_S)
-        finally:
-            await self._stop()
-
-    async def _look(self) -> None:
-        current = self._leadership.current
-        led = current if current is not None and current.is_on else None
-        if led is not self._led:
-            await self._stop()
-            self._led = led
-        if self._led is None:
-            return
-        taken = set(self._sending)
+    async def tick(self) -> None:
+        """Start the deliveries that are due."""
+        taken = set(self.tasks)
         for batch in self._due():
-            if len(self._sending) >= NOTICES_SENT_AT_ONCE:
+            if len(self.tasks) >= NOTICES_SENT_AT_ONCE:
                 return
             notice = batch[0]
             is_test = notice.subject.kind == TEST  # nobody who tests waits for older ones
@@ -98,12 +71,12 @@ class Outbox:
                 continue
             taken.add(lane)
             if self._rests.get(notice.number, 0.0) <= asyncio.get_running_loop().time():
-                self._begin(lane, self._led, batch)
+                self.spawn(lane, self._deliver(batch))
 
     def _due(self) -> Iterator[_Batch]:
         """What is to be sent now."""
-        now_ms, held = self._now_ms(), dict[tuple[str, int], list[Notice]]()
-        for notice in self._replica.state.notices.values():
+        now_ms, held = self.now_ms(), dict[tuple[str, int], list[Notice]]()
+        for notice in self.term.state.notices.values():
             if notice.settled_ms:
                 continue
             sent_ms = self._release_ms(notice)
@@ -114,7 +87,7 @@ class Outbox:
         yield from map(tuple, held.values())
 
     def _release_ms(self, notice: Notice) -> int:
-        channel = self._replica.state.channels.get(notice.channel)
+        channel = self.term.state.channels.get(notice.channel)
         if channel is None or notice.subject.kind in (TEST, *channel.urgent):
             return notice.at_ms
         try:
@@ -130,26 +103,12 @@ class Outbox:
             log.warning("%s is told at once: %s", spelt(notice.channel), error)
             return notice.at_ms
 
-    def _begin(self, lane: str, led: Leadership, batch: _Batch) -> None:
-        task = asyncio.create_task(self._deliver(led, batch), name=f"notice {batch[0].number}")
-        self._sending[lane] = task
-        task.add_done_callback(lambda _: self._sending.pop(lane, None))
-
-    async def _stop(self) -> None:
-        """What was under way is the next leader's."""
-        tasks = list(self._sending.values())
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        self._failures.clear()
-        self._rests.clear()
-
-    async def _deliver(self, led: Leadership, batch: _Batch) -> None:
+    async def _deliver(self, batch: _Batch) -> None:
         notice, answer, problem = batch[0], "", ""
         number, others = notice.number, tuple(one.number for one in batch[1:])
         try:
             answer = await self._send(batch)
-        except NotTaken as error:
+        except DeliveryError as error:
             if not self._is_last_try(notice, error):
                 self._rest(notice, error)
                 return
@@ -161,42 +120,31 @@ class Outbox:
             log.warning("notice %d to %s is given up: %s", number, spelt(notice.channel), problem)
         self._failures.pop(number, None)
         self._rests.pop(number, None)
-        await self._settle(
-            led, SettleNotice(number=number, answer=answer, problem=problem, others=others)
+        await self.commit(
+            SettleNotice(number=number, answer=answer, problem=problem, others=others)
         )
 
-    def _is_last_try(self, notice: Notice, error: NotTaken) -> bool:
-        is_old = self._now_ms() - self._release_ms(notice) >= NOTICE_KEEP_TRYING_MS
+    def _is_last_try(self, notice: Notice, error: DeliveryError) -> bool:
+        is_old = self.now_ms() - self._release_ms(notice) >= NOTICE_KEEP_TRYING_MS
         return error.is_final or is_old or notice.subject.kind == TEST
 
-    def _rest(self, notice: Notice, error: NotTaken) -> None:
+    def _rest(self, notice: Notice, error: DeliveryError) -> None:
         failures = self._failures.get(notice.number, 0)
         self._failures[notice.number] = failures + 1
         pause_s = max(error.after_s, min(_PAUSE_FIRST_S * 2 ** min(failures, 20), _PAUSE_LAST_S))
         self._rests[notice.number] = asyncio.get_running_loop().time() + pause_s
         log.info("notice %d to %s waits: %s", notice.number, spelt(notice.channel), error)
 
-    async def _settle(self, led: Leadership, command: SettleNotice) -> None:
-        """Until the log has it, or another leads: it was sent, and is not to be sent again."""
-        while self._leadership.current is led:
-            try:
-                await led.propose(command)
-            except TitanError as error:
-                log.info("notice %d is not settled yet: %s", command.number, error)
-                await asyncio.sleep(_PAUSE_FIRST_S)
-            else:
-                return
-
     async def _send(self, batch: _Batch) -> str:
-        state, notice = self._replica.state, batch[0]
+        state, notice = self.term.state, batch[0]
         channel = state.channels.get(notice.channel)
         if channel is None:
-            raise NotTaken("the channel was removed", is_final=True)
+            raise DeliveryError("the channel was removed", is_final=True)
         address = channel.address
-        carrier = self._carriers.get(scheme_of(address)) or self._carriers[""]
+        carrier = self.carriers.get(scheme_of(address)) or self.carriers[""]
         values = await self._values(address, channel=notice.channel)
         message = gathered(
-            [compose(notice_view(state, one), pages=self._pages) for one in batch],
+            [compose(notice_view(state, one), pages=self.pages) for one in batch],
             timezone=channel.timezone,
         )
 
@@ -205,19 +153,21 @@ class Outbox:
 
         try:
             return await carrier.send(address, message, fill=fill)
-        except NotTaken as error:
+        except DeliveryError as error:
             text = str(error)
             for value in values.values():
                 text = text.replace(value, "***")
-            raise NotTaken(text, is_final=error.is_final, after_s=error.after_s) from None
+            raise DeliveryError(
+                text[:NOTICE_CHARS_MAX], is_final=error.is_final, after_s=error.after_s
+            ) from None
 
     async def _values(self, address: str, *, channel: str) -> dict[str, str]:
         try:
             return {
-                name: await self._secrets.value(
+                name: await self.secrets.value(
                     name, user=plain(channel), namespace=namespace_of(channel)
                 )
                 for name in references.names_in({"": address})
             }
         except TitanError as error:
-            raise NotTaken(f"{error}; {error.hint}" if error.hint else str(error)) from None
+            raise DeliveryError(f"{error}; {error.hint}" if error.hint else str(error)) from None

@@ -20,24 +20,21 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import itertools
 import logging
 import random
 import time
 from collections.abc import Callable
-from email.utils import parsedate_to_datetime
 from typing import Final
-from urllib.parse import urlsplit
 
-import aiohttp
 import msgspec
 
-from titan.config import is_loopback
-from titan.limits import WEBHOOK_ANSWER_BYTES_MAX, WEBHOOK_DEADLINE_S, WEBHOOK_TRY_TIMEOUT_S
+from titan.limits import WEBHOOK_DEADLINE_S
+from titan.master.outbound import DeliveryError, post
 from titan.master.providers.base import ProviderFailed, WorkerOrder
 
 log = logging.getLogger(__name__)
 
-_TRY_AGAIN: Final = (408, 409, 425, 429)
 _BACKOFF_FIRST_S: Final = 0.2
 _BACKOFF_LAST_S: Final = 5.0
 
@@ -46,16 +43,6 @@ def signature(secret: str, timestamp: str, body: bytes) -> str:
     """The value of `Titan-Signature`."""
     signed = timestamp.encode() + b"." + body
     return "v1=" + hmac.new(secret.encode(), signed, hashlib.sha256).hexdigest()
-
-
-def retry_after_s(value: str, *, now_s: float) -> float:
-    """What `Retry-After` asks for (RFC 9110, 10.2.3): seconds or a date; 0 when it says neither."""
-    if value.strip().isdecimal():
-        return float(value)
-    try:
-        return max(0.0, parsedate_to_datetime(value).timestamp() - now_s)
-    except (ValueError, OverflowError):
-        return 0.0
 
 
 class WebhookProvider:
@@ -96,24 +83,19 @@ class WebhookProvider:
 
     async def _insist(self, order: WorkerOrder, action: str, body: bytes) -> None:
         """POST until it is answered for good or the deadline passes."""
-        failures, last = 0, "no answer"
-        is_far = not is_loopback(urlsplit(order.url).hostname or "")
+        last = "no answer"
         try:
-            async with (
-                asyncio.timeout(self._deadline_s),
-                aiohttp.ClientSession(trust_env=is_far) as session,
-            ):
-                while True:
-                    wait_s = 0.0
+            async with asyncio.timeout(self._deadline_s):
+                for failures in itertools.count():
                     try:
-                        last, wait_s = await self._once(session, order, action, body)
-                    except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                        last = f"no answer: {type(error).__name__}"
-                    if not last:
-                        return
+                        return await self._once(order, action, body)
+                    except DeliveryError as error:
+                        if error.is_final:
+                            why = f"the webhook of pool {order.pool} refused {action}: {error}"
+                            raise ProviderFailed(why) from None
+                        last, wait_s = str(error), error.after_s
                     log.info("%s of launch %s: %s", action, order.launch, last)
                     pause_s = min(_BACKOFF_FIRST_S * 2 ** min(failures, 10), _BACKOFF_LAST_S)
-                    failures += 1
                     await asyncio.sleep(max(wait_s, pause_s * random.uniform(0.5, 1.0)))
         except TimeoutError:
             raise ProviderFailed(
@@ -121,10 +103,7 @@ class WebhookProvider:
                 f"{self._deadline_s:g} s; the last try: {last}"
             ) from None
 
-    async def _once(
-        self, session: aiohttp.ClientSession, order: WorkerOrder, action: str, body: bytes
-    ) -> tuple[str, float]:
-        """One try: "" when it was taken, else why it is to be tried again, and after how many seconds."""
+    async def _once(self, order: WorkerOrder, action: str, body: bytes) -> None:
         timestamp = str(int(time.time()))
         headers = {
             "Content-Type": "application/json",
@@ -132,18 +111,4 @@ class WebhookProvider:
             "Titan-Timestamp": timestamp,
             "Titan-Signature": signature(order.secret, timestamp, body),
         }
-        timeout = aiohttp.ClientTimeout(total=WEBHOOK_TRY_TIMEOUT_S)
-        async with session.post(
-            order.url, data=body, headers=headers, allow_redirects=False, timeout=timeout
-        ) as answer:
-            await answer.content.read(WEBHOOK_ANSWER_BYTES_MAX)
-            if 200 <= answer.status < 300:
-                return "", 0.0
-            if answer.status in _TRY_AGAIN or answer.status >= 500:
-                return f"status {answer.status}", retry_after_s(
-                    answer.headers.get("Retry-After", ""), now_s=time.time()
-                )
-            what = "a redirect, which is not followed" if answer.status < 400 else "refused"
-            raise ProviderFailed(
-                f"the webhook of pool {order.pool} answered {action} with status {answer.status} ({what})"
-            )
+        await post(order.url, body, headers=headers)

@@ -11,17 +11,18 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from titan import __version__
 from titan.api.cluster import NoteSpansSent
-from titan.errors import TitanError, UserError
+from titan.errors import UserError
 from titan.fsm.kernel.events import AnyEvent, SpansSent, StateReplaced
 from titan.fsm.state.model import Attempt
 from titan.limits import SPANS_SENT_AT_ONCE, SPANS_WAITING_MAX
-from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.leadership import Leadership
-from titan.master.notices.carrier import NotTaken
+from titan.master.leader.services import LeaderService
+from titan.master.outbound import DeliveryError
 from titan.master.state.replica import Replica
 from titan.master.traces import otlp, settings
 from titan.master.traces.settings import Settings
@@ -36,7 +37,7 @@ OLD_MS: Final = 600_000  # what a master makes up for after a longer rest was se
 
 
 class Traces:
-    """Off unless the environment names a receiver; then a side task of every master."""
+    """Off unless the environment names a receiver."""
 
     def __init__(self, replica: Replica, *, now_ms: Callable[[], int], pages: str = "") -> None:
         self._replica = replica
@@ -44,7 +45,7 @@ class Traces:
         self._pages = pages
         self._settings: Settings | None = None
         self._waiting: deque[tuple[int, Span]] = deque()
-        self._leads = False
+        self._term: Leadership | None = None
         self.dropped = 0
         self.problem = ""  # why spans do not arrive, "" when they do
 
@@ -89,32 +90,23 @@ class Traces:
         for span in ended(state, events, sampler=self._settings.samples, pages=self._pages):
             if len(waiting) >= SPANS_WAITING_MAX:
                 waiting.popleft()
-                self.dropped += self._leads
+                self.dropped += self._term is not None and self._term.is_on
             waiting.append((index, span))
 
-    async def run(self, leadership: CurrentLeadership) -> None:
-        """Send while this master leads, until cancelled."""
-        pause_s = PERIOD_S
-        while True:
-            await asyncio.sleep(pause_s)
-            led = leadership.current
-            self._leads = led is not None and led.is_on
-            if led is None or not led.is_on or not self._waiting:
-                pause_s = PERIOD_S
-                continue
-            try:
-                await self._send(led)
-            except NotTaken as error:
-                if not self.problem:
-                    log.warning("traces wait: %s", error)
-                self.problem = str(error)
-                pause_s = max(error.after_s, min(2 * max(pause_s, PERIOD_S), PAUSE_LAST_S))
-            else:
-                pause_s = 0.0 if len(self._waiting) >= SPANS_SENT_AT_ONCE else PERIOD_S
+    async def export(self, term: Leadership, *, pause_s: float) -> float:
+        """Send the queued spans after a pause of `pause_s`. Returns the next pause."""
+        self._term = term
+        try:
+            await self._send(term)
+        except DeliveryError as error:
+            if not self.problem:
+                log.warning("traces wait: %s", error)
+            self.problem = str(error)
+            return max(error.after_s, min(2 * max(pause_s, PERIOD_S), PAUSE_LAST_S))
+        return 0.0 if len(self._waiting) >= SPANS_SENT_AT_ONCE else PERIOD_S
 
     async def _send(self, led: Leadership) -> None:
         """Some requests, and a note of how far they went."""
-        assert self._settings is not None
         until = 0
         try:
             for _ in range(REQUESTS_PER_NOTE):
@@ -124,22 +116,24 @@ class Traces:
                     break
                 try:
                     await self._send_one([span for _, span in batch])
-                except NotTaken:
+                except (DeliveryError, asyncio.CancelledError):
                     self._waiting.extendleft(reversed(batch))
                     raise
                 last = batch[-1][0]
                 until = last - 1 if self._waiting and self._waiting[0][0] == last else last
         finally:
-            if until:
-                await self._note(led, until)
+            if until and led.is_on:
+                await led.propose(NoteSpansSent(until=until))
 
     async def _send_one(self, spans: list[Span]) -> None:
         assert self._settings is not None
         cluster = {"titan.cluster.id": self._replica.state.cluster_id}
-        body = otlp.encoded(spans, self._settings.resource | cluster, version=__version__)
+        body = await asyncio.to_thread(
+            otlp.encoded, spans, self._settings.resource | cluster, version=__version__
+        )
         try:
             refused = await otlp.send(self._settings, body)
-        except NotTaken as error:
+        except DeliveryError as error:
             if not error.is_final:
                 raise
             refused, self.problem = len(spans), str(error)
@@ -149,8 +143,13 @@ class Traces:
             self.dropped += refused
             log.warning("%d spans are dropped: %s", refused, self.problem)
 
-    async def _note(self, led: Leadership, until: int) -> None:
-        try:
-            await led.propose(NoteSpansSent(until=until))
-        except TitanError as error:
-            log.info("what was sent of traces is not noted: %s", error)
+
+@dataclass
+class TraceExporter(LeaderService):
+    """Sends the spans that `traces` has queued."""
+
+    traces: Traces
+
+    async def tick(self) -> None:
+        """Export, and back off while the receiver fails."""
+        self.period_s = await self.traces.export(self.term, pause_s=self.period_s)

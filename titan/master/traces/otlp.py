@@ -1,28 +1,21 @@
 """Spans on their way to a receiver: OTLP over HTTP, in protobuf.
 
 What may be repeated is told apart from what the receiver will never take (OTLP 1.x, "OTLP/HTTP Response").
-Proxies are those of the environment, except on the way to this machine.
 """
 
 from __future__ import annotations
 
-import time
+import asyncio
+import gzip
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
-from urllib.parse import urlsplit
 
-import aiohttp
-
-from titan.config import is_loopback
 from titan.errors import UserError
-from titan.master.notices.carrier import NotTaken, why_of
-from titan.master.providers.webhook import retry_after_s
+from titan.master.outbound import post
 from titan.master.traces.settings import Settings
 from titan.master.traces.spans import Span
 
-TIMEOUT_S: Final = 10.0
 _TRY_AGAIN: Final = (429, 502, 503, 504)
-_ANSWER_BYTES_MAX: Final = 4096
 _SAMPLED: Final = 1
 _FAILED: Final = 2  # `Status.StatusCode`
 
@@ -71,39 +64,14 @@ def encoded(spans: Sequence[Span], resource: Mapping[str, str], *, version: str)
 
 
 async def send(settings: Settings, body: bytes) -> int:
-    """Try once; how many of the spans were refused. Raises `NotTaken`."""
-    host = urlsplit(settings.url).hostname or ""
+    """Try once; how many of the spans were refused. Raises `DeliveryError`."""
     headers = {**settings.headers, "Content-Type": "application/x-protobuf"}
-    timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
-    try:
-        async with (
-            aiohttp.ClientSession(trust_env=not is_loopback(host), timeout=timeout) as session,
-            session.post(
-                settings.url,
-                data=body,
-                headers=headers,
-                compress="gzip" if settings.is_compressed else None,
-                ssl=settings.tls or True,
-                allow_redirects=False,
-            ) as answer,
-        ):
-            said = await answer.content.read(_ANSWER_BYTES_MAX)
-            return _judged(answer, said)
-    except TimeoutError:
-        raise NotTaken(f"{host} did not answer within {TIMEOUT_S:g} s") from None
-    except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise NotTaken(f"{host}: {why_of(error)}") from None
-
-
-def _judged(answer: aiohttp.ClientResponse, said: bytes) -> int:
-    if answer.ok:
-        return _refused(said)
-    after_s = retry_after_s(answer.headers.get("Retry-After", ""), now_s=time.time())
-    raise NotTaken(
-        f"{answer.url.host} says {answer.status} {answer.reason}",
-        is_final=answer.status not in _TRY_AGAIN,
-        after_s=after_s,
+    if settings.is_compressed:
+        body, headers["Content-Encoding"] = await asyncio.to_thread(gzip.compress, body), "gzip"
+    _, said = await post(
+        settings.url, body, headers=headers, retryable=_TRY_AGAIN, tls=settings.tls
     )
+    return _refused(said)
 
 
 def _refused(said: bytes) -> int:

@@ -2,8 +2,7 @@
 
 Only whole files count. An object store shows none before it is whole; elsewhere a file must be the same at
 two looks in a row. The state machine remembers every file that lies there, by its name, size and time, so
-none starts two runs and a new leader goes on with the others. Runs as a side task that acts on the leader
-only; each look is in a thread of its own.
+none starts two runs and a new leader goes on with the others. Each listing runs in a thread.
 """
 
 from __future__ import annotations
@@ -12,13 +11,14 @@ import asyncio
 import logging
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import datetime
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from titan.api.triggers import NoteTrigger, TakeEvent
-from titan.errors import NotLeader, TitanError
+from titan.errors import TitanError
 from titan.fsm.state.triggers import Trigger
 from titan.limits import (
     EVENT_ID_CHARS_MAX,
@@ -28,15 +28,14 @@ from titan.limits import (
     TRIGGER_LOOK_MS,
     TRIGGER_LOOKS_AT_ONCE,
 )
-from titan.master.leader.elections import CurrentLeadership
-from titan.master.state.replica import Replica
+from titan.master.leader.services import LeaderService
+from titan.master.outbound import in_thread
 from titan.master.state.stores import reached
 from titan.spec.namespaces import spelt
 from titan.spec.triggers import FILES, Event, judge
 
 log = logging.getLogger(__name__)
 
-LOOK_PERIOD_S: Final = 0.2
 _WHOLE: Final = ("s3", "s3a", "gs", "gcs", "az", "abfs", "abfss", "adl")  # stores of whole objects
 _UNDER_WAY: Final = (".part", ".partial", ".tmp", ".crdownload", ".filepart")
 _TIMES: Final = ("mtime", "LastModified", "last_modified", "updated", "modified", "created")
@@ -112,79 +111,46 @@ def _file(path: str, info: Mapping[str, Any]) -> File:
     return File(path, size, modified_ms, f"{tag}-{modified_ms}-{size}".lstrip("-"))
 
 
-class _Watch:
-    """One trigger's looks. Forgetting it costs one more look."""
+@dataclass
+class FileTriggers(LeaderService):
+    """Runs one polling task per trigger."""
 
-    def __init__(self, revision: int) -> None:
-        self.revision = revision
-        self.next_s = 0.0
-        self.before: dict[str, File] = {}
-        self.task: asyncio.Task[None] | None = None
-
-
-class Arrivals:
-    """Looks for files and proposes what follows from them."""
-
-    def __init__(self, replica: Replica, leadership: CurrentLeadership) -> None:
-        self._replica = replica
-        self._leadership = leadership
-        self._watches: dict[str, _Watch] = {}
+    def __post_init__(self) -> None:
         self._room = asyncio.Semaphore(TRIGGER_LOOKS_AT_ONCE)
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        try:
-            while True:
-                self._begin_looks()
-                await asyncio.sleep(LOOK_PERIOD_S)
-        finally:
-            tasks = [watch.task for watch in self._watches.values() if watch.task is not None]
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-    def _begin_looks(self) -> None:
-        leads = self._leadership.current is not None
+    async def tick(self) -> None:
+        """Start polling for new triggers, and stop for those that were changed, paused or removed."""
         wanted = {
-            name: trigger
-            for name, trigger in self._replica.state.triggers.items()
-            if leads and trigger.spec.on == FILES and not trigger.is_paused
+            (name, trigger.revision): trigger
+            for name, trigger in self.term.state.triggers.items()
+            if trigger.spec.on == FILES and not trigger.is_paused
         }
-        for name in [name for name, watch in self._watches.items() if name not in wanted]:
-            if self._watches[name].task is None:
-                del self._watches[name]
-        now_s = asyncio.get_running_loop().time()
-        for name, trigger in wanted.items():
-            watch = self._watches.get(name)
-            if watch is None or (watch.revision != trigger.revision and watch.task is None):
-                watch = self._watches[name] = _Watch(trigger.revision)
-            if watch.task is None and watch.next_s <= now_s:
-                watch.task = asyncio.create_task(self._look(trigger, watch), name=f"files {name}")
+        for task in [task for key, task in self.tasks.items() if key not in wanted]:
+            task.cancel()
+        for key, trigger in wanted.items():
+            if key not in self.tasks:
+                self.spawn(key, self._poll(trigger))
 
-    async def _look(self, trigger: Trigger, watch: _Watch) -> None:
-        pause_s = (trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000
-        problem = ""
-        try:
-            async with self._room:
-                found = await asyncio.to_thread(look, trigger.spec.what)
-            problem = await self._settle(trigger, watch, found)
-        except NotLeader:
-            return  # the next leader looks anew
-        except TitanError as error:
-            problem = f"{error}; {error.hint}" if error.hint else str(error)
-        except Exception as error:  # a defect must not stop the master, nor what else is looked for
-            log.exception("looking for files of %s: a defect", spelt(trigger.name))
-            problem = f"internal error: {type(error).__name__}"
-        finally:
-            watch.next_s = asyncio.get_running_loop().time() + pause_s
-            watch.task = None
-        if problem != trigger.problem:
-            await self._note(trigger, problem=problem)
+    async def _poll(self, trigger: Trigger) -> None:
+        before: dict[str, File] = {}
+        while True:
+            try:
+                async with self._room:
+                    found = await in_thread(lambda: look(trigger.spec.what), name="file trigger")
+                problem = await self._settle(trigger, found, before)
+                before = found.files
+            except TitanError as error:
+                problem = f"{error}; {error.hint}" if error.hint else str(error)
+            except Exception as error:  # a defect must not stop the other triggers
+                log.exception("looking for files of %s: a defect", spelt(trigger.name))
+                problem = f"internal error: {type(error).__name__}"
+            if problem != trigger.problem:
+                await self._note(trigger, problem=problem)
+            await asyncio.sleep((trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000)
 
-    async def _settle(self, trigger: Trigger, watch: _Watch, found: Look) -> str:
-        """Let whole files that nobody has seen start their runs; answers what is wrong."""
-        files, before = found.files, watch.before
-        watch.before = files
+    async def _settle(self, trigger: Trigger, found: Look, before: Mapping[str, File]) -> str:
+        """Start runs for complete files that are new. Returns the trigger's error, if any."""
+        files = found.files
         if len(files) > TRIGGER_FILES_MAX:
             return (
                 f"{len(files)} files lie there, at most {TRIGGER_FILES_MAX}: move away what is done"
@@ -199,10 +165,9 @@ class Arrivals:
             there = {trigger.run_of(file.id) for file in files.values()}
             gone = tuple([run for run in trigger.seen if run not in there])
             await self._note(trigger, gone=gone)
-        led = self._leadership.need()
         for start in range(0, len(fresh), TRIGGER_FILES_PER_LOOK):
             some = fresh[start : start + TRIGGER_FILES_PER_LOOK]
-            await asyncio.gather(*[led.submit(_command(trigger, file)) for file in some])
+            await asyncio.gather(*[self.term.submit(_command(trigger, file)) for file in some])
         return ""
 
     async def _note(
@@ -211,10 +176,7 @@ class Arrivals:
         command = NoteTrigger(
             name=trigger.name, revision=trigger.revision, problem=problem, gone=gone
         )
-        try:
-            await self._leadership.need().propose(command)
-        except TitanError as error:
-            log.info("%s: noted later: %s", spelt(trigger.name), error)
+        await self.commit(command)
 
 
 def _command(trigger: Trigger, file: File) -> TakeEvent:

@@ -8,106 +8,87 @@ and what is over. Whom that is told, and after how long, the state machine decid
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from titan.api.channels import NoteTrouble
 from titan.consensus.api import Raft
-from titan.errors import TitanError
 from titan.fsm.backups.views import plan_view
 from titan.fsm.channels.telling import wanted
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NOTICE_CHARS_MAX
-from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.leadership import Leadership
+from titan.master.leader.services import LeaderService
 from titan.master.membership.peers import Peers
-from titan.master.state.replica import Replica
 from titan.sched.planner import Planner
 from titan.sched.unserved import unserved
 from titan.spec.notify import BACKUP, CERTIFICATE, DISK_FULL, MASTER_DOWN, NO_WORKER
 from titan.wire.messages import MasterInfo, OwnTrouble
 
-log = logging.getLogger(__name__)
-
-LOOK_PERIOD_S: Final = 2.0
 MACHINES_PERIOD_S: Final = 10.0  # of questions to all masters
 OF_MACHINES: Final = (DISK_FULL, CERTIFICATE)
 DOWN: Final = MasterInfo(id="", address="").role  # of a master that does not answer
 
 
-class Lookout:
-    """A side task of every master that acts on the leader only."""
+@dataclass
+class AlertMonitor(LeaderService):
+    """Raises and resolves the alerts that channels subscribe to."""
 
-    def __init__(
-        self,
-        raft: Raft,
-        replica: Replica,
-        leadership: CurrentLeadership,
-        peers: Peers,
-        *,
-        address: str,
-        own: Callable[[], tuple[OwnTrouble, ...]],
-    ) -> None:
-        self._peers = peers
-        self._own = own
-        self._asked_s = float("-inf")
-        self._raft = raft
-        self._replica = replica
-        self._leadership = leadership
-        self._address = address
+    raft: Raft
+    peers: Peers
+    address: str
+    own: Callable[[], tuple[OwnTrouble, ...]]
+    period_s = 2.0
+    _asked_s = float("-inf")
 
     async def run(self) -> None:
-        """Until cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_PERIOD_S)
-            led = self._leadership.current
-            if led is not None and led.is_on and self._replica.state.channels:
-                try:
-                    await self._look(led)
-                except TitanError as error:
-                    log.info("trouble is noted later: %s", error)
+        """Give masters and workers time to connect to the new leader first."""
+        await asyncio.sleep(self.period_s)
+        await super().run()
 
-    async def _look(self, led: Leadership) -> None:
+    async def tick(self) -> None:
+        """Check every kind of alert."""
+        if not self.term.state.channels:
+            return
         if self._is_asked(MASTER_DOWN):
-            await self._note(led, MASTER_DOWN, self._away())
-        if self._is_asked(NO_WORKER) and led.planner is not None:
-            await self._note(led, NO_WORKER, _unserved(led.planner))
+            await self._note(MASTER_DOWN, self._away())
+        if self._is_asked(NO_WORKER) and self.term.planner is not None:
+            await self._note(NO_WORKER, _unserved(self.term.planner))
         if self._is_asked(BACKUP):
-            await self._note(led, BACKUP, _not_made(self._replica.state))
+            await self._note(BACKUP, _not_made(self.term.state))
         now_s = asyncio.get_running_loop().time()
         if now_s - self._asked_s >= MACHINES_PERIOD_S and any(map(self._is_asked, OF_MACHINES)):
             self._asked_s = now_s
-            await self._look_at_machines(led)
+            await self._look_at_machines()
 
     def _is_asked(self, kind: str) -> bool:
         """Whether a channel wants to hear of such trouble, or has heard of some that may be over."""
-        state = self._replica.state
+        state = self.term.state
         return bool(wanted(state, kind, namespace=DEFAULT_NAMESPACE)) or bool(self._known(kind))
 
     def _known(self, kind: str) -> list[str]:
         """What such troubles are about."""
-        troubles = self._replica.state.troubles
+        troubles = self.term.state.troubles
         return [key.partition(" ")[2] for key, one in troubles.items() if one.subject.kind == kind]
 
     def _away(self) -> dict[str, NoteTrouble]:
-        status = self._raft.status
-        here = {self._address, *status.peers_up}
+        status = self.raft.status
+        here = {self.address, *status.peers_up}
         return {
             address: NoteTrouble(kind=MASTER_DOWN, about=address)
             for address in (*status.voters, *status.learners)
             if address not in here
         }
 
-    async def _look_at_machines(self, led: Leadership) -> None:
+    async def _look_at_machines(self) -> None:
         """Whoever is silent may know of trouble that nobody else sees: until all are heard none is over."""
-        masters, heard = await self._peers.infos(), led.fleet.workers
-        workers = self._replica.state.workers
+        masters, heard = await self.peers.infos(), self.term.fleet.workers
+        workers = self.term.state.workers
         is_sure = all(one.role != DOWN for one in masters) and all(
             one in heard for one, worker in workers.items() if worker.online
         )
-        told = [*self._own()]
+        told = [*self.own()]
         for info in masters:
             told += info.troubles
         for one, health in heard.items():
@@ -118,11 +99,10 @@ class Lookout:
                 for one in told
                 if one.kind == kind and 0 < len(one.about) <= NOTICE_CHARS_MAX
             }
-            await self._note(led, kind, found, may_end=is_sure)
+            await self._note(kind, found, may_end=is_sure)
 
     async def _note(
         self,
-        led: Leadership,
         kind: str,
         found: Mapping[str, NoteTrouble],
         *,
@@ -131,11 +111,11 @@ class Lookout:
         known = self._known(kind)
         for about in known if may_end else ():
             if about not in found:
-                await led.propose(NoteTrouble(kind=kind, about=about, is_over=True))
-        if wanted(self._replica.state, kind, namespace=DEFAULT_NAMESPACE):
+                await self.term.propose(NoteTrouble(kind=kind, about=about, is_over=True))
+        if wanted(self.term.state, kind, namespace=DEFAULT_NAMESPACE):
             for about, command in found.items():
                 if about not in known:
-                    await led.propose(command)
+                    await self.term.propose(command)
 
 
 def _not_made(state: State) -> dict[str, NoteTrouble]:

@@ -1,0 +1,83 @@
+"""Leader services: periodic work that starts and stops with a term of leadership.
+
+`Master._leader_services` lists them. Each term gets new instances, so a service never checks whether it
+leads and carries nothing over. Services share the event loop with Raft: whatever may block, including
+the import of a large library, goes through `titan.master.outbound.in_thread`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Coroutine, Hashable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from titan.api.base import Command
+from titan.errors import TitanError
+
+if TYPE_CHECKING:
+    from titan.master.leader.leadership import Leadership
+
+log = logging.getLogger(__name__)
+
+RETRY_S: Final = 1.0
+STOP_TIMEOUT_S: Final = 1.0  # cleanup that hangs on a dead mount must not delay the next term
+
+
+@dataclass(eq=False)
+class LeaderService(ABC):
+    """Calls `tick` every `period_s` seconds. `tasks` are cancelled with the service."""
+
+    term: Leadership
+    tasks: dict[Hashable, asyncio.Task[None]] = field(default_factory=dict, init=False)
+    period_s = 0.2
+
+    @abstractmethod
+    async def tick(self) -> None:
+        """Do what is due. An error is logged, and the next tick retries."""
+
+    def spawn(self, key: Hashable, work: Coroutine[Any, Any, None]) -> None:
+        """Process one item in the background. It is in `tasks` until it ends."""
+        self.tasks[key] = asyncio.create_task(work, name=f"{type(self).__name__} {key}")
+        self.tasks[key].add_done_callback(lambda _: self.tasks.pop(key))
+
+    async def commit(self, command: Command) -> None:
+        """Propose an idempotent command until it is committed or the term ends."""
+        while True:
+            try:
+                await self.term.propose(command)
+            except TitanError as error:
+                log.info("%s is not committed yet: %s", type(command).__name__, error)
+                await asyncio.sleep(RETRY_S)
+            else:
+                return
+
+    async def run(self) -> None:
+        """Tick until the term ends."""
+        while self.term.is_on:
+            try:
+                await self.tick()
+            except TitanError as error:
+                log.info("%s will retry: %s", type(self).__name__, error)
+                await asyncio.sleep(RETRY_S)
+            except Exception:  # exiting would let the same input stop every leader in turn
+                log.exception("%s failed", type(self).__name__)
+                await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(self.period_s)
+
+
+@asynccontextmanager
+async def running(services: Sequence[LeaderService]) -> AsyncIterator[None]:
+    """Start the services, and cancel them and their tasks on exit."""
+    tasks = [asyncio.create_task(one.run(), name=type(one).__name__) for one in services]
+    try:
+        yield
+    finally:
+        tasks += [task for service in services for task in service.tasks.values()]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=STOP_TIMEOUT_S)
