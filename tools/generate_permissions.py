@@ -1,4 +1,4 @@
-"""Writes who may do what into `docs/security.md`, from the table in `titan/security/permissions.py`.
+"""Writes who may do what into `docs/security.md`, from `Can` in `titan/api/rules.py`.
 
 python -m tools.generate_permissions
 """
@@ -8,11 +8,17 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from titan.security.permissions import NOBODY, ROLES, TABLE, Row
+from titan.api.rules import Can
+from titan.security.permissions import NOBODY, OWN, OWN_RUN, ROLES, START
 
 PAGE: Final = Path(__file__).parents[1] / "docs/security.md"
 _BEGINS: Final = "<!-- begin: tools.generate_permissions -->\n"
 _ENDS: Final = "<!-- end -->\n"
+_JOBS: Final = {
+    OWN: "yes",
+    OWN_RUN: "its own run, and those that its jobs have submitted",
+    START: "if whoever submitted its run may",
+}
 
 
 def table() -> str:
@@ -20,17 +26,15 @@ def table() -> str:
     lines = [("", *(f"`{role}`" for role in ROLES), "a job"), ("---",) * (len(ROLES) + 2)]
     lines += [
         (row.about, *("yes" if row.right in rights else "" for rights in ROLES.values()), _job(row))
-        for row in TABLE
+        for row in Can
         if row.right != NOBODY
     ]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
-def _job(row: Row) -> str:
+def _job(row: Can) -> str:
     """What a job may of it."""
-    if row.commands:
-        return row.job_about
-    return "yes" if row.right in ROLES["submitter"] else ""
+    return "yes" if row is Can.VIEW else _JOBS.get(row.job, "")
 
 
 def with_table(page: str) -> str:

@@ -51,7 +51,6 @@ from titan.api.files import (
 from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
-from titan.api.namespaces import NAMES
 from titan.api.notes import AddNote, RemoveNote
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
@@ -1155,7 +1154,7 @@ def _somewhere(state: State, dice: Dice, proposal: Proposal, namespaces: Sequenc
     command, namespace = proposal.command, dice.choice(namespaces)
     if not proposal.client:
         return proposal
-    fields = NAMES.get(str(command.__struct_config__.tag), ())
+    fields = command.rules.scope.names
     names = {field: getattr(command, field) for field in fields}
     if dice.random() < 0.9:
         run = state.runs.get(getattr(command, "run", ""))

@@ -10,10 +10,11 @@ from tests.fsm.driver import MachineDriver, job
 from titan import limits
 from titan.api.cluster import ListOrders, NoteOrder, OrderView
 from titan.api.commands import CLIENT_KINDS
-from titan.api.coordination import KvDelete, KvPut, SendSignal
+from titan.api.coordination import DRAFTS, KvDelete, KvPut, SendSignal
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.schedules import PauseSchedule, SetSchedule
+from titan.api.security import EndSessions, SetUser
 from titan.api.workers import RecordLaunch, SetPool, SetWorkerMode
 from titan.fsm import audit
 from titan.fsm.machine import Machine
@@ -81,7 +82,7 @@ def test_what_had_no_effect_is_not_told(machine: MachineDriver) -> None:
     for _ in range(2):
         machine.do(submit, who=ADA)  # the same run id again has no effect
         machine.do(put("k"), client="c", request=1, who=ADA)  # a repeat
-    machine.do(KvPut(key=f"{audit.DRAFTS}x", value=b"name: x"), who="dashboard ada")
+    machine.do(KvPut(key=f"{DRAFTS}x", value=b"name: x"), who="dashboard ada")
     assert [each[1] for each in told(machine)] == ["kv.put", "run.submit"]
 
 
@@ -124,11 +125,10 @@ def test_every_order_of_a_client_is_either_told_or_left_out_on_purpose() -> None
     left_out = {
         "run.stage", "lock.acquire", "lock.renew", "lock.release", "signal.ack", "attempt.output",
         "attempt.progress", "attempt.step", "effects.commit", "checkpoint.publish", "logs.keep",
-        "budget.spend", "authority.record", "security.end_sessions",
+        "budget.spend", "authority.record",
         "attempt.lend", "attempt.recall", "attempt.suspend",
     }  # fmt: skip
-    told_of = set(audit._TELLERS)
-    silent = {kind.__struct_config__.tag for kind in CLIENT_KINDS if kind not in told_of}
+    silent = {kind.__struct_config__.tag for kind in CLIENT_KINDS if not kind.rules.audit}
     assert silent == left_out
 
 
@@ -143,3 +143,11 @@ def test_a_pause_and_a_resume_are_two_things_to_people(machine: MachineDriver) -
         "schedule.pause",
         "schedule.set",
     ]
+
+
+@pytest.mark.parametrize(("version", "last"), [(6, "security.user"), (7, "security.end_sessions")])
+def test_signing_a_user_out_is_audited_from_version_7(version: int, last: str) -> None:
+    machine = MachineDriver(version=version)
+    machine.do(SetUser(name="ann", role="admin"), who=ADA)
+    machine.do(EndSessions(owner="ann"), who=ADA)
+    assert told(machine, kind="user")[0][1] == last

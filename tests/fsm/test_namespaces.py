@@ -19,15 +19,10 @@ from titan.api.channels import ListNotices, SetChannel, TryChannel
 from titan.api.coordination import KvDelete, KvGet, KvPut
 from titan.api.effects import CommitEffects
 from titan.api.files import PublishArtifact, PublishBlob
-from titan.api.namespaces import (
-    NAMES,
-    OF_ATTEMPTS,
-    OF_CLUSTER,
-    PARTS,
-    ListNamespaces,
-    RemoveNamespace,
-)
+from titan.api.namespaces import ListNamespaces, RemoveNamespace
 from titan.api.pauses import PauseStarts
+from titan.api.rules import CLUSTER
+from titan.api.rules import RUN as RUN_SCOPE
 from titan.api.runs import StageJobs, SubmitRun
 from titan.api.schedules import TriggerSchedule
 from titan.api.secrets import KeepSecret
@@ -36,10 +31,11 @@ from titan.errors import TitanError
 from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.machine import Machine
-from titan.fsm.namespaces import events, reading, writing
+from titan.fsm.namespaces import events, writing
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.pauses.standing import pause_over
-from titan.fsm.state.model import State
+from titan.fsm.state.model import TABLES, State
+from titan.fsm.state.tables import HIDDEN, SHARED
 from titan.fsm.views import read
 from titan.master.notices.message import compose
 from titan.spec.namespaces import MARK, qualified
@@ -109,7 +105,7 @@ def answers(state: State, namespace: str, **how: str) -> dict[str, str]:
 
 def rows(state: State, namespace: str) -> bytes:
     seen = seen_from(state, namespace)
-    tables = ("runs", *reading.BY_NAME, *reading.BY_RUN, *reading.BY_ROW)
+    tables = [name for name, table in TABLES.items() if table.visibility not in (HIDDEN, SHARED)]
     found = {
         name: [one for one in getattr(seen, name).items() if one[0] != "all"] for name in tables
     }
@@ -121,18 +117,9 @@ def rows(state: State, namespace: str) -> bytes:
 
 def test_every_command_says_what_it_is_about() -> None:
     for kind in commands.CLIENT_KINDS:
-        listed = [table for table in (NAMES, OF_ATTEMPTS, OF_CLUSTER) if tag(kind) in table]
-        is_said = len(listed) == 1 or (not listed and "run" in kind.__struct_fields__)
-        assert is_said, f"put {tag(kind)} into one table of titan/api/namespaces.py"
-    assert {*NAMES, *PARTS, *OF_ATTEMPTS, *OF_CLUSTER} <= {*map(tag, commands.KINDS), "Wait"}
-
-
-def test_every_table_says_who_sees_it() -> None:
-    fields = msgspec.structs.asdict(State()).items()
-    tables = [name for name, empty in fields if isinstance(empty, dict | list)]
-    lists = (reading.BY_NAME, reading.BY_RUN, reading.BY_ROW, reading.SHARED, reading.HIDDEN)
-    listed = ["runs", *(name for each in lists for name in each)]
-    assert sorted(tables) == sorted(listed), "see titan/fsm/namespaces/reading.py"
+        scope = kind.rules.scope
+        needed = {"run"} if scope is RUN_SCOPE else {*scope.names, scope.parts}
+        assert {*needed, kind.rules.caller} <= {*kind.__struct_fields__, ""}, kind
 
 
 def test_every_event_says_who_hears_it() -> None:
@@ -142,7 +129,7 @@ def test_every_event_says_who_hears_it() -> None:
 
 
 def test_a_command_that_was_forgotten_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(NAMES, "kv.put")
+    monkeypatch.setattr(KvPut, "rules", KvPut.rules._replace(scope=RUN_SCOPE))
     assert bare().refuse(KvPut(key="k", value=b"v"), **inside("research")) == "invalid"
 
 
@@ -172,7 +159,7 @@ def test_no_command_changes_what_has_the_same_name_elsewhere(owner: str, other: 
     machine = furnished(other, "own", furnished(owner))
     before = rows(machine.state, owner)
     for kind in commands.CLIENT_KINDS:
-        for prefix in ("", f"{MARK}{owner}/") if tag(kind) not in OF_CLUSTER else ():
+        for prefix in ("", f"{MARK}{owner}/") if kind.rules.scope is not CLUSTER else ():
             machine.propose(
                 *(commands.Proposal(one, **inside(other)) for one in samples(kind, prefix=prefix))
             )

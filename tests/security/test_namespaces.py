@@ -31,7 +31,7 @@ from tests.security.test_permissions import (
     place,  # noqa: F401  a fixture
 )
 from titan.api.coordination import KvGet, KvPut
-from titan.api.namespaces import OF_CLUSTER
+from titan.api.rules import CLUSTER
 from titan.api.runs import CancelRun
 from titan.api.security import AddAccessToken, SetUser
 from titan.cli.checkup import masters as checkup
@@ -131,7 +131,8 @@ async def test_no_request_is_served_without_a_right_there(
     del asked["namespaces"]
     stranger = await place.dial("client", "operator")
     for name, message in asked.items():
-        if name not in OF_CLUSTER and isinstance(message, Scoped):
+        is_shared = name in COMMANDS and COMMANDS[name].rules.scope is CLUSTER
+        if not is_shared and isinstance(message, Scoped):
             assert await is_refused(stranger, at(owner, message), expected=True), name
         elif other != "default":  # the operator of a namespace is none of the cluster
             assert await is_refused(stranger, at(other, message), expected=True), name
@@ -161,7 +162,7 @@ async def test_no_route_tells_of_another_namespace(place: Place, owner: str, oth
                 return answer.status, "" if is_endless else await answer.text()
 
         for route in ROUTES:
-            if route not in p.ANYWHERE:
+            if ROUTES[route].role_in != "any":
                 assert (await ask(stranger, route, owner))[0] == 403, route
             status, text = await ask(stranger, route, other)
             assert status == 404 if "{run}" in route else WORD not in text, route

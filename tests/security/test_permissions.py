@@ -80,25 +80,11 @@ MESSAGES = {
     for name, kind in vars(messages).items()
     if isinstance(kind, type) and issubclass(kind, Message) and kind is not Message
 }
-ROUTES = {f"{one.method} {one.path}": one for one in ENDPOINTS if not one.is_open}
+ROUTES = {f"{one.method} {one.path}": one for one in ENDPOINTS if one.permission}
 
 
-def test_everything_has_a_row_and_no_row_is_left_over() -> None:
-    app = (ROOT / "web/src/app.tsx").read_text()
-    for there_is, table in (
-        (set(COMMANDS), p.COMMANDS),
-        (set(QUERIES), p.QUERIES),
-        (set(MESSAGES) - NO_QUESTIONS, p.MESSAGES),
-        (set(ROUTES), p.ROUTES),
-        (set(re.findall(r'<Route path="([^"]+)"', app)), p.PAGES),
-    ):
-        assert there_is == set(table)
-
-
-def test_nothing_is_in_two_rows() -> None:
-    for kind in ("commands", "queries", "messages", "routes", "pages"):
-        names = [name for row in p.TABLE for name in getattr(row, kind)]
-        assert len(names) == len(set(names))
+def test_every_request_message_needs_a_right() -> None:
+    assert set(MESSAGES) - NO_QUESTIONS == set(p.MESSAGES)
 
 
 def test_the_documentation_shows_the_table() -> None:
@@ -242,12 +228,13 @@ async def test_a_master_lets_each_role_do_what_the_table_says(place: Place) -> N
 
         for name, kind in QUERIES.items():
             query = msgspec.msgpack.encode(sample(kind))
-            await ask(name, Read(query=query), may=p.QUERIES[name] in rights)
+            await ask(name, Read(query=query), may=kind.permission.right in rights)
         for name in in_order(p.MESSAGES):
             message = sample(MESSAGES[name], **known)
             await ask(name, message, may=p.MESSAGES[name] in rights)
         for name in in_order(COMMANDS):
-            may = name in p.JOBS if role == JOB else p.COMMANDS[name] in rights
+            permission = COMMANDS[name].rules.permission
+            may = bool(permission.job) if role == JOB else permission.right in rights
             await ask(name, place.write(sample(COMMANDS[name], **known)), may=may)
         connection.close()
     assert {key for key in wanted if wanted[key] != found[key]} == set()
@@ -273,7 +260,7 @@ async def test_http_lets_each_role_do_what_the_table_says(place: Place) -> None:
                 path = re.sub(r"\{\w+\}", "absent", path)
                 async with browser.request(method, path, headers=headers, json={}) as answer:
                     status = answer.status
-                may = bool(role) and p.ROUTES[name] in p.ROLES[role]
+                may = bool(role) and ROUTES[name].permission.right in p.ROLES[role]
                 if (status == (403 if role else 401)) == may:
                     wrong.append((role, name, status))
     admin.close()

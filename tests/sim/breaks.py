@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import msgspec
 
-import titan.api.namespaces
 import titan.consensus.segment
 import titan.consensus.snapshots
 import titan.exec.app
@@ -23,8 +22,9 @@ import titan.fsm.sharing.claims
 import titan.master.leader.elections
 from tests.sim.disk import HostDisk
 from titan.api.commands import decode_client_command
-from titan.api.coordination import AcquireLock
+from titan.api.coordination import AcquireLock, KvPut
 from titan.api.effects import CommitEffects
+from titan.api.rules import named
 from titan.exec.core import WorkerCore
 from titan.fsm.kernel.handlers import HANDLERS, Stamp, Turn
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -215,7 +215,7 @@ def crowded_locks() -> None:
 
 def shared_names() -> None:
     """Keys that are written to the default namespace, wherever they were meant."""
-    titan.api.namespaces.NAMES["kv.put"] = ()
+    KvPut.rules = KvPut.rules._replace(scope=named())
 
 
 def crowded_keys() -> None:

@@ -10,6 +10,7 @@ import msgspec
 from titan.api.base import Query
 from titan.api.budgets import BudgetView
 from titan.api.gates import GateView
+from titan.api.rules import Can
 from titan.ids import JobId, RunId
 from titan.spec.model import Scalar
 
@@ -17,6 +18,7 @@ from titan.spec.model import Scalar
 class SearchRuns(Query, frozen=True, kw_only=True, tag="runs.search"):
     """Runs for which all conditions hold, newest first, from `offset` on → RunsFound."""
 
+    permission = Can.VIEW
     words: tuple[str, ...] = ()  # each a label's key, or a part of the name, id or agent run
     name: str = ""  # exact
     state: str = ""
@@ -31,6 +33,7 @@ class SearchRuns(Query, frozen=True, kw_only=True, tag="runs.search"):
 class SearchJobs(Query, frozen=True, kw_only=True, tag="jobs.search"):
     """Jobs with `word` in their id, of `run` and of the last run of each pipeline → list[JobView]."""
 
+    permission = Can.VIEW
     word: str = ""
     run: str = ""
 
@@ -38,11 +41,14 @@ class SearchJobs(Query, frozen=True, kw_only=True, tag="jobs.search"):
 class GetActivity(Query, frozen=True, kw_only=True, tag="activity"):
     """What goes on now, and what has failed since `since_ms` → Activity."""
 
+    permission = Can.VIEW
     since_ms: int = 0
 
 
 class GetDecisions(Query, frozen=True, kw_only=True, tag="decisions"):
     """What stands still until a person decides → Decisions."""
+
+    permission = Can.VIEW
 
 
 class GetTimeline(Query, frozen=True, kw_only=True, tag="timeline"):
@@ -51,6 +57,7 @@ class GetTimeline(Query, frozen=True, kw_only=True, tag="timeline"):
     Runs that began within the same `step_ms` are one bar.
     """
 
+    permission = Can.VIEW
     since_ms: int = 0
     step_ms: int = 600_000
 
@@ -58,12 +65,15 @@ class GetTimeline(Query, frozen=True, kw_only=True, tag="timeline"):
 class GetPipelineHistory(Query, frozen=True, kw_only=True, tag="pipeline.history"):
     """The last runs of that name, job by job → PipelineHistory."""
 
+    permission = Can.VIEW
     name: str
     limit: int = 25
 
 
 class ListPipelineSummaries(Query, frozen=True, kw_only=True, tag="pipeline.summaries"):
     """Pipelines that have runs, the one that ran last first → list[PipelineSummary]."""
+
+    permission = Can.VIEW
 
 
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,11 +10,13 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import CLUSTER, RUN, Audit, Can, Rules
 
 
 class RotateAuthority(Command, frozen=True, kw_only=True, tag="authority.rotate"):
     """From now on another authority signs. Both are trusted until nobody needs the old one."""
 
+    rules = Rules(Can.INTERNAL, RUN, Audit("authority", "{cmd.digest:.12}", "signs from now on"))
     since: ClassVar[int] = 4
     digest: str  # of the certificate, 64 hex digits
     certificate: bytes  # PEM
@@ -29,12 +31,15 @@ class RotateAuthority(Command, frozen=True, kw_only=True, tag="authority.rotate"
 class HurryRotation(ClientCommand, frozen=True, kw_only=True, tag="authority.hurry"):
     """Drop the old authorities without waiting for those who are not connected."""
 
+    _audit = Audit("authority", "the old ones", "wait for nobody who is away")
+    rules = Rules(Can.MANAGE_MASTERS, CLUSTER, _audit)
     since: ClassVar[int] = 4
 
 
 class RecordCertificate(ClientCommand, frozen=True, kw_only=True, tag="authority.record"):
     """Somebody gets a certificate. Given by masters alone."""
 
+    rules = Rules(Can.INTERNAL, CLUSTER, audit=None)
     since: ClassVar[int] = 4
     holder: str  # worker/w-…
     authority: str  # the digest of who signs it; "" when the holder needs none any more
@@ -44,6 +49,8 @@ class RecordCertificate(ClientCommand, frozen=True, kw_only=True, tag="authority
 
 class ListAuthorities(Query, frozen=True, kw_only=True, tag="authorities"):
     """The authorities that count, the one that signs first → list[AuthorityView]."""
+
+    permission = Can.VIEW
 
 
 class AuthorityView(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,12 +8,14 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
 from titan.spec.version_gates import Since
 
 
 class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
     """Make backups in a place from now on, at once the first. Answers "made" or "changed"."""
 
+    rules = Rules(Can.MANAGE_MASTERS, CLUSTER, Audit("cluster", "backups", "{result}: in {cmd.to}"))
     since: ClassVar[int] = Since.BACKUPS
     to: str  # a folder of the masters, or an address such as s3://bucket/titan
     every_ms: int = 0  # or:
@@ -26,6 +28,7 @@ class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
 class DropBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.drop"):
     """Make none there any more. Those that are there stay."""
 
+    rules = Rules(Can.MANAGE_MASTERS, CLUSTER, Audit("cluster", "backups", "no more in {cmd.to}"))
     since: ClassVar[int] = Since.BACKUPS
     to: str
 
@@ -33,6 +36,7 @@ class DropBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.drop"):
 class NoteBackup(Command, frozen=True, kw_only=True, tag="backup.note"):
     """The leader has made one, or could not: then `problem` says why."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = Since.BACKUPS
     to: str
     revision: int  # of the plan
@@ -48,6 +52,8 @@ class NoteBackup(Command, frozen=True, kw_only=True, tag="backup.note"):
 
 class ListBackupPlans(Query, frozen=True, kw_only=True, tag="backups"):
     """Every place where the cluster makes backups → list[BackupPlanView]."""
+
+    permission = Can.VIEW
 
 
 class BackupPlanView(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,10 +6,13 @@ from typing import ClassVar
 
 import msgspec
 
+from titan.api.rules import Can, Rules
+
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="!"):
     """Base of every order."""
 
+    rules: ClassVar[Rules]
     client_may: ClassVar[bool] = False
     since: ClassVar[int] = 1  # the `VERSION` that brought it
 
@@ -22,3 +25,5 @@ class ClientCommand(Command, frozen=True, kw_only=True, omit_defaults=True):
 
 class Query(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="?"):
     """Base of every question."""
+
+    permission: ClassVar[Can]

@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import ATTEMPT, Audit, Can, Rules, named
 from titan.ids import RunId
 from titan.spec.budgets import BudgetSpec
 
@@ -14,6 +15,7 @@ from titan.spec.budgets import BudgetSpec
 class SetBudget(ClientCommand, frozen=True, kw_only=True, tag="budget.set"):
     """Change the limits of a budget, or make that of an agent run. Answers "made" or "changed"."""
 
+    rules = Rules(Can.OPERATE, named("budget"), Audit("budget", "{cmd.budget}"))
     since: ClassVar[int] = 2
 
     budget: str  # a run, or "agent:" and an agent run
@@ -23,6 +25,7 @@ class SetBudget(ClientCommand, frozen=True, kw_only=True, tag="budget.set"):
 class Spend(ClientCommand, frozen=True, kw_only=True, tag="budget.spend"):
     """A task has used, or gives back, some units. Answers what is left, None without a limit."""
 
+    rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 2
 
     unit: str
@@ -33,6 +36,7 @@ class ListAgentRuns(Query, frozen=True, kw_only=True, tag="agents"):
     """Agent runs, the one that began last first → list[AgentRunView] without stages. `after` is the id of
     the last one of the page before."""
 
+    permission = Can.VIEW
     limit: int = 100
     after: str = ""
 
@@ -40,18 +44,21 @@ class ListAgentRuns(Query, frozen=True, kw_only=True, tag="agents"):
 class GetAgentRun(Query, frozen=True, kw_only=True, tag="agent"):
     """One agent run → AgentRunView with its stages, oldest first; of a long one the newest."""
 
+    permission = Can.VIEW
     agent_run_id: str
 
 
 class GetBudget(Query, frozen=True, kw_only=True, tag="budget"):
     """One budget, by its run or by "agent:" and the agent run → BudgetView."""
 
+    permission = Can.VIEW
     budget: str
 
 
 class ListBudgets(Query, frozen=True, kw_only=True, tag="budgets"):
     """Budgets by id → list[BudgetView]. `after` is the last id of the page before."""
 
+    permission = Can.VIEW
     limit: int = 1000
     after: str = ""
 

@@ -7,6 +7,7 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
 from titan.spec.version_gates import Since
@@ -18,6 +19,7 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
     by kind: after how many ms. An address of "" leaves what there is, as None does elsewhere. When it is
     told: `titan/spec/pace.py`."""
 
+    rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "{result}"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
     address: str = ""
@@ -31,6 +33,7 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
 class RemoveChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.remove"):
     """Forget a channel, with what it has not been told yet."""
 
+    rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "removed"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
 
@@ -38,6 +41,7 @@ class RemoveChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.remov
 class TryChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.test"):
     """Send a message that says nothing, once. Answers its number."""
 
+    rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "tried"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
 
@@ -46,6 +50,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
     """A notice has arrived, or never will: then `problem` says why. `others` went in the same
     message."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = Since.CHANNELS
     number: int
     answer: str = ""  # what the other side said
@@ -56,6 +61,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
 class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     """The leader sees trouble that no entry tells of, or that it is over: of the kinds `notify.SEEN`."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = Since.CHANNELS
     kind: Annotated[str, newer_values(NEWER)]
     about: str  # what jobs ask for, the master's address, or where the disk is
@@ -68,10 +74,13 @@ class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
 class ListChannels(Query, frozen=True, kw_only=True, tag="channels"):
     """Every channel by name → list[ChannelView]."""
 
+    permission = Can.VIEW
+
 
 class ListNotices(Query, frozen=True, kw_only=True, tag="notices"):
     """What was told, or is to be, newest first → list[NoticeView]."""
 
+    permission = Can.VIEW
     channel: str = ""
     number: int = 0  # only this one
     limit: int = 100

@@ -7,12 +7,14 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import CLUSTER, LEADER_ONLY, RUN, Audit, Can, Rules
 from titan.limits import BLOB_LEASE_MS, FINISHED_JOBS_MAX, FINISHED_KEEP_MS, FINISHED_RUNS_MAX
 
 
 class OpenEpoch(Command, frozen=True, kw_only=True, tag="epoch.open"):
     """A new leader begins its term. Entries stamped with an older epoch are refused from here on."""
 
+    rules = LEADER_ONLY
     epoch: int  # the Raft term of the leader
     leader: str  # its address, for people
     cluster_id: str = ""  # the first epoch of all names the cluster; later ones cannot rename it
@@ -21,12 +23,15 @@ class OpenEpoch(Command, frozen=True, kw_only=True, tag="epoch.open"):
 class RaiseVersion(Command, frozen=True, kw_only=True, tag="cluster.version"):
     """Every master can read the commands of this version: from here on they may be proposed."""
 
+    rules = LEADER_ONLY
     version: int
 
 
 class NoteOrder(Command, frozen=True, kw_only=True, tag="order.note"):
     """The leader has carried out an order that is no command, about the masters: kept for the audit."""
 
+    _audit = Audit("master", "{cmd.master}", "{cmd.detail}", "{cmd.action}")
+    rules = Rules(Can.INTERNAL, RUN, _audit)
     since: ClassVar[int] = 2
 
     action: str
@@ -37,14 +42,22 @@ class NoteOrder(Command, frozen=True, kw_only=True, tag="order.note"):
 class NoteSpansSent(Command, frozen=True, kw_only=True, tag="spans.sent"):
     """The receiver of traces has what happened up to this index: the next leader goes on behind it."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 5
 
     until: int
 
 
+def _describe_retention(cmd: SetRetention, _: object) -> str:
+    names = ("runs", "jobs", "for ms", "files for ms")
+    fields = zip(names, (cmd.runs_max, cmd.jobs_max, cmd.keep_ms, cmd.lease_ms), strict=True)
+    return ", ".join(f"{name} {value}" for name, value in fields if value is not None)
+
+
 class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"):
     """Change how long what has ended is kept; None leaves it. Handler: `cluster.py`."""
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("cluster", "retention", _describe_retention))
     since: ClassVar[int] = 2
 
     runs_max: int | None = None
@@ -55,6 +68,8 @@ class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"
 
 class AdvanceTime(Command, frozen=True, kw_only=True, tag="time.advance"):
     """Fire every timer that is due at the entry's `now_ms`."""
+
+    rules = LEADER_ONLY
 
 
 class Retention(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,11 +84,14 @@ class Retention(msgspec.Struct, frozen=True, kw_only=True):
 class GetRetention(Query, frozen=True, kw_only=True, tag="retention"):
     """How long what has ended is kept → Retention."""
 
+    permission = Can.VIEW
+
 
 class ListOrders(Query, frozen=True, kw_only=True, tag="orders"):
     """Orders that took effect, newest first → list[OrderView]. `before` is the number of the last one of
     the page before; `who` and `object` are parts, in any case; `action` is the command's exact name."""
 
+    permission = Can.VIEW
     limit: int = 100
     before: int = 0
     who: str = ""

@@ -80,6 +80,7 @@ KINDS: Final = kinds_in(
     ),
     Command,
 )
+assert all(kind.rules for kind in KINDS)  # a command without `rules` fails here, at import
 CLIENT_KINDS: Final = tuple(kind for kind in KINDS if issubclass(kind, ClientCommand))
 
 if TYPE_CHECKING:

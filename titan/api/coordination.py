@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import ATTEMPT, RUN, Audit, Can, Rules, named
 from titan.ids import JobId, RunId
 from titan.spec.versions import Since2
+
+DRAFTS: Final = "titan/drafts/"  # keys that the dashboard's editor saves automatically
 
 
 class KvWrite(ClientCommand, frozen=True, kw_only=True):
     """Base of the orders that change a key, with the lock that must be held for it, if any."""
 
+    _audit = Audit("key", "{cmd.key}", when=lambda cmd, _: not cmd.key.startswith(DRAFTS))
+    rules = Rules(Can.WRITE_DATA, named("key", "lock"), _audit)
     key: str
     lock: Since2[str] = ""  # refused unless this lock …
     token: Since2[int] = 0  # … is held with this fencing token
@@ -66,6 +71,7 @@ class AcquireLock(ClientCommand, frozen=True, kw_only=True, tag="lock.acquire"):
     learns whether it holds the lock by now. A claim of a task ends with its attempt.
     """
 
+    rules = Rules(Can.WRITE_DATA, named("name"), audit=None)
     since: ClassVar[int] = 2
     name: str
     claim: str
@@ -78,6 +84,7 @@ class AcquireLock(ClientCommand, frozen=True, kw_only=True, tag="lock.acquire"):
 class RenewLock(ClientCommand, frozen=True, kw_only=True, tag="lock.renew"):
     """Hold a lock for `ttl_ms` from now. Answers when it ends; refused when it was lost."""
 
+    rules = Rules(Can.WRITE_DATA, named("name"), audit=None)
     since: ClassVar[int] = 2
     name: str
     claim: str
@@ -87,6 +94,7 @@ class RenewLock(ClientCommand, frozen=True, kw_only=True, tag="lock.renew"):
 class ReleaseLock(ClientCommand, frozen=True, kw_only=True, tag="lock.release"):
     """Give up a hold or a place in the queue. Answers whether there was one."""
 
+    rules = Rules(Can.WRITE_DATA, named("name"), audit=None)
     since: ClassVar[int] = 2
     name: str
     claim: str
@@ -95,6 +103,8 @@ class ReleaseLock(ClientCommand, frozen=True, kw_only=True, tag="lock.release"):
 class SendSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.send"):
     """Tell a live run, or one job of it, something. Answers the number of the signal."""
 
+    _audit = Audit("signal", lambda cmd, _: f"{cmd.run}/{cmd.job}".rstrip("/"), "{cmd.name}")
+    rules = Rules(Can.CHANGE_RUNS, RUN, _audit)
     since: ClassVar[int] = 2
     run: RunId
     job: str = ""  # "" tells the run: the first of its tasks that asks gets it
@@ -105,6 +115,7 @@ class SendSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.send"):
 class AckSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.ack"):
     """A task has taken a signal: nobody gets it again. Answers whether it was still there."""
 
+    rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 2
     seq: int
 
@@ -112,12 +123,14 @@ class AckSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.ack"):
 class KvGet(Query, frozen=True, kw_only=True, tag="kv.get"):
     """One key → KvView, or None when it is absent."""
 
+    permission = Can.VIEW
     key: str
 
 
 class KvList(Query, frozen=True, kw_only=True, tag="kv.list"):
     """Keys with a prefix, sorted → list[KvView] with values. `after` continues a page."""
 
+    permission = Can.VIEW
     prefix: str = ""
     limit: int = 1000
     after: str = ""
@@ -136,6 +149,7 @@ class KvView(msgspec.Struct, frozen=True, kw_only=True):
 class ListLocks(Query, frozen=True, kw_only=True, tag="locks"):
     """Locks that are held, by name → list[LockView]. `after` continues a page."""
 
+    permission = Can.VIEW
     prefix: str = ""
     limit: int = 1000
     after: str = ""
@@ -144,6 +158,7 @@ class ListLocks(Query, frozen=True, kw_only=True, tag="locks"):
 class GetClaim(Query, frozen=True, kw_only=True, tag="lock.claim"):
     """A claim of a lock → ClaimView, or None when it neither holds nor waits."""
 
+    permission = Can.VIEW
     name: str
     claim: str
 
@@ -171,6 +186,7 @@ class PeekSignal(Query, frozen=True, kw_only=True, tag="signal.peek"):
     """The signal of this name that a task of the job gets next, its own or the run's → SignalView or
     None."""
 
+    permission = Can.VIEW
     run: RunId
     job: JobId
     name: str

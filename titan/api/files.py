@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Rules, named
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.manifest import Manifest
 
@@ -14,6 +15,7 @@ from titan.spec.manifest import Manifest
 class PublishArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.publish"):
     """Name a published blob; an artifact of that key before is replaced. Answers the log index."""
 
+    rules = Rules(Can.WRITE_DATA, named("key"), Audit("artifact", "{cmd.key}", "{cmd.name}"))
     since: ClassVar[int] = 2
     key: str
     digest: Digest
@@ -24,6 +26,7 @@ class PublishArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.pu
 class DeleteArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.delete"):
     """Remove a key. Answers whether it was there. The blob goes when nothing else refers to it."""
 
+    rules = Rules(Can.WRITE_DATA, named("key"), Audit("artifact", "{cmd.key}"))
     since: ClassVar[int] = 2
     key: str
 
@@ -31,6 +34,7 @@ class DeleteArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.del
 class PublishBlob(Command, frozen=True, kw_only=True, tag="blob.publish"):
     """Record that masters hold a blob; proposed only after they have it on disk. Holders add up."""
 
+    rules = LEADER_ONLY
     digest: Digest
     size: int
     holders: tuple[str, ...]
@@ -42,6 +46,7 @@ class RenewBlobs(Command, frozen=True, kw_only=True, tag="blob.renew"):
     Answers those that are not there.
     """
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
     digests: tuple[Digest, ...]
 
@@ -53,6 +58,7 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
     Answers whether it was taken.
     """
 
+    rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 2
     attempt: AttemptId
     manifest: Manifest
@@ -62,6 +68,7 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
 class KeepLogs(ClientCommand, frozen=True, kw_only=True, tag="logs.keep"):
     """A worker has packed finished logs into a published blob. Answers whether any run still wants it."""
 
+    rules = Rules(Can.INTERNAL, CLUSTER, audit=None)
     since: ClassVar[int] = 2
     digest: Digest
     attempts: tuple[AttemptId, ...]
@@ -74,6 +81,7 @@ class PackLogs(Command, frozen=True, kw_only=True, tag="logs.pack"):
     `digest` "" only drops them.
     """
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
     digest: Digest
     attempts: tuple[AttemptId, ...]
@@ -82,12 +90,14 @@ class PackLogs(Command, frozen=True, kw_only=True, tag="logs.pack"):
 class GetArtifact(Query, frozen=True, kw_only=True, tag="artifact"):
     """One artifact key → ArtifactView, or None when it is absent."""
 
+    permission = Can.VIEW
     key: str
 
 
 class ListArtifacts(Query, frozen=True, kw_only=True, tag="artifacts"):
     """Artifact keys with a prefix, sorted → list[ArtifactView]. `after` continues a page."""
 
+    permission = Can.VIEW
     prefix: str = ""
     limit: int = 1000
     after: str = ""
@@ -99,6 +109,7 @@ class GetOutputs(Query, frozen=True, kw_only=True, tag="outputs"):
     With `instances` also what the instances of a `foreach` job leave, when that is the one.
     """
 
+    permission = Can.VIEW
     run: RunId
     job: str = ""
     limit: int = 100
@@ -129,6 +140,7 @@ class OutputsView(msgspec.Struct, frozen=True, kw_only=True):
 class GetBlob(Query, frozen=True, kw_only=True, tag="blob"):
     """A blob's metadata → BlobView, or None."""
 
+    permission = Can.VIEW
     digest: Digest
 
 

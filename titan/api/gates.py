@@ -7,8 +7,13 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import RUN, Audit, Can, Rules, had_effect
 from titan.ids import JobId, RunId
 from titan.spec.model import Input, Scalar
+
+
+def _describe(cmd: DecideGate, _: object) -> str:
+    return f"by {cmd.by}: {cmd.comment}" if cmd.comment else f"by {cmd.by}"
 
 
 class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
@@ -18,6 +23,10 @@ class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
     decided. Any other decision is then refused as `gate_decided`.
     """
 
+    _audit = Audit(
+        "gate", "{cmd.run}/{cmd.gate}", _describe, "gate.{cmd.decision}", when=had_effect
+    )
+    rules = Rules(Can.DECIDE, RUN, _audit)
     since: ClassVar[int] = 2
 
     run: RunId
@@ -32,6 +41,7 @@ class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
 class ListGates(Query, frozen=True, kw_only=True, tag="gates"):
     """Gates that wait for people, those of the newest runs first → list[GateView]."""
 
+    permission = Can.VIEW
     run: str = ""  # "": of all runs
     limit: int = 1000
     after: str = ""  # "run/gate", the last one of the page before
@@ -41,6 +51,7 @@ class GetGate(Query, frozen=True, kw_only=True, tag="gate"):
     """One gate → GateView. `gate` is its id or that of the job it comes after. Without a run: of the
     newest run where it waits, else of the newest that has it. `DAG-` is accepted and ignored."""
 
+    permission = Can.VIEW
     gate: str
     run: str = ""
 

@@ -6,6 +6,7 @@ import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.gates import DecisionView
+from titan.api.rules import LEADER_ONLY, Can
 from titan.api.states import AttemptRecord
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
@@ -16,6 +17,7 @@ from titan.spec.versions import Since2, Since5, Since6
 class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
     """The planner gives a ready job to a worker. The state machine checks it again and draws the id."""
 
+    rules = LEADER_ONLY
     run: RunId
     job: JobId
     worker: WorkerId
@@ -24,6 +26,7 @@ class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
 class FinishAttempt(Command, frozen=True, kw_only=True, tag="attempt.finish"):
     """A worker reports how an attempt ended. Accepted once, only while the attempt is live."""
 
+    rules = LEADER_ONLY
     attempt: AttemptId
     exit_code: int  # as a shell reports it: 128 + n for signal n; -1 when it never started
     cause: str = (
@@ -49,6 +52,7 @@ class ReleaseAttempt(Command, frozen=True, kw_only=True, tag="attempt.release"):
     place to more urgent work).
     """
 
+    rules = LEADER_ONLY
     attempt: AttemptId
     cause: str
 
@@ -56,6 +60,7 @@ class ReleaseAttempt(Command, frozen=True, kw_only=True, tag="attempt.release"):
 class ListJobs(Query, frozen=True, kw_only=True, tag="jobs"):
     """Jobs of a run in order of submission → list[JobView]. `after` is the last id of the page before."""
 
+    permission = Can.VIEW
     run: RunId
     limit: int = 1000
     after: str = ""
@@ -65,6 +70,7 @@ class ListJobs(Query, frozen=True, kw_only=True, tag="jobs"):
 class GetJob(Query, frozen=True, kw_only=True, tag="job"):
     """One job → JobView. Without a run: of the newest run that has it. `DAG-` is accepted and ignored."""
 
+    permission = Can.VIEW
     job: str
     run: str = ""
 
@@ -72,6 +78,7 @@ class GetJob(Query, frozen=True, kw_only=True, tag="job"):
 class GetJobSpec(Query, frozen=True, kw_only=True, tag="job.spec"):
     """What a job was declared to be → JobSpec."""
 
+    permission = Can.VIEW
     run: RunId
     job: JobId
 
@@ -80,6 +87,7 @@ class GetOutput(Query, frozen=True, kw_only=True, tag="job.output"):
     """What a job has put out: its attempt's while it runs, else the job's → bytes, or None. Without a
     run: of the newest run that has the job."""
 
+    permission = Can.VIEW
     job: str
     run: str = ""
 
@@ -90,6 +98,7 @@ class GetResults(Query, frozen=True, kw_only=True, tag="results"):
     The answer ends early when it is large; ask again for the rest.
     """
 
+    permission = Can.VIEW
     run: RunId
     jobs: tuple[JobId, ...]
 

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import RUN, Audit, Can, Rules
 from titan.ids import JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 from titan.spec.versions import Since5
@@ -98,12 +99,20 @@ class Undo(Edit, frozen=True, kw_only=True, tag="undo"):
 AnyEdit = Add | ChangeEdit | Skip | Cancel | Reroute | Rerun | RerunFailed | Undo
 
 
+def _describe_edits(cmd: MutateRun, _: object) -> str:
+    edits = ((edit.__struct_config__.tag, getattr(edit, "job", "")) for edit in cmd.edits)
+    kinds = list(dict.fromkeys(f"{tag} {job}" if job else str(tag) for tag, job in edits))
+    first = ", ".join(kinds[:5]) + (" …" if len(kinds) > 5 else "")
+    return f"{first} ({cmd.note})" if cmd.note else first
+
+
 class MutateRun(ClientCommand, frozen=True, kw_only=True, tag="run.mutate"):
     """Change a run: all of the edits, or none. Answers the run's new revision.
 
     With `if_revision`, only while that is the run's revision. A task may change its own run only.
     """
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}", _describe_edits), caller="by")
     since: ClassVar[int] = 2
     run: RunId
     edits: tuple[AnyEdit, ...]
@@ -116,6 +125,7 @@ class GetGraph(Query, frozen=True, kw_only=True, tag="graph"):
     """A run's graph in order of submission → GraphView. `at` is a revision, 0 for now; `after` is the
     last id of the page before."""
 
+    permission = Can.VIEW
     run: RunId
     at: int = 0
     limit: int = 1000
@@ -125,6 +135,7 @@ class GetGraph(Query, frozen=True, kw_only=True, tag="graph"):
 class ListRevisions(Query, frozen=True, kw_only=True, tag="revisions"):
     """Changes of a run's graph, newest first → list[RevisionView]."""
 
+    permission = Can.VIEW
     run: RunId
     limit: int = 1000
 
@@ -133,6 +144,7 @@ class ListDead(Query, frozen=True, kw_only=True, tag="dead"):
     """The dead-letter queue, latest death first → list[DeadView]. `after` names the last one of the page
     before: "died_ms/run/job", or "run/job" while that is dead."""
 
+    permission = Can.VIEW
     limit: int = 100
     after: str = ""
     run: str = ""
@@ -145,6 +157,7 @@ class ListDead(Query, frozen=True, kw_only=True, tag="dead"):
 class CountDead(Query, frozen=True, kw_only=True, tag="dead.count"):
     """How many dead letters there are → int. The filters are those of `ListDead`."""
 
+    permission = Can.VIEW
     run: str = ""
     name: str = ""
     since_ms: int = 0

@@ -7,12 +7,14 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import RUN, Audit, Can, Rules
 from titan.ids import RunId
 
 
 class AddNote(ClientCommand, frozen=True, kw_only=True, tag="note.add"):
     """Write a note on a run, live or ended. Answers its number."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}", "note {result}"), caller="by")
     since: ClassVar[int] = 6
     run: RunId
     text: str
@@ -22,6 +24,7 @@ class AddNote(ClientCommand, frozen=True, kw_only=True, tag="note.add"):
 class RemoveNote(ClientCommand, frozen=True, kw_only=True, tag="note.remove"):
     """Remove a note. Its number is not used again."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}", "note {cmd.number}"))
     since: ClassVar[int] = 6
     run: RunId
     number: int
@@ -30,6 +33,7 @@ class RemoveNote(ClientCommand, frozen=True, kw_only=True, tag="note.remove"):
 class ListNotes(Query, frozen=True, kw_only=True, tag="notes"):
     """The notes on a run, oldest first → list[NoteView]."""
 
+    permission = Can.VIEW
     run: RunId
 
 

@@ -10,6 +10,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import RUN, Audit, Can, Rules, named, pause_or
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.spec.namespaces import as_option
 from titan.spec.version_gates import Since
@@ -19,6 +20,8 @@ class PauseRun(ClientCommand, frozen=True, kw_only=True, tag="run.pause"):
     """Let nothing more start in a run and its sub-runs, or let it go on. Answers whether that changed
     anything."""
 
+    _audit = Audit("run", "{cmd.run}", "{cmd.reason}", pause_or("run.resume"))
+    rules = Rules(Can.CHANGE_RUNS, RUN, _audit, caller="by")
     since: ClassVar[int] = Since.PAUSES
     run: RunId
     is_paused: bool = True
@@ -29,6 +32,13 @@ class PauseRun(ClientCommand, frozen=True, kw_only=True, tag="run.pause"):
 class PauseStarts(ClientCommand, frozen=True, kw_only=True, tag="pause.set"):
     """The same for all runs of a pipeline, by its name, or for everything when there is none."""
 
+    _audit = Audit(
+        lambda cmd, _: "pipeline" if cmd.pipeline else "cluster",
+        lambda cmd, _: cmd.pipeline or "runs",
+        "{cmd.reason}",
+        pause_or("pause.end"),
+    )
+    rules = Rules(Can.OPERATE, named("pipeline"), _audit, caller="by")
     since: ClassVar[int] = Since.PAUSES
     pipeline: str = ""
     is_paused: bool = True
@@ -38,6 +48,8 @@ class PauseStarts(ClientCommand, frozen=True, kw_only=True, tag="pause.set"):
 
 class ListPauses(Query, frozen=True, kw_only=True, tag="pauses"):
     """What is paused, longest first → list[PauseView]."""
+
+    permission = Can.VIEW
 
 
 class PauseView(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,16 +7,19 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import Audit, Can, Rules, counted, had_effect, named
 from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
-from titan.spec.notify import Rules
+from titan.spec.notify import Rules as NotifyRules
 from titan.spec.versions import Since3, Since4, Since5, Since6
 
 
 class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"):
     """Keep a pipeline under a name. Answers its version: the latest one's when nothing has changed."""
 
+    _audit = Audit("pipeline", "{cmd.name}", "version {result}")
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit, caller="owner")
     since: ClassVar[int] = 2
 
     name: str
@@ -27,7 +30,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     budget: BudgetSpec | None = None  # of each of its runs
     labels: dict[str, str] = {}  # of each of its runs
     undeclared: Since3[tuple[str, ...]] = ()  # inputs whose numbers stay as they are typed
-    notify: Since4[Rules] = {}  # who is told what of each of its runs
+    notify: Since4[NotifyRules] = {}  # who is told what of each of its runs
     source: Since5[GitSource | None] = None  # where it comes from
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
 
@@ -35,6 +38,8 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
 class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.delete"):
     """Forget a saved pipeline, or one version of it. Answers how many versions that were."""
 
+    _audit = Audit("pipeline", "{cmd.name}", lambda _, value: counted(int(value or 0), "version"))
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = 2
 
     name: str
@@ -44,6 +49,8 @@ class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.del
 class SubmitSaved(ClientCommand, frozen=True, kw_only=True, tag="pipeline.submit"):
     """Create a run of a saved pipeline. Answers its id; the same run id again has no effect."""
 
+    _audit = Audit("run", lambda cmd, run: run or cmd.run, "pipeline {cmd.name}", when=had_effect)
+    rules = Rules(Can.START_RUNS, named("name"), _audit, caller="owner")
     since: ClassVar[int] = 2
 
     run: RunId
@@ -59,6 +66,7 @@ class SubmitSaved(ClientCommand, frozen=True, kw_only=True, tag="pipeline.submit
 class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):
     """Saved pipelines by name, the latest version of each → list[PipelineView]."""
 
+    permission = Can.VIEW
     limit: int = 1000
     after: str = ""  # the last name of the page before
 
@@ -66,6 +74,7 @@ class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):
 class GetPipeline(Query, frozen=True, kw_only=True, tag="pipeline"):
     """One version of a saved pipeline, the latest for 0 → PipelineView with its jobs."""
 
+    permission = Can.VIEW
     name: str
     version: int = 0
 

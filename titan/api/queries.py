@@ -68,6 +68,7 @@ KINDS: Final = kinds_in(
     ),
     Query,
 )
+assert all(kind.permission for kind in KINDS)  # a query without one fails here, at import
 
 _query_decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(
     Union[KINDS]  # noqa: UP007  made from the classes

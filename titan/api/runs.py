@@ -6,24 +6,32 @@ import msgspec
 
 from titan.api.base import ClientCommand, Query
 from titan.api.pauses import PauseView
+from titan.api.rules import RUN, Audit, Can, Rules, counted, had_effect
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, JobSpec
-from titan.spec.notify import Rules
+from titan.spec.notify import Rules as NotifyRules
 from titan.spec.versions import Since2, Since4, Since5, Since6
 
 
 class StageJobs(ClientCommand, frozen=True, kw_only=True, tag="run.stage"):
     """One part of a submission too large for one entry; invisible until `SubmitRun` completes it."""
 
+    rules = Rules(Can.START_RUNS, RUN, audit=None)
     run: RunId
     part: int  # 0, 1, 2, …
     jobs: tuple[JobSpec, ...]
 
 
+def _describe_run(cmd: SubmitRun, _: object) -> str:
+    return f"{cmd.name}: {'more than ' if cmd.parts else ''}{counted(len(cmd.jobs), 'job')}"
+
+
 class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     """Create a run from the staged parts followed by `jobs`. The same run id again has no effect."""
 
+    _audit = Audit("run", "{cmd.run}", _describe_run, when=had_effect)
+    rules = Rules(Can.START_RUNS, RUN, _audit, caller="owner")
     run: RunId
     name: str
     jobs: tuple[JobSpec, ...]
@@ -34,13 +42,15 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     owner: str = ""  # who asked, for people to read
     budget: Since2[BudgetSpec | None] = None  # of the run and all below it
     labels: Since2[dict[str, str]] = {}
-    notify: Since4[Rules] = {}  # who is told what of it
+    notify: Since4[NotifyRules] = {}  # who is told what of it
     concurrency: Since6[tuple[Concurrency, ...]] = ()
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
     """Add jobs to a live run. Parents may be finished, running or new."""
 
+    _audit = Audit("run", "{cmd.run}", lambda cmd, _: f"add {counted(len(cmd.jobs), 'job')}")
+    rules = Rules(Can.CHANGE_RUNS, RUN, _audit, caller="by")
     run: RunId
     jobs: tuple[JobSpec, ...]
     by: str = ""  # who asked, for people to read
@@ -50,12 +60,14 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):
     """Cancel every job of the run that has not ended."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}"))
     run: RunId
 
 
 class CancelJob(ClientCommand, frozen=True, kw_only=True, tag="job.cancel"):
     """Cancel a job and its descendants."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("job", "{cmd.run}/{cmd.job}"))
     run: RunId
     job: JobId
 
@@ -64,6 +76,7 @@ class RetryJob(ClientCommand, frozen=True, kw_only=True, tag="job.retry"):
     """Run a job that ended again; one that did not complete with all its descendants, any other with those
     that ended because of it."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("job", "{cmd.run}/{cmd.job}"))
     run: RunId
     job: JobId
 
@@ -71,12 +84,14 @@ class RetryJob(ClientCommand, frozen=True, kw_only=True, tag="job.retry"):
 class GetRun(Query, frozen=True, kw_only=True, tag="run"):
     """One run → RunView, or not_found."""
 
+    permission = Can.VIEW
     run: RunId
 
 
 class ListRuns(Query, frozen=True, kw_only=True, tag="runs"):
     """Runs, newest first → list[RunView]. `before` is the id of the last run of the page before."""
 
+    permission = Can.VIEW
     limit: int = 100
     before: str = ""
     name: str = ""  # exact

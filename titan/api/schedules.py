@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, ScheduleSpec
 
@@ -15,6 +16,10 @@ class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
     """Start a saved pipeline at certain times; replaces the schedule of that name and keeps its history.
     Answers the revision."""
 
+    _audit = Audit(
+        "schedule", "{cmd.name}", "{cmd.pipeline} at {cmd.spec.cron} {cmd.spec.timezone}"
+    )
+    rules = Rules(Can.SAVE_PIPELINES, named("name", "pipeline"), _audit, caller="owner")
     since: ClassVar[int] = 2
 
     name: str
@@ -28,6 +33,7 @@ class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
 class DeleteSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.delete"):
     """Forget a schedule. Runs that it started go on."""
 
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), Audit("schedule", "{cmd.name}"))
     since: ClassVar[int] = 2
 
     name: str
@@ -36,6 +42,8 @@ class DeleteSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.del
 class PauseSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.pause"):
     """Let a schedule rest, or go on; what it missed meanwhile is treated as its `catchup` says."""
 
+    _audit = Audit("schedule", "{cmd.name}", action=pause_or("schedule.resume"))
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = 2
 
     name: str
@@ -45,6 +53,8 @@ class PauseSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.paus
 class TriggerSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.trigger"):
     """Start its pipeline now, whatever is running. Answers `[outcome, run, why]`."""
 
+    _audit = Audit("schedule", "{cmd.name}", "{result[0]} {result[1]}")
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit, caller="owner")
     since: ClassVar[int] = 2
 
     name: str
@@ -54,6 +64,8 @@ class TriggerSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.tr
 class BackfillSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.backfill"):
     """Make up for the nominal times in [from, until), oldest first, a few at a time."""
 
+    _audit = Audit("schedule", "{cmd.name}", "{cmd.from_ms} to {cmd.until_ms}")
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = 2
 
     name: str
@@ -69,6 +81,7 @@ class FireSchedule(Command, frozen=True, kw_only=True, tag="schedule.fire"):
     `nominal_ms` 0 fires nothing.
     """
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
 
     name: str
@@ -82,6 +95,7 @@ class FireSchedule(Command, frozen=True, kw_only=True, tag="schedule.fire"):
 class ListSchedules(Query, frozen=True, kw_only=True, tag="schedules"):
     """Schedules by name → list[ScheduleView] without their firings."""
 
+    permission = Can.VIEW
     limit: int = 1000
     after: str = ""  # the last name of the page before
 
@@ -89,6 +103,7 @@ class ListSchedules(Query, frozen=True, kw_only=True, tag="schedules"):
 class GetSchedule(Query, frozen=True, kw_only=True, tag="schedule"):
     """One schedule → ScheduleView."""
 
+    permission = Can.VIEW
     name: str
 
 

@@ -11,13 +11,19 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Rules, counted, named
 from titan.spec.version_gates import Since
+
+
+def _describe(cmd: KeepSecret, what: str) -> str:
+    return what if cmd.allowed is None else f"{what}, for {', '.join(cmd.allowed) or 'all'}"
 
 
 class KeepSecret(Command, frozen=True, kw_only=True, tag="secret.set"):
     """Add a secret or replace one. Answers "made" or "changed". `allowed`: patterns of names of pipelines
     and runs; None leaves what there is, and everybody may use a new one."""
 
+    rules = Rules(Can.INTERNAL, named("name"), Audit("secret", "{cmd.name}", _describe))
     since: ClassVar[int] = Since.SECRETS
     name: str
     sealed: bytes
@@ -29,6 +35,7 @@ class KeepSecret(Command, frozen=True, kw_only=True, tag="secret.set"):
 class ResealSecret(Command, frozen=True, kw_only=True, tag="secret.reseal"):
     """The same value under another key. Refused when the secret was set since `revision`."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = Since.SECRETS
     name: str
     revision: int
@@ -40,6 +47,8 @@ class FinishRotation(Command, frozen=True, kw_only=True, tag="secret.rotate"):
     """Every secret is sealed by this key by now, and others can be dropped; refused when one is not.
     Answers how many there are."""
 
+    _audit = Audit("secret", "all", lambda _, count: f"{counted(count, 'secret')} by a new key")
+    rules = Rules(Can.INTERNAL, RUN, _audit)
     since: ClassVar[int] = Since.SECRETS
     key: str
 
@@ -47,12 +56,15 @@ class FinishRotation(Command, frozen=True, kw_only=True, tag="secret.rotate"):
 class RemoveSecret(ClientCommand, frozen=True, kw_only=True, tag="secret.remove"):
     """Forget a secret. Jobs that name it fail before they start."""
 
+    rules = Rules(Can.SET_SECRETS, named("name"), Audit("secret", "{cmd.name}"))
     since: ClassVar[int] = Since.SECRETS
     name: str
 
 
 class ListSecrets(Query, frozen=True, kw_only=True, tag="secrets"):
     """Every secret by name, without its value → list[SecretView]."""
+
+    permission = Can.VIEW
 
 
 class SecretView(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,13 +7,16 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
 from titan.spec.scopes import Scope
+from titan.spec.version_gates import Since
 from titan.spec.versions import Since4, Since6
 
 
 class TrustRoot(Command, frozen=True, kw_only=True, tag="security.root"):
     """Trust an authority. The first one makes the cluster a safe one. `issues`: it signs from now on."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 3
     digest: str  # of the certificate, 64 hex digits
     certificate: bytes  # PEM; its key lies in the key rings of the masters
@@ -24,6 +27,7 @@ class TrustRoot(Command, frozen=True, kw_only=True, tag="security.root"):
 class DropRoot(Command, frozen=True, kw_only=True, tag="security.drop_root"):
     """Trust an authority no longer. The one that signs cannot be dropped."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 3
     digest: str
 
@@ -31,6 +35,7 @@ class DropRoot(Command, frozen=True, kw_only=True, tag="security.drop_root"):
 class AddJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.token"):
     """Keep the digest of a join token's secret."""
 
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for a {cmd.role}"))
     since: ClassVar[int] = 3
     id: str
     role: str  # master, worker or admin
@@ -42,6 +47,7 @@ class AddJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.token
 class RevokeJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_token"):
     """Take a join token back. Whoever joined with it stays."""
 
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}"))
     since: ClassVar[int] = 3
     id: str
 
@@ -49,6 +55,7 @@ class RevokeJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.re
 class UseJoinToken(Command, frozen=True, kw_only=True, tag="security.use_token"):
     """Somebody shows a token. Committed before anything is signed, so it works as often as it may."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 3
     id: str
     digest: bytes
@@ -58,6 +65,10 @@ class UseJoinToken(Command, frozen=True, kw_only=True, tag="security.use_token")
 class Bar(ClientCommand, frozen=True, kw_only=True, tag="security.bar"):
     """Shut a machine out at once, whatever its certificate says; or let it in again."""
 
+    _audit = Audit(
+        "machine", "{cmd.holder}", lambda cmd, _: "let in again" if cmd.lift else "shut out"
+    )
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     holder: str  # worker/w-…
     lift: bool = False
@@ -66,6 +77,8 @@ class Bar(ClientCommand, frozen=True, kw_only=True, tag="security.bar"):
 class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
     """Add a person, or change one. What is None stays as it is."""
 
+    _audit = Audit("user", "{cmd.name}", lambda cmd, _: cmd.role or "changed")
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     name: str
     role: str | None = None
@@ -81,6 +94,7 @@ class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
 class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_user"):
     """Remove a person, with all tokens."""
 
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("user", "{cmd.name}", "removed"))
     since: ClassVar[int] = 3
     name: str
 
@@ -88,6 +102,7 @@ class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_
 class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.access"):
     """Keep the digest of a token for a program or a browser."""
 
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for {cmd.owner}"))
     since: ClassVar[int] = 3
     id: str
     digest: bytes
@@ -102,6 +117,7 @@ class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.acc
 class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_access"):
     """It opens nothing any more."""
 
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}"))
     since: ClassVar[int] = 3
     id: str
 
@@ -109,6 +125,8 @@ class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.
 class EndSessions(ClientCommand, frozen=True, kw_only=True, tag="security.end_sessions"):
     """Sign a person out everywhere: of one session, or without `id` of all that have begun."""
 
+    _audit = Audit("user", "{cmd.owner}", "signed out", since=Since.SIGN_OUT_AUDIT)
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 4
     owner: str
     id: str = ""
@@ -117,6 +135,8 @@ class EndSessions(ClientCommand, frozen=True, kw_only=True, tag="security.end_se
 
 class GetTrust(Query, frozen=True, kw_only=True, tag="trust"):
     """Whom the cluster trusts → TrustView."""
+
+    permission = Can.MANAGE_ACCESS
 
 
 class RootView(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,8 +7,13 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Rules, had_effect
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
+
+
+def _service_names(cmd: DeployServices, _: object) -> str:
+    return ", ".join(job.id for job in cmd.jobs[:8])
 
 
 class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.deploy"):
@@ -18,6 +23,8 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     has no effect.
     """
 
+    _audit = Audit("service", _service_names, "run {cmd.run}", when=had_effect)
+    rules = Rules(Can.START_RUNS, RUN, _audit, caller="owner")
     since: ClassVar[int] = 2
 
     run: RunId
@@ -32,6 +39,7 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):
     """End a service for good: everything of it is killed and it is not started again."""
 
+    rules = Rules(Can.CHANGE_RUNS, RUN, Audit("service", "{cmd.job}", "run {cmd.run}"))
     since: ClassVar[int] = 2
 
     run: RunId
@@ -41,6 +49,7 @@ class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):
 class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health"):
     """A worker tells that the health of a live attempt has changed, or why it is still starting."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
 
     attempt: AttemptId
@@ -51,6 +60,7 @@ class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health")
 class ListServices(Query, frozen=True, kw_only=True, tag="services"):
     """Services that have not ended, oldest run first → list[ServiceView], at most a page."""
 
+    permission = Can.VIEW
     name: str = ""  # exact
     run: str = ""
 
@@ -61,6 +71,7 @@ class GetService(Query, frozen=True, kw_only=True, tag="service"):
     The deployed version; else that of the newest run that has a service of this name which has not ended.
     """
 
+    permission = Can.VIEW
     name: str
 
 

@@ -8,6 +8,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import CLUSTER, Audit, Can, Rules, had_effect
 from titan.ids import DEFAULT_NAMESPACE
 from titan.security.permissions import role_of
 
@@ -36,6 +37,8 @@ class Provider(msgspec.Struct, frozen=True, kw_only=True):
 class SetSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.set"):
     """Believe this provider from now on, and no other."""
 
+    _audit = Audit("user", "everybody", "signs in by {cmd.provider.issuer}")
+    rules = Rules(Can.INTERNAL, CLUSTER, _audit)
     since: ClassVar[int] = 4
     provider: Provider
 
@@ -43,12 +46,17 @@ class SetSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.set"):
 class RemoveSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.remove"):
     """Believe no provider. Who has signed in by it is signed out."""
 
+    rules = Rules(Can.INTERNAL, CLUSTER, Audit("user", "everybody", "signs in by no provider"))
     since: ClassVar[int] = 4
 
 
 class AdmitPerson(ClientCommand, frozen=True, kw_only=True, tag="sign_in.admit"):
     """A master has proved who somebody is. Answers what they are called here."""
 
+    _audit = Audit(
+        "user", "{result}", lambda cmd, _: f"let in as {cmd.role or 'before'}", when=had_effect
+    )
+    rules = Rules(Can.INTERNAL, CLUSTER, _audit)
     since: ClassVar[int] = 4
     subject: str  # issuer and id there: what never changes about a person
     name: str
@@ -57,6 +65,8 @@ class AdmitPerson(ClientCommand, frozen=True, kw_only=True, tag="sign_in.admit")
 
 class GetSignIn(Query, frozen=True, kw_only=True, tag="sign_in"):
     """How people sign in → SignInView."""
+
+    permission = Can.VIEW
 
 
 class SignInView(msgspec.Struct, frozen=True, kw_only=True):

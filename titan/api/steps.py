@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import ATTEMPT, Can, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
 
 
@@ -14,6 +15,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     """A step of the attempt's job is done. The first record of a key counts: the answer is null, or where
     another one was first, its value and blob."""
 
+    rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 5
     key: str  # name, place and arguments: what makes it the same step in the next attempt
     name: str  # for people
@@ -28,6 +30,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):
     """The steps of a job in order → list[StepView]. `after` is the last key of the page before."""
 
+    permission = Can.VIEW
     run: RunId
     job: JobId
     limit: int = 1000
@@ -38,6 +41,7 @@ class GetStepValues(Query, frozen=True, kw_only=True, tag="job.step_values"):
     """What the steps of a job were, in order → list[StepValue]. Ends early when it is large; `after` is the
     last key of the answer before."""
 
+    permission = Can.VIEW
     run: RunId
     job: JobId
     after: str = ""

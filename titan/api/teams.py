@@ -8,15 +8,26 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.rules import CLUSTER, Audit, Can, Rules
 from titan.errors import UserError
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import checked_namespace
+from titan.spec.sharing import written_amounts
 from titan.spec.version_gates import Since
+
+
+def _describe(cmd: SetTeam, _: object) -> str:
+    parts = [] if cmd.share is None else [f"share {cmd.share}"]
+    if cmd.quota is not None:
+        amounts = ",".join(f"{name}={most}" for name, most in written_amounts(cmd.quota).items())
+        parts.append(f"quota {amounts or 'none'}")
+    return ", ".join(parts)
 
 
 class SetTeam(ClientCommand, frozen=True, kw_only=True, tag="team.set"):
     """Give a namespace a share, quotas, or both; what is None stays as it is."""
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("team", "{cmd.name}", _describe))
     since: ClassVar[int] = Since.TEAMS
     name: str
     share: int | None = None
@@ -26,12 +37,15 @@ class SetTeam(ClientCommand, frozen=True, kw_only=True, tag="team.set"):
 class RemoveTeam(ClientCommand, frozen=True, kw_only=True, tag="team.remove"):
     """Back to a share of 1 and no quota. Answers whether it had any of its own."""
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("team", "{cmd.name}", "removed"))
     since: ClassVar[int] = Since.TEAMS
     name: str
 
 
 class ListLimits(Query, frozen=True, kw_only=True, tag="limits"):
     """The concurrency keys and rates that are in use in the namespace → LimitsView."""
+
+    permission = Can.VIEW
 
 
 class TeamView(msgspec.Struct, frozen=True, kw_only=True):

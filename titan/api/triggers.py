@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, TriggerSpec
 from titan.spec.version_gates import Since
@@ -16,6 +17,10 @@ class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
     """Say which events start a saved pipeline: these, and no others that it had. A trigger that stays keeps
     its history. Answers the names of all that it has now."""
 
+    _audit = Audit(
+        "trigger", "{cmd.pipeline}", lambda _, names: f"has {', '.join(names) or 'none'}"
+    )
+    rules = Rules(Can.SAVE_PIPELINES, named("pipeline"), _audit, caller="owner")
     since: ClassVar[int] = Since.TRIGGERS
     pipeline: str
     triggers: dict[str, TriggerSpec]
@@ -25,6 +30,8 @@ class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
 class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"):
     """Let a trigger rest, or go on. What happens meanwhile starts nothing, later neither."""
 
+    _audit = Audit("trigger", "{cmd.name}", action=pause_or("trigger.resume"))
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = Since.TRIGGERS
     name: str
     is_paused: bool
@@ -33,8 +40,14 @@ class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"
 class DeleteTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.delete"):
     """Forget a trigger. Runs that it started go on."""
 
+    rules = Rules(Can.SAVE_PIPELINES, named("name"), Audit("trigger", "{cmd.name}"))
     since: ClassVar[int] = Since.TRIGGERS
     name: str
+
+
+def _started_a_run(_: TakeEvent, outcome: Any) -> bool:
+    """Whether the event started a run and is not a duplicate."""
+    return bool(outcome.value[1]) and not outcome.value[3]
 
 
 class TakeEvent(ClientCommand, frozen=True, kw_only=True, tag="trigger.take"):
@@ -44,6 +57,8 @@ class TakeEvent(ClientCommand, frozen=True, kw_only=True, tag="trigger.take"):
     run with `parameters`, else skipped or failed. Answers `[outcome, run, why, whether it came before]`.
     """
 
+    _audit = Audit("trigger", "{cmd.name}", "{result[0]} {result[1]}", when=_started_a_run)
+    rules = Rules(Can.INTERNAL, named("name"), _audit)
     since: ClassVar[int] = Since.TRIGGERS
     name: str
     revision: int
@@ -58,6 +73,7 @@ class NoteTrigger(Command, frozen=True, kw_only=True, tag="trigger.note"):
     """The leader has looked for files: `problem` says why it cannot, "" that it can. `gone`: the ids of the
     runs of files that are no longer there, and need not be remembered when others need the room."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = Since.TRIGGERS
     name: str
     revision: int
@@ -68,6 +84,7 @@ class NoteTrigger(Command, frozen=True, kw_only=True, tag="trigger.note"):
 class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
     """Triggers by name → list[TriggerView] without their events."""
 
+    permission = Can.VIEW
     limit: int = 1000
     after: str = ""  # the last name of the page before
     pipeline: str = ""  # only those of this one
@@ -76,12 +93,14 @@ class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
 class GetTrigger(Query, frozen=True, kw_only=True, tag="trigger"):
     """One trigger → TriggerView."""
 
+    permission = Can.VIEW
     name: str
 
 
 class TryTrigger(Query, frozen=True, kw_only=True, tag="trigger.try"):
     """What an event would lead to now → TrialView. Nothing happens."""
 
+    permission = Can.VIEW
     name: str
     event: bytes  # JSON
     kind: str = ""

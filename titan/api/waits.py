@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import ATTEMPT, LEADER_ONLY, Can, Rules, named
 from titan.ids import AttemptId, JobId, RunId
 from titan.spec.namespaces import plain
 
@@ -14,6 +15,7 @@ from titan.spec.namespaces import plain
 class Wait(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a task waits for: a run or jobs of it, a signal, a key, a lock, or with none of them time."""
 
+    scope = named("key", "lock")
     since: ClassVar[int] = 6
     run: RunId = RunId("")
     jobs: tuple[JobId, ...] = ()  # until all have ended, or one without a result
@@ -36,6 +38,7 @@ class LendSlot(ClientCommand, frozen=True, kw_only=True, tag="attempt.lend"):
 
     Answers how often it has got them back so far."""
 
+    rules = Rules(Can.REPORT, named(parts="waits"), audit=None)
     since: ClassVar[int] = 6
     waits: tuple[Wait, ...]
 
@@ -43,12 +46,14 @@ class LendSlot(ClientCommand, frozen=True, kw_only=True, tag="attempt.lend"):
 class RecallSlot(ClientCommand, frozen=True, kw_only=True, tag="attempt.recall"):
     """The task wants to go on. Answers what `CountReturns` says once it may."""
 
+    rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 6
 
 
 class ReturnSlot(Command, frozen=True, kw_only=True, tag="attempt.return"):
     """The planner lets a task go on that has asked for it. The state machine checks the room again."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 6
     attempt: AttemptId
 
@@ -57,6 +62,7 @@ class SuspendAttempt(ClientCommand, frozen=True, kw_only=True, tag="attempt.susp
     """End the attempt without spending a retry. The job runs again when one of the waits is over, or after
     `within_ms` unless that is 0. Answers False, with no effect, when the task has to stay."""
 
+    rules = Rules(Can.REPORT, named(parts="waits"), audit=None)
     since: ClassVar[int] = 6
     waits: tuple[Wait, ...]
     within_ms: int = 0
@@ -65,6 +71,7 @@ class SuspendAttempt(ClientCommand, frozen=True, kw_only=True, tag="attempt.susp
 class ResumeJob(Command, frozen=True, kw_only=True, tag="job.resume"):
     """What a suspended job waits for has happened: it is ready."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 6
     run: RunId
     job: JobId
@@ -73,4 +80,5 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="job.resume"):
 class CountReturns(Query, frozen=True, kw_only=True, tag="attempt.returns"):
     """How often an attempt has got its slot back → int, None when it has ended or cannot lend."""
 
+    permission = Can.VIEW
     attempt: AttemptId

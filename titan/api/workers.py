@@ -7,6 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
 from titan.ids import AttemptId, WorkerId
 from titan.spec.versions import Since2, Since4
 
@@ -15,6 +16,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     """A worker connected. Its live attempts that it no longer `holds` are closed as lost if this is
     a new life of the worker (another `incarnation`), since their processes died with the old one."""
 
+    rules = LEADER_ONLY
     worker: WorkerId
     incarnation: int
     name: str = ""
@@ -31,14 +33,20 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
     """The worker has been silent too long (or said goodbye); its attempts are closed as lost."""
 
+    rules = LEADER_ONLY
     worker: WorkerId
     incarnation: int
     cause: str = "silent"  # silent | left
 
 
+def _describe_mode(cmd: SetWorkerMode, _: object) -> str:
+    return cmd.mode if cmd.timeout_ms is None else f"{cmd.mode} within {cmd.timeout_ms} ms"
+
+
 class SetWorkerMode(ClientCommand, frozen=True, kw_only=True, tag="worker.mode"):
     """`open` takes work; `cordoned` takes no new work; `draining` takes none and is to leave."""
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("worker", "{cmd.worker}", _describe_mode))
     worker: WorkerId
     mode: str
     timeout_ms: Since2[int | None] = None  # of `draining`, then what runs is killed; None: never
@@ -50,6 +58,7 @@ class DescribeWorker(Command, frozen=True, kw_only=True, tag="worker.describe"):
     Workers of one `machine` share its ports. Follows `JoinWorker` once every master can read it.
     """
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
 
     worker: WorkerId
@@ -64,6 +73,8 @@ class SetPool(ClientCommand, frozen=True, kw_only=True, tag="pool.set"):
     An empty `secret` keeps the one that a webhook has.
     """
 
+    _audit = Audit("pool", "{cmd.name}", "{result}: {cmd.workers_min} to {cmd.workers_max} workers")
+    rules = Rules(Can.OPERATE, CLUSTER, _audit)
     since: ClassVar[int] = 2
     name: str
     provider: str = "local"
@@ -87,6 +98,7 @@ class SetPool(ClientCommand, frozen=True, kw_only=True, tag="pool.set"):
 class RemovePool(ClientCommand, frozen=True, kw_only=True, tag="pool.remove"):
     """Start nothing for it any more; its ephemeral workers finish what they run and leave."""
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("pool", "{cmd.name}"))
     since: ClassVar[int] = 2
     name: str
 
@@ -98,6 +110,7 @@ class RecordLaunch(ClientCommand, frozen=True, kw_only=True, tag="launch.record"
     one that is known already is not counted again. Answers how many are new.
     """
 
+    rules = Rules(Can.OPERATE, CLUSTER, Audit("pool", "{cmd.pool}", "launch {result}"))
     since: ClassVar[int] = 2
     pool: str
     launches: tuple[str, ...]
@@ -107,6 +120,7 @@ class RecordLaunch(ClientCommand, frozen=True, kw_only=True, tag="launch.record"
 class SettleLaunch(Command, frozen=True, kw_only=True, tag="launch.settle"):
     """What a provider made of a call: `started`, `failed` (it will not come), or `ended` (it is gone)."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
     launch: str
     outcome: str
@@ -117,6 +131,7 @@ class SettleLaunch(Command, frozen=True, kw_only=True, tag="launch.settle"):
 class RetireWorker(Command, frozen=True, kw_only=True, tag="worker.retire"):
     """An ephemeral worker has nothing to do and shall leave. Refused once it has work, or is permanent."""
 
+    rules = LEADER_ONLY
     since: ClassVar[int] = 2
     worker: WorkerId
     incarnation: int
@@ -124,6 +139,8 @@ class RetireWorker(Command, frozen=True, kw_only=True, tag="worker.retire"):
 
 class ListWorkers(Query, frozen=True, kw_only=True, tag="workers"):
     """Workers by id → list[WorkerView]."""
+
+    permission = Can.VIEW
 
 
 class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
@@ -146,6 +163,8 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
 
 class ListPools(Query, frozen=True, kw_only=True, tag="pools"):
     """Pools by name → list[PoolView]."""
+
+    permission = Can.VIEW
 
 
 class PoolView(msgspec.Struct, frozen=True, kw_only=True):

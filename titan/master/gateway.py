@@ -21,16 +21,13 @@ from titan.api.files import KeepLogs
 from titan.api.fleet import FleetStatus
 from titan.api.gates import DecideGate
 from titan.api.jobs import GetJob
-from titan.api.mutations import MutateRun
-from titan.api.namespaces import OF_CLUSTER, ListNamespaces
-from titan.api.notes import AddNote
-from titan.api.pauses import PauseRun, PauseStarts
+from titan.api.namespaces import ListNamespaces
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.queries import decode_query
-from titan.api.runs import AddJobs, SubmitRun
-from titan.api.schedules import SetSchedule, TriggerSchedule
+from titan.api.rules import CLUSTER
+from titan.api.runs import SubmitRun
+from titan.api.schedules import TriggerSchedule
 from titan.api.secrets import FinishRotation
-from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.api.workers import ListWorkers
 from titan.consensus.api import Raft
@@ -55,12 +52,10 @@ from titan.master.watch.runs import RunWatches
 from titan.sched.explain_types import Why
 from titan.security.permissions import (
     ANYWHERE,
-    COMMANDS,
     EVERYBODY,
     MESSAGES,
     NOBODY,
     OPERATE,
-    QUERIES,
     JobScope,
     Principal,
     need,
@@ -119,11 +114,6 @@ if TYPE_CHECKING:
 READ_TIMEOUT_S: Final = 5.0
 
 _encode = msgspec.msgpack.Encoder().encode
-_CLAIMS: Final[dict[type[ClientCommand], str]] = {  # where commands say for people who asked
-    **dict.fromkeys((MutateRun, AddJobs, AddNote, PauseRun, PauseStarts), "by"),
-    **dict.fromkeys((SubmitRun, SubmitSaved, SavePipeline, DeployServices), "owner"),
-    **dict.fromkeys((SetSchedule, TriggerSchedule, SetTriggers), "owner"),
-}
 _MARK: Final = MARK.encode()
 _BARRIER: Final = Read(query=_encode(ListWorkers()))
 
@@ -199,7 +189,7 @@ class Gateway:
         self, message: Write, command: ClientCommand, by: Principal
     ) -> tuple[Write, Principal]:
         """The write in its namespace, and the caller with its rights there."""
-        if command.__struct_config__.tag in OF_CLUSTER:
+        if command.rules.scope is CLUSTER:
             return msgspec.structs.replace(message, namespace=""), by
         if isinstance(command, SetTriggers) and looks_for_files(command.triggers.values()):
             need(
@@ -313,7 +303,7 @@ class Gateway:
             message, by = namespaces.admit(self._replica.state, message, by, about=query)
         if by is not EVERYBODY:
             tag = str(type(query).__struct_config__.tag)
-            need(by, QUERIES.get(tag, NOBODY), what=f"ask for {tag}")
+            need(by, query.permission.right, what=f"ask for {tag}")
         if message.stale:
             return self._answer(query, message.namespace, age_ms=self._raft.status.heard_ms_ago)
         return await self._routes.at_leader(
@@ -528,7 +518,7 @@ class ClientHandler(Refusing):
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:
     """The write in the name of who was proved to ask, whatever it says itself."""
     tag = str(type(command).__struct_config__.tag)
-    need(by, COMMANDS.get(tag, NOBODY), what=f"give the command {tag}")
+    need(by, command.rules.permission.right, what=f"give the command {tag}")
     if by.job is not None:
         return _signed_by_job(message, command, by, by.job)
     if message.attempt:
@@ -539,7 +529,7 @@ def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Writ
             command, by=by.name, role=role or next(iter(by.groups), "")
         )
         message = msgspec.structs.replace(message, command=encode_command(command))
-    elif claim := _CLAIMS.get(type(command)):
+    elif claim := command.rules.caller:
         command = msgspec.structs.replace(command, **{claim: by.name})
         message = msgspec.structs.replace(message, command=encode_command(command))
     return msgspec.structs.replace(message, who=by.signed(message.who), token=by.token), command
@@ -552,8 +542,7 @@ def _signed_by_job(
     if message.attempt not in (0, job.attempt):
         raise AccessDenied("a job cannot write in the name of another")
     message = msgspec.structs.replace(message, attempt=job.attempt, token="")
-    claim = _CLAIMS.get(type(command))
-    if claim == "owner":
+    if command.rules.caller == "owner":
         command = msgspec.structs.replace(command, owner=by.name)
         message = msgspec.structs.replace(message, command=encode_command(command))
     return message, command

@@ -1,6 +1,6 @@
 """What callers of a safe cluster may do to what: jobs, and people and programs whose rights are narrowed.
 
-What a role may do at all says the table in `titan/security/permissions.py`; this looks at the runs,
+What a role may do at all is declared on the command (`titan/api/rules.py`); this looks at the runs,
 pipelines and keys that a command is about. It answers by this master's own state, so `runs_of` tells first
 which runs have to be known. Each thing is told by kind, name and labels.
 The state is the one that the namespace of the command sees.
@@ -34,7 +34,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.security import AccessToken, User
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import CALLERS_MAX
-from titan.security.permissions import JOBS, OWN, OWN_RUN, ROLES, START, JobScope, Principal
+from titan.security.permissions import OWN, OWN_RUN, ROLES, START, JobScope, Principal
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import ALL
 from titan.spec.scopes import KEYS, SUBMIT, covers, scopes_in
@@ -85,7 +85,7 @@ def check(state: State, command: Command, by: Principal) -> None:
     for part in _parts(command):
         if by.job is not None:
             _check_job(state, part, by, by.job)
-        if by.scopes and not (by.job is not None and JOBS[_tag(part)] == OWN):
+        if by.scopes and not (by.job is not None and part.rules.permission.job == OWN):
             _check_scopes(state, part, by)
 
 
@@ -107,10 +107,10 @@ def _run_of(command: Command) -> RunId:
 
 
 def _check_job(state: State, command: Command, by: Principal, job: JobScope) -> None:
-    kind = JOBS.get(_tag(command))
+    kind = command.rules.permission.job
     if isinstance(command, DecideGate):
         raise AccessDenied("people decide at gates, no job does")
-    if kind is None:
+    if not kind:
         raise AccessDenied(
             f"a job may not give the command {_tag(command)}",
             hint="a program that has to do so gets a token of its own: titan tokens create",

@@ -65,3 +65,4 @@ class Since:
     UNSTABLE_PICKLES: Final = 6  # pickled arguments may differ when a job is added again
 
     PORTABLE_APPLY: Final = 7  # the digest covers no message text
+    SIGN_OUT_AUDIT: Final = 7

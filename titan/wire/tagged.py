@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from types import ModuleType
+from typing import TypeVar
 
 import msgspec
 
+_Base = TypeVar("_Base", bound=msgspec.Struct)
 
-def kinds_in(
-    modules: Iterable[ModuleType], base: type[msgspec.Struct]
-) -> tuple[type[msgspec.Struct], ...]:
+
+def kinds_in(modules: Iterable[ModuleType], base: type[_Base]) -> tuple[type[_Base], ...]:
     """The kinds of `base` that these modules define, without those that others are derived from."""
     return tuple(
         kind

@@ -8,15 +8,22 @@ from typing import Final
 from titan.api.namespaces import ListNamespaces, NamespaceView, RemoveNamespace
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.namespaces.reading import BY_NAME
 from titan.fsm.pauses.standing import namespace_of_pause
-from titan.fsm.state.model import State
+from titan.fsm.state.model import TABLES, State
+from titan.fsm.state.tables import BY_NAME
 from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
 from titan.spec.namespaces import namespace_of
 
 _NOUNS: Final = {"kv": "keys", "artifact_keys": "artifacts"}  # where people use another word
+_FIRST: Final = (
+    "kv",
+    "artifact_keys",
+    "secrets",
+    "services",
+    "channels",
+)  # version 6 hashes this order
 _RECORDS: Final = ("agents", "orders")  # they tell of other things
 
 
@@ -24,8 +31,8 @@ def holdings(state: State) -> dict[str, dict[str, int]]:
     """Namespace → noun → how many, no zeroes."""
     runs = (*read_only(state.runs).values(), *(stage.run for stage in state.stages.values()))
     counts = {"runs": Counter(run.namespace for run in runs)}
-    for table in BY_NAME:
-        if table not in _RECORDS:
+    for table in dict.fromkeys((*_FIRST, *TABLES)):
+        if TABLES[table].visibility == BY_NAME and table not in _RECORDS:
             counts[_NOUNS.get(table, table)] = Counter(map(namespace_of, getattr(state, table)))
     counts["pauses"] = Counter(namespace_of_pause(state, key) for key in state.pauses)
     found: dict[str, dict[str, int]] = {}
@@ -77,7 +84,8 @@ def validate_namespaces(state: State) -> None:
         assert above is None or above.namespace == run.namespace, f"{run.id} has left its parent"
         for budget in run.budgets:
             assert namespace_of(budget) == run.namespace, f"{run.id} is under {budget}"
-    for table, fields in BY_NAME.items():
+    for table, declared in TABLES.items():
+        fields = declared.qualified
         for key, row in getattr(state, table).items() if fields else ():
             for name in (getattr(row, field) for field in fields):
                 assert namespace_of(name) == namespace_of(key), f"{key} refers to {name}"

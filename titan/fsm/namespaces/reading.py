@@ -2,7 +2,7 @@
 
 `seen_from` answers a `State` whose tables show the rows of one namespace by their plain names. Nothing is
 copied. Queries, routes and checks of rights read that, and need to know nothing of namespaces. Every table
-but `runs` stands in one of the lists here; one that does not looks empty, and a test goes red.
+declares its visibility on its field of `State`.
 """
 
 from __future__ import annotations
@@ -14,25 +14,13 @@ from typing import Any, Final
 import msgspec
 
 from titan.fsm.pauses.standing import holds_in
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import TABLES, Run, State
+from titan.fsm.state.tables import BY_NAME, BY_ROW, BY_RUN, HIDDEN, SHARED
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.spec.namespaces import MARK, namespace_of, plain, prefix_of
 
-# Tables whose keys are qualified names, with the fields of their rows that are qualified as well.
-BY_NAME: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("kv", "artifact_keys", "secrets", "services", "channels"), ()),
-    **dict.fromkeys(("agents", "orders"), ()),
-    **dict.fromkeys(("locks", "pipelines"), ("name",)),
-    **dict.fromkeys(("schedules", "triggers"), ("name", "pipeline")),
-    "budgets": ("id",),
-}
-# Tables whose keys are runs.
-BY_RUN: Final = (
-    *("mail", "unsettled", "histories", "over", "under", "kin", "families"),
-    *("artifacts", "checkpoints", "steps", "packs_of"),
-)
-# Tables whose rows tell in another way whether they are of a namespace.
-BY_ROW: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
+# For each table that is `BY_ROW`: whether a row belongs to a namespace.
+_IS_INSIDE: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
     "attempts": lambda state, namespace, _key, row: has_run(state, namespace, row.run),
     "dead": lambda state, namespace, key, _row: has_run(state, namespace, key[0]),
     "notices": lambda _state, namespace, _key, row: namespace_of(row.channel) == namespace,
@@ -45,15 +33,7 @@ BY_ROW: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
     ),
     "pauses": lambda state, namespace, key, _row: holds_in(state, key, namespace),
 }
-# Tables of the cluster, which all namespaces see alike.
-SHARED: Final = (
-    *("workers", "pools", "launches", "ports", "blobs", "certificates", "backups", "sessions"),
-)
-# Tables that only the masters themselves read.
-HIDDEN: Final = (
-    *("stages", "timers", "log_tail", "log_packs", "troubles", "results", "listening"),
-    *("blob_refs", "namespaces"),
-)
+assert _IS_INSIDE.keys() == {name for name, table in TABLES.items() if table.visibility == BY_ROW}
 _Order = Callable[[Any], Iterator[Any]]  # `iter` or `reversed`
 
 
@@ -62,17 +42,20 @@ def seen_from(state: State, namespace: str) -> State:
     namespace = namespace or DEFAULT_NAMESPACE
     if namespace == state.namespace and not state.namespaces:
         return state
-    tables: dict[str, Any] = {name: kind() for name, kind in _unshared()}
-    tables["runs"] = _Runs(state.runs, namespace)
-    for name, fields in BY_NAME.items():
-        if rows := getattr(state, name):
-            tables[name] = _Named(rows, namespace, fields)
-    for name in BY_RUN:
-        if rows := getattr(state, name):
+    tables: dict[str, Any] = {}
+    for name, table in TABLES.items():
+        rows = getattr(state, name)
+        if table.visibility == SHARED:
+            continue
+        if table.visibility == HIDDEN or not rows:
+            tables[name] = [] if isinstance(rows, list) else {}
+        elif table.visibility == BY_NAME:
+            tables[name] = _Named(rows, namespace, table.qualified)
+        elif table.visibility == BY_RUN:
             tables[name] = _Filtered(rows, lambda run, _: has_run(state, namespace, run))
-    for name, is_inside in BY_ROW.items():
-        if rows := getattr(state, name):
-            tables[name] = _Filtered(rows, functools.partial(is_inside, state, namespace))
+        else:
+            tables[name] = _Filtered(rows, functools.partial(_IS_INSIDE[name], state, namespace))
+    tables["runs"] = _Runs(state.runs, namespace)
     return msgspec.structs.replace(state, namespace=namespace, **tables)
 
 
@@ -80,16 +63,6 @@ def has_run(state: State, namespace: str, name: Any) -> bool:
     """Whether there is such a run in the namespace."""
     run = state.runs.get(name)
     return run is not None and run.namespace == namespace
-
-
-@functools.cache
-def _unshared() -> tuple[tuple[str, type], ...]:
-    fields = msgspec.structs.asdict(State()).items()
-    return tuple(
-        (name, type(empty))
-        for name, empty in fields
-        if isinstance(empty, dict | list) and name not in SHARED
-    )
 
 
 class _Table(Mapping[Any, Any]):

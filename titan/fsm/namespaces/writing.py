@@ -10,8 +10,10 @@ from typing import Any
 
 import msgspec
 
+from titan.api.base import Command
 from titan.api.commands import Proposal
-from titan.api.namespaces import NAMES, OF_ATTEMPTS, OF_CLUSTER, PARTS
+from titan.api.rules import CLUSTER, RUN, Scope
+from titan.api.waits import Wait
 from titan.fsm.kernel.handlers import HANDLERS, Stamp
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
@@ -23,7 +25,7 @@ from titan.spec.version_gates import Since
 
 def namespace_for(state: State, proposal: Proposal) -> str:
     """Where a proposal takes effect: where it says, else where the task that proposes runs."""
-    if proposal.command.__struct_config__.tag in OF_CLUSTER:
+    if proposal.command.rules.scope is CLUSTER:
         return DEFAULT_NAMESPACE
     return proposal.namespace or _of_attempt(state, proposal.attempt) or DEFAULT_NAMESPACE
 
@@ -31,7 +33,7 @@ def namespace_for(state: State, proposal: Proposal) -> str:
 def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Outcome:
     """Hand the command to its handler, confined to its namespace."""
     handler = HANDLERS[type(proposal.command)]
-    if proposal.command.__struct_config__.tag in OF_CLUSTER:
+    if proposal.command.rules.scope is CLUSTER:
         return handler(state, proposal.command, at)
     namespace = namespace_for(state, proposal)
     command = _why_not(state, namespace, at) or _confined(state, proposal.command, namespace)
@@ -63,19 +65,19 @@ def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
     return None
 
 
-def _confined(state: State, command: msgspec.Struct, namespace: str) -> msgspec.Struct:
+def _confined(state: State, command: Command | Wait, namespace: str) -> msgspec.Struct:
     """The command with qualified names, or why it cannot be given in the namespace."""
-    tag = str(command.__struct_config__.tag or type(command).__name__)
-    if refusal := _why_not_about(state, command, namespace, tag=tag):
+    scope = command.scope if isinstance(command, Wait) else command.rules.scope
+    if refusal := _why_not_about(state, command, namespace, scope=scope):
         return refusal
     changes: dict[str, Any] = {}
-    for field in NAMES.get(tag, ()):
+    for field in scope.names:
         name = getattr(command, field)
         if name[:1] == MARK:
             return Rejected("invalid", f"{field}: no name begins with the character U+FDD0")
         if namespace != DEFAULT_NAMESPACE:
             changes[field] = qualified(namespace, name)
-    if field := PARTS.get(tag, ""):
+    if field := scope.parts:
         changes[field] = tuple(
             [_confined(state, one, namespace) for one in getattr(command, field)]
         )
@@ -85,7 +87,7 @@ def _confined(state: State, command: msgspec.Struct, namespace: str) -> msgspec.
     return msgspec.structs.replace(command, **changes) if changes else command
 
 
-def _why_not_about(state: State, command: Any, namespace: str, *, tag: str) -> Rejected | None:
+def _why_not_about(state: State, command: Any, namespace: str, *, scope: Scope) -> Rejected | None:
     """Why the run or attempt that it names is out of reach, or that nobody has said what it is about."""
     fields = command.__struct_fields__
     if "attempt" in fields and _of_attempt(state, command.attempt) not in ("", namespace):
@@ -93,7 +95,8 @@ def _why_not_about(state: State, command: Any, namespace: str, *, tag: str) -> R
     if "run" in fields:
         if _of_run(state, command.run) not in ("", namespace):
             return Rejected("unknown_run", f"there is no run {command.run}")
-    elif namespace != DEFAULT_NAMESPACE and tag not in NAMES and tag not in OF_ATTEMPTS:
+    elif namespace != DEFAULT_NAMESPACE and scope is RUN:
+        tag = command.__struct_config__.tag
         return Rejected("invalid", f"{tag} can be given in the default namespace only")
     return None
 

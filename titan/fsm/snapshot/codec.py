@@ -17,48 +17,11 @@ from titan.api.cluster import Retention
 from titan.errors import Fatal
 from titan.fsm import audit
 from titan.fsm.snapshot.indexes import Shared, rebuild
-from titan.fsm.state.backups import BackupPlan
-from titan.fsm.state.channels import Channel, Notice, Trouble
-from titan.fsm.state.model import (
-    Attempt,
-    Blob,
-    Job,
-    KvItem,
-    RecentRequests,
-    Run,
-    StagedRun,
-    State,
-    Timer,
-    Worker,
-)
-from titan.fsm.state.propagation import Unsettled
-from titan.fsm.state.records import (
-    ArtifactKey,
-    AuditEntry,
-    Checkpoint,
-    Deployment,
-    JobSteps,
-    KnownResult,
-    Launch,
-    Lock,
-    LogPack,
-    Mailboxes,
-    Pause,
-    PipelineVersion,
-    Pool,
-    RevisionHistory,
-    RunBudget,
-    SavedPipeline,
-    Schedule,
-    SubrunLink,
-    TailLog,
-)
-from titan.fsm.state.secrets import Secret
-from titan.fsm.state.security import Certificate, Trust
-from titan.fsm.state.sharing import KeyClaim, RateWindow, Team, WindowId
-from titan.fsm.state.triggers import Trigger
-from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
-from titan.spec.manifest import Manifest
+from titan.fsm.state.model import TABLES, Job, Run, StagedRun, State
+from titan.fsm.state.records import AuditEntry, PipelineVersion, SavedPipeline
+from titan.fsm.state.security import Trust
+from titan.fsm.state.tables import DERIVED
+from titan.ids import JobId, RunId
 
 SNAPSHOT_FORMAT: Final = 1
 
@@ -103,51 +66,17 @@ _block_decoder = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw])
 _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
     section: msgspec.msgpack.Decoder(kind)
     for section, kind in (
+        *((name, table.type) for name, table in TABLES.items() if table.section != DERIVED),
+        # Sections that are not tables, or whose blocks have another type than their table:
         ("header", Header),
         ("runs", list[Run]),
         ("jobs", JobsBlock),
-        ("attempts", dict[AttemptId, Attempt]),
-        ("workers", dict[WorkerId, Worker]),
-        ("blobs", dict[Digest, Blob]),
-        ("sessions", dict[str, RecentRequests]),
-        ("over", dict[RunId, int]),
-        ("kin", dict[RunId, SubrunLink]),
         ("pipelines", SavedBlock),
-        ("unsettled", dict[RunId, Unsettled]),
-        ("locks", dict[str, Lock]),
-        ("mail", dict[RunId, Mailboxes]),
-        ("pools", dict[str, Pool]),
-        ("launches", dict[str, Launch]),
-        ("services", dict[JobId, Deployment]),
-        ("artifact_keys", dict[str, ArtifactKey]),
-        ("artifacts", dict[RunId, dict[JobId, Manifest]]),
-        ("checkpoints", dict[RunId, dict[JobId, Checkpoint]]),
-        ("steps", dict[RunId, dict[JobId, JobSteps]]),
-        ("log_tail", dict[AttemptId, TailLog]),
-        ("log_packs", dict[int, LogPack]),
-        ("schedules", dict[str, Schedule]),
-        ("triggers", dict[str, Trigger]),
-        ("budgets", dict[str, RunBudget]),
         ("stage", StagedRun),
         ("staged", JobsBlock),
-        ("kv", dict[str, KvItem]),
-        ("histories", dict[RunId, RevisionHistory]),
         ("dead", list[tuple[RunId, JobId]]),
         ("orders", list[AuditEntry]),
         ("trust", Trust),
-        ("secrets", dict[str, Secret]),
-        ("certificates", dict[str, Certificate]),
-        ("channels", dict[str, Channel]),
-        ("troubles", dict[str, Trouble]),
-        ("notices", dict[int, Notice]),
-        ("backups", dict[str, BackupPlan]),
-        ("namespaces", dict[str, int]),
-        ("pauses", dict[str, Pause]),
-        ("results", dict[str, KnownResult]),
-        ("teams", dict[str, Team]),
-        ("key_claims", dict[int, KeyClaim]),
-        ("rates", dict[WindowId, RateWindow]),
-        ("timers", list[Timer]),
         ("needs", int),  # the version of the cluster: masters that are older stop here
         ("end", int),
     )

@@ -17,8 +17,9 @@ from titan import limits
 from titan.fsm.snapshot.codec import SNAPSHOT_FORMAT, Header, JobsBlock, SavedBlock
 from titan.fsm.snapshot.codec import encode_block as _block
 from titan.fsm.snapshot.frozen_runs import FrozenRuns, Later, in_blocks
-from titan.fsm.state.model import State
+from titan.fsm.state.model import TABLES, State
 from titan.fsm.state.security import Trust
+from titan.fsm.state.tables import ROWS
 from titan.spec.version_gates import Since
 
 _ROWS_PER_BLOCK: Final = 1024
@@ -80,8 +81,8 @@ def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
     if state.version >= Since.SNAPSHOT_VERSION:
         yield _block("needs", state.version)
     yield from runs.parts(state)
-    for section, rows in _tables(state):
-        for part in _parts(rows):
+    for section, table in TABLES.items():
+        for part in _parts(getattr(state, section)) if table.section == ROWS else ():
             yield _block(section, part)
     yield from _stages(state)
     for run, boxes in state.mail.items():
@@ -111,60 +112,8 @@ def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
         yield _block("timers", state.timers[start : start + _ROWS_PER_BLOCK])
 
 
-def _tables(state: State) -> tuple[tuple[str, dict[Any, Any]], ...]:
-    """The sections whose rows are small."""
-    return (
-        ("attempts", state.attempts),
-        ("workers", state.workers),
-        ("blobs", state.blobs),
-        ("sessions", state.sessions),
-        ("over", state.over),
-        ("kin", state.kin),
-        ("unsettled", state.unsettled),
-        ("locks", state.locks),
-        ("pools", state.pools),
-        ("launches", state.launches),
-        ("services", state.services),
-        ("artifact_keys", state.artifact_keys),
-        ("artifacts", state.artifacts),
-        ("checkpoints", state.checkpoints),
-        ("log_tail", state.log_tail),
-        ("log_packs", state.log_packs),
-        ("schedules", state.schedules),
-        ("budgets", state.budgets),
-        ("certificates", state.certificates),  # from version 4 on only, as all below
-        ("channels", state.channels),
-        ("troubles", state.troubles),
-        ("notices", state.notices),
-        ("backups", state.backups),  # from version 5 on only
-        ("pauses", state.pauses),  # from version 5 on only
-        ("results", state.results),
-        ("namespaces", state.namespaces),  # from version 6 on only
-        ("teams", state.teams),  # from version 6 on only, as the next two
-        ("key_claims", state.key_claims),
-        ("rates", state.rates),
-    )
-
-
 def _header(state: State) -> Header:
-    return Header(
-        format=SNAPSHOT_FORMAT,
-        index=state.index,
-        digest=state.digest,
-        cluster_id=state.cluster_id,
-        epoch=state.epoch,
-        now_ms=state.now_ms,
-        next_attempt=state.next_attempt,
-        next_job_seq=state.next_job_seq,
-        next_timer_seq=state.next_timer_seq,
-        timers_sweep_at=state.timers_sweep_at,
-        forget_due_ms=state.forget_due_ms,
-        version=state.version,
-        last_token=state.last_token,
-        next_signal=state.next_signal,
-        next_log_pack=state.next_log_pack,
-        retention=state.retention,
-    )
+    return Header(SNAPSHOT_FORMAT, *(getattr(state, name) for name in Header.__struct_fields__[1:]))
 
 
 def _stages(state: State) -> Iterator[bytes]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -45,6 +45,18 @@ from titan.fsm.state.records import (
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
 from titan.fsm.state.sharing import ConcurrencyKey, KeyClaim, RateWindow, Team, WindowId
+from titan.fsm.state.tables import (
+    BY_NAME,
+    BY_ROW,
+    BY_RUN,
+    CUSTOM,
+    DERIVED,
+    HIDDEN,
+    ROWS,
+    SHARED,
+    Table,
+    tables_of,
+)
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.waits import Loan, Suspension
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
@@ -305,104 +317,93 @@ class State(msgspec.Struct, kw_only=True):
     next_attempt: int = 1
     next_job_seq: int = 1
     next_timer_seq: int = 1
-    runs: dict[RunId, Run] = msgspec.field(default_factory=dict)  # oldest first
-    attempts: dict[AttemptId, Attempt] = msgspec.field(default_factory=dict)  # live ones only
-    workers: dict[WorkerId, Worker] = msgspec.field(default_factory=dict)
-    kv: dict[str, KvItem] = msgspec.field(default_factory=dict)
-    blobs: dict[Digest, Blob] = msgspec.field(default_factory=dict)
-    locks: dict[str, Lock] = msgspec.field(default_factory=dict)  # only those that are held
+    runs: Annotated[dict[RunId, Run], Table(CUSTOM, BY_RUN)] = {}  # oldest first
+    attempts: Annotated[dict[AttemptId, Attempt], Table(ROWS, BY_ROW)] = {}  # live ones only
+    workers: Annotated[dict[WorkerId, Worker], Table(ROWS, SHARED)] = {}
+    kv: Annotated[dict[str, KvItem], Table(CUSTOM, BY_NAME)] = {}
+    blobs: Annotated[dict[Digest, Blob], Table(ROWS, SHARED)] = {}
+    # only those that are held
+    locks: Annotated[dict[str, Lock], Table(ROWS, BY_NAME, ("name",))] = {}
     last_token: int = 0  # of the last grant of any lock; they grow for ever
-    mail: dict[RunId, Mailboxes] = msgspec.field(
-        default_factory=dict
-    )  # unread signals of live runs
+    # unread signals of live runs
+    mail: Annotated[dict[RunId, Mailboxes], Table(CUSTOM, BY_RUN)] = {}
     next_signal: int = 1
-    sessions: dict[str, RecentRequests] = msgspec.field(
-        default_factory=dict
-    )  # least recently used first
-    stages: dict[RunId, StagedRun] = msgspec.field(default_factory=dict)
-    unsettled: dict[RunId, Unsettled] = msgspec.field(default_factory=dict)  # next in turn first
-    histories: dict[RunId, RevisionHistory] = msgspec.field(
-        default_factory=dict
-    )  # of runs whose graph changed, the one that changed last at the end
-    dead: dict[tuple[RunId, JobId], None] = msgspec.field(
-        default_factory=dict
-    )  # the dead-letter queue: jobs that are DEAD, in the order in which they died
-    over: dict[RunId, int] = msgspec.field(
-        default_factory=dict
-    )  # ended runs, oldest end first: jobs
-    pipelines: dict[str, SavedPipeline] = msgspec.field(default_factory=dict)
-    schedules: dict[str, Schedule] = msgspec.field(default_factory=dict)
-    triggers: dict[str, Trigger] = msgspec.field(default_factory=dict)
-    kin: dict[RunId, SubrunLink] = msgspec.field(
-        default_factory=dict
-    )  # sub-runs to look at (`subrun_links.py`)
-    pools: dict[str, Pool] = msgspec.field(default_factory=dict)
-    launches: dict[str, Launch] = msgspec.field(default_factory=dict)  # oldest first
+    # least recently used first
+    sessions: Annotated[dict[str, RecentRequests], Table(ROWS, SHARED)] = {}
+    stages: Annotated[dict[RunId, StagedRun], Table(CUSTOM, HIDDEN)] = {}
+    unsettled: Annotated[dict[RunId, Unsettled], Table(ROWS, BY_RUN)] = {}  # next in turn first
+    # of runs whose graph changed, the one that changed last at the end
+    histories: Annotated[dict[RunId, RevisionHistory], Table(CUSTOM, BY_RUN)] = {}
+    # the dead-letter queue: jobs that are DEAD, in the order in which they died
+    dead: Annotated[dict[tuple[RunId, JobId], None], Table(CUSTOM, BY_ROW)] = {}
+    # ended runs, oldest end first: jobs
+    over: Annotated[dict[RunId, int], Table(ROWS, BY_RUN)] = {}
+    pipelines: Annotated[dict[str, SavedPipeline], Table(CUSTOM, BY_NAME, ("name",))] = {}
+    schedules: Annotated[dict[str, Schedule], Table(ROWS, BY_NAME, ("name", "pipeline"))] = {}
+    triggers: Annotated[dict[str, Trigger], Table(CUSTOM, BY_NAME, ("name", "pipeline"))] = {}
+    # sub-runs to look at (`subrun_links.py`)
+    kin: Annotated[dict[RunId, SubrunLink], Table(ROWS, BY_RUN)] = {}
+    pools: Annotated[dict[str, Pool], Table(ROWS, SHARED)] = {}
+    launches: Annotated[dict[str, Launch], Table(ROWS, SHARED)] = {}  # oldest first
     retention: Retention = Retention()
     forget_due_ms: int = 0  # when `retention.py` looks at them again; 0: never
-    services: dict[str, Deployment] = msgspec.field(default_factory=dict)  # by name
-    timers: list[Timer] = msgspec.field(default_factory=list)  # a heap; stale ones are skipped
+    services: Annotated[dict[str, Deployment], Table(ROWS, BY_NAME)] = {}  # by name
+    timers: Annotated[list[Timer], Table(CUSTOM, HIDDEN)] = []  # a heap; stale ones are skipped
     timers_sweep_at: int = 1024  # stale timers are swept out when the heap is this long
-    artifact_keys: dict[str, ArtifactKey] = msgspec.field(default_factory=dict)
-    artifacts: dict[RunId, dict[JobId, Manifest]] = msgspec.field(default_factory=dict)
-    checkpoints: dict[RunId, dict[JobId, Checkpoint]] = msgspec.field(default_factory=dict)
-    steps: dict[RunId, dict[JobId, JobSteps]] = msgspec.field(default_factory=dict)
-    log_tail: dict[AttemptId, TailLog] = msgspec.field(default_factory=dict)  # oldest end first
-    log_packs: dict[int, LogPack] = msgspec.field(default_factory=dict)  # by number, oldest first
+    artifact_keys: Annotated[dict[str, ArtifactKey], Table(ROWS, BY_NAME)] = {}
+    artifacts: Annotated[dict[RunId, dict[JobId, Manifest]], Table(ROWS, BY_RUN)] = {}
+    checkpoints: Annotated[dict[RunId, dict[JobId, Checkpoint]], Table(ROWS, BY_RUN)] = {}
+    steps: Annotated[dict[RunId, dict[JobId, JobSteps]], Table(CUSTOM, BY_RUN)] = {}
+    log_tail: Annotated[dict[AttemptId, TailLog], Table(ROWS, HIDDEN)] = {}  # oldest end first
+    log_packs: Annotated[dict[int, LogPack], Table(ROWS, HIDDEN)] = {}  # by number, oldest first
     next_log_pack: int = 1
-    budgets: dict[str, RunBudget] = msgspec.field(default_factory=dict)  # oldest first
-    orders: dict[str, deque[AuditEntry]] = msgspec.field(
-        default_factory=dict
-    )  # the audit: by kind of object, oldest first
+    budgets: Annotated[dict[str, RunBudget], Table(ROWS, BY_NAME, ("id",))] = {}  # oldest first
+    # the audit: by kind of object, oldest first
+    orders: Annotated[dict[str, deque[AuditEntry]], Table(CUSTOM, BY_NAME)] = {}
     trust: Trust = msgspec.field(default_factory=Trust)
-    secrets: dict[str, Secret] = msgspec.field(default_factory=dict)
-    certificates: dict[str, Certificate] = msgspec.field(default_factory=dict)  # by holder
-    channels: dict[str, Channel] = msgspec.field(default_factory=dict)
-    troubles: dict[str, Trouble] = msgspec.field(
-        default_factory=dict
-    )  # by kind and object, oldest first
-    notices: dict[int, Notice] = msgspec.field(default_factory=dict)  # by number, oldest first
-    backups: dict[str, BackupPlan] = msgspec.field(default_factory=dict)  # by place
-    pauses: dict[str, Pause] = msgspec.field(default_factory=dict)  # by what they hold
-    results: dict[str, KnownResult] = msgspec.field(
-        default_factory=dict
-    )  # by what went into them, oldest first
-    namespaces: dict[str, int] = {}  # all but the default one → when it began
+    secrets: Annotated[dict[str, Secret], Table(CUSTOM, BY_NAME)] = {}
+    certificates: Annotated[dict[str, Certificate], Table(ROWS, SHARED)] = {}  # by holder
+    channels: Annotated[dict[str, Channel], Table(ROWS, BY_NAME)] = {}
+    # by kind and object, oldest first
+    troubles: Annotated[dict[str, Trouble], Table(ROWS, HIDDEN)] = {}
+    notices: Annotated[dict[int, Notice], Table(ROWS, BY_ROW)] = {}  # by number, oldest first
+    backups: Annotated[dict[str, BackupPlan], Table(ROWS, SHARED)] = {}  # by place
+    pauses: Annotated[dict[str, Pause], Table(ROWS, BY_ROW)] = {}  # by what they hold
+    # by what went into them, oldest first
+    results: Annotated[dict[str, KnownResult], Table(ROWS, HIDDEN)] = {}
+    # all but the default one → when it began
+    namespaces: Annotated[dict[str, int], Table(ROWS, HIDDEN)] = {}
     namespace: str = DEFAULT_NAMESPACE  # whose view this is: see `namespaces/reading.py`
-    teams: dict[str, Team] = msgspec.field(default_factory=dict)  # by namespace
-    key_claims: dict[int, KeyClaim] = msgspec.field(default_factory=dict)  # by number, oldest first
-    rates: dict[WindowId, RateWindow] = msgspec.field(default_factory=dict)
+    teams: Annotated[dict[str, Team], Table(ROWS, BY_ROW)] = {}  # by namespace
+    key_claims: Annotated[dict[int, KeyClaim], Table(ROWS, BY_ROW)] = {}  # by number, oldest first
+    rates: Annotated[dict[WindowId, RateWindow], Table(ROWS, BY_ROW)] = {}
     # index
-    claimants: dict[tuple[RunId, JobId], KeyClaim] = msgspec.field(default_factory=dict)
-    concurrency_keys: dict[tuple[str, str], ConcurrencyKey] = {}  # by namespace and key
-    listening: dict[str, dict[str, None]] = msgspec.field(
-        default_factory=dict
-    )  # kind of event inside the cluster → triggers that wait for such
+    claimants: Annotated[dict[tuple[RunId, JobId], KeyClaim], Table(DERIVED, BY_ROW)] = {}
+    # by namespace and key
+    concurrency_keys: Annotated[dict[tuple[str, str], ConcurrencyKey], Table(DERIVED, BY_ROW)] = {}
+    # kind of event inside the cluster → triggers that wait for such
+    listening: Annotated[dict[str, dict[str, None]], Table(DERIVED, HIDDEN)] = {}
     next_notice: int = 1
     next_order: int = 1
     history_bytes: int = 0  # the sizes of all histories
-    agents: dict[str, dict[RunId, None]] = msgspec.field(
-        default_factory=dict
-    )  # agent run → its runs, oldest first
+    # agent run → its runs, oldest first
+    agents: Annotated[dict[str, dict[RunId, None]], Table(DERIVED, BY_NAME)] = {}
     over_jobs: int = 0  # how many jobs the runs in `over` and `under` have
-    under: dict[RunId, int] = msgspec.field(
-        default_factory=dict
-    )  # ended sub-runs whose root is there: jobs
-    families: dict[RunId, dict[RunId, None]] = msgspec.field(
-        default_factory=dict
-    )  # root → its sub-runs
+    # ended sub-runs whose root is there: jobs
+    under: Annotated[dict[RunId, int], Table(DERIVED, BY_RUN)] = {}
+    # root → its sub-runs
+    families: Annotated[dict[RunId, dict[RunId, None]], Table(DERIVED, BY_RUN)] = {}
     pipelines_bytes: int = 0  # the sizes of all versions of all saved pipelines
     staged_bytes: int = 0  # the sizes of all stages
     claims: int = 0  # holders and waiters of all locks
     mail_bytes: int = 0  # of all unread signals
-    ports: dict[str, dict[int, AttemptId]] = msgspec.field(
-        default_factory=dict
-    )  # machine → port → the live attempt that holds it
-    blob_refs: dict[Digest, int] = msgspec.field(default_factory=dict)  # `blob_refs.py`; no zeroes
+    # machine → port → the live attempt that holds it
+    ports: Annotated[dict[str, dict[int, AttemptId]], Table(DERIVED, SHARED)] = {}
+    # `blob_refs.py`; no zeroes
+    blob_refs: Annotated[dict[Digest, int], Table(DERIVED, HIDDEN)] = {}
     log_tail_bytes: int = 0
-    packs_of: dict[RunId, tuple[int, ...]] = msgspec.field(
-        default_factory=dict
-    )  # retained runs only
+    # retained runs only
+    packs_of: Annotated[dict[RunId, tuple[int, ...]], Table(DERIVED, BY_RUN)] = {}
 
     @property
     def next_due_ms(self) -> int | None:
@@ -415,6 +416,9 @@ class State(msgspec.Struct, kw_only=True):
         """The job, or None when the run or the job is unknown."""
         found = self.runs.get(run)
         return None if found is None else found.jobs.get(job)
+
+
+TABLES: Final = tables_of(State())
 
 
 def is_ready(job: Job) -> bool:

@@ -28,6 +28,7 @@ from titan.api.activity import (
     TimelineRow,
 )
 from titan.api.jobs import JobView
+from titan.api.rules import Can
 from titan.api.schedules import ListSchedules, ScheduleView
 from titan.api.states import RunState
 from titan.api.upcoming import fires_after_ms
@@ -181,34 +182,18 @@ def _firings(schedule: ScheduleView, ahead: range) -> Iterator[TimelineFiring]:
 
 _ACTIVITY: Final = "/api/v1/activity"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/search/runs", search_runs, "Find runs", RunsFound, SearchQuery),
-    Endpoint("GET", "/api/v1/search/jobs", search_jobs, "Find jobs", Page[JobView], JobSearchQuery),
-    Endpoint("GET", _ACTIVITY, get_activity, "What runs, what failed", Activity, ActivityQuery),
-    Endpoint(
-        "GET",
-        f"{_ACTIVITY}/decisions",
-        get_decisions,
-        "What waits for people",
-        Decisions,
-        ReadQuery,
-    ),
-    Endpoint(
-        "GET", f"{_ACTIVITY}/timeline", get_timeline, "What runs when", Timeline, TimelineQuery
-    ),
-    Endpoint(
-        "GET",
-        f"{_ACTIVITY}/pipelines",
-        list_pipeline_summaries,
-        "Pipelines with their last runs",
-        Page[PipelineSummary],
-        ReadQuery,
-    ),
-    Endpoint(
-        "GET",
-        "/api/v1/pipelines/{name}/history",
-        get_pipeline_history,
-        "The last runs of a pipeline, job by job",
-        PipelineHistory,
-        LastRunsQuery,
-    ),
-)
+    Endpoint("GET", "/api/v1/search/runs", Can.VIEW, search_runs, "Find runs", RunsFound,
+             SearchQuery),
+    Endpoint("GET", "/api/v1/search/jobs", Can.VIEW, search_jobs, "Find jobs", Page[JobView],
+             JobSearchQuery),
+    Endpoint("GET", _ACTIVITY, Can.VIEW, get_activity, "What runs, what failed", Activity,
+             ActivityQuery),
+    Endpoint("GET", f"{_ACTIVITY}/decisions", Can.VIEW, get_decisions, "What waits for people",
+             Decisions, ReadQuery),
+    Endpoint("GET", f"{_ACTIVITY}/timeline", Can.VIEW, get_timeline, "What runs when", Timeline,
+             TimelineQuery),
+    Endpoint("GET", f"{_ACTIVITY}/pipelines", Can.VIEW, list_pipeline_summaries,
+             "Pipelines with their last runs", Page[PipelineSummary], ReadQuery),
+    Endpoint("GET", "/api/v1/pipelines/{name}/history", Can.VIEW, get_pipeline_history,
+             "The last runs of a pipeline, job by job", PipelineHistory, LastRunsQuery),
+)  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.cluster import ListOrders, OrderView
+from titan.api.rules import Can
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -46,5 +47,6 @@ async def list_orders(api: Api, call: Call) -> Page[OrderView]:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/audit", list_orders, "Who did what", Page[OrderView], AuditQuery),
-)
+    Endpoint("GET", "/api/v1/audit", Can.VIEW, list_orders, "Who did what", Page[OrderView],
+             AuditQuery),
+)  # fmt: skip

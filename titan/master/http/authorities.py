@@ -7,6 +7,7 @@ from typing import Annotated, Final
 import msgspec
 
 from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
+from titan.api.rules import Can
 from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -42,12 +43,8 @@ async def rotate(api: Api, call: Call) -> Page[AuthorityView]:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", "/api/v1/authorities", list_authorities, "Who signs certificates",
-        Page[AuthorityView], ReadQuery,
-    ),
-    Endpoint(
-        "POST", "/api/v1/authorities/rotate", rotate, "Let a new authority sign",
-        Page[AuthorityView], body=Rotation,
-    ),
+    Endpoint("GET", "/api/v1/authorities", Can.VIEW, list_authorities, "Who signs certificates",
+             Page[AuthorityView], ReadQuery),
+    Endpoint("POST", "/api/v1/authorities/rotate", Can.MANAGE_MASTERS, rotate,
+             "Let a new authority sign", Page[AuthorityView], body=Rotation),
 )  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.backups import BackupPlanView, DropBackups, ListBackupPlans, PlanBackups
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -65,7 +66,9 @@ async def drop_backups(api: Api, call: Call) -> BackupsChange:
 
 _PATH: Final = "/api/v1/cluster/backups"
 ENDPOINTS: Final = (
-    Endpoint("GET", _PATH, list_backup_plans, "Backups", Page[BackupPlanView], ReadQuery),
-    Endpoint("PUT", _PATH, plan_backups, "Plan backups", BackupsChange, body=NewBackups),
-    Endpoint("DELETE", _PATH, drop_backups, "Drop backups", BackupsChange, Place),
-)
+    Endpoint("GET", _PATH, Can.VIEW, list_backup_plans, "Backups", Page[BackupPlanView], ReadQuery),
+    Endpoint("PUT", _PATH, Can.MANAGE_MASTERS, plan_backups, "Plan backups", BackupsChange,
+             body=NewBackups),
+    Endpoint("DELETE", _PATH, Can.MANAGE_MASTERS, drop_backups, "Drop backups", BackupsChange,
+             Place),
+)  # fmt: skip

@@ -16,6 +16,7 @@ from titan.api.budgets import (
     ListBudgets,
     SetBudget,
 )
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.limits import DURATION_MS_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
@@ -116,11 +117,12 @@ def _small(units: Mapping[str, int]) -> Mapping[str, int]:
 _BUDGET: Final = "/api/v1/budgets/{id}"
 _AGENTS: Final = "/api/v1/agents"
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", _AGENTS, list_agents, "Agent runs, newest first", Page[AgentRunView], PageQuery
-    ),
-    Endpoint("GET", f"{_AGENTS}/{{id}}", get_agent, "One agent run", AgentRunView, ReadQuery),
-    Endpoint("GET", "/api/v1/budgets", list_budgets, "Budgets", Page[BudgetView], PageQuery),
-    Endpoint("GET", _BUDGET, get_budget, "One budget", BudgetView, ReadQuery),
-    Endpoint("PUT", _BUDGET, set_budget, "Set limits", BudgetSet, body=Limits),
-)
+    Endpoint("GET", _AGENTS, Can.VIEW, list_agents, "Agent runs, newest first", Page[AgentRunView],
+             PageQuery),
+    Endpoint("GET", f"{_AGENTS}/{{id}}", Can.VIEW, get_agent, "One agent run", AgentRunView,
+             ReadQuery),
+    Endpoint("GET", "/api/v1/budgets", Can.VIEW, list_budgets, "Budgets", Page[BudgetView],
+             PageQuery),
+    Endpoint("GET", _BUDGET, Can.VIEW, get_budget, "One budget", BudgetView, ReadQuery),
+    Endpoint("PUT", _BUDGET, Can.OPERATE, set_budget, "Set limits", BudgetSet, body=Limits),
+)  # fmt: skip

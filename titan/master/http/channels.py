@@ -15,6 +15,7 @@ from titan.api.channels import (
     SetChannel,
     TryChannel,
 )
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -90,9 +91,12 @@ async def list_notices(api: Api, call: Call) -> Page[NoticeView]:
 
 _ONE: Final = "/api/v1/channels/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/channels", list_channels, "Channels", Page[ChannelView], ReadQuery),
-    Endpoint("PUT", _ONE, set_channel, "Set a channel", ChannelChange, body=NewChannel),
-    Endpoint("DELETE", _ONE, remove_channel, "Forget a channel", ChannelChange),
-    Endpoint("POST", f"{_ONE}/test", try_channel, "Try a channel", ChannelChange),
-    Endpoint("GET", "/api/v1/notices", list_notices, "Notices", Page[NoticeView], NoticeQuery),
-)
+    Endpoint("GET", "/api/v1/channels", Can.VIEW, list_channels, "Channels", Page[ChannelView],
+             ReadQuery),
+    Endpoint("PUT", _ONE, Can.SET_CHANNELS, set_channel, "Set a channel", ChannelChange,
+             body=NewChannel),
+    Endpoint("DELETE", _ONE, Can.SET_CHANNELS, remove_channel, "Forget a channel", ChannelChange),
+    Endpoint("POST", f"{_ONE}/test", Can.SET_CHANNELS, try_channel, "Try a channel", ChannelChange),
+    Endpoint("GET", "/api/v1/notices", Can.VIEW, list_notices, "Notices", Page[NoticeView],
+             NoticeQuery),
+)  # fmt: skip

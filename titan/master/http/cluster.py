@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.masters import Masters, masters_of
+from titan.api.rules import Can
 from titan.errors import TitanError
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
@@ -88,11 +89,13 @@ async def _govern(api: Api, message: Message, kind: type[Message]) -> Message:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/cluster", get_cluster, "The masters", Masters, ReadQuery),
-    Endpoint("POST", "/api/v1/cluster/masters", add_master, "Add a master", Masters, body=Address),
-    Endpoint(
-        "DELETE", "/api/v1/cluster/masters/{address}", remove_master, "Remove a master", Masters
-    ),
-    Endpoint("POST", "/api/v1/cluster/transfer", transfer, "Move the leadership", Named, body=To),
-    Endpoint("POST", "/api/v1/cluster/snapshot", snapshot, "Take a snapshot", Snapshot),
-)
+    Endpoint("GET", "/api/v1/cluster", Can.VIEW, get_cluster, "The masters", Masters, ReadQuery),
+    Endpoint("POST", "/api/v1/cluster/masters", Can.MANAGE_MASTERS, add_master, "Add a master",
+             Masters, body=Address),
+    Endpoint("DELETE", "/api/v1/cluster/masters/{address}", Can.MANAGE_MASTERS, remove_master,
+             "Remove a master", Masters),
+    Endpoint("POST", "/api/v1/cluster/transfer", Can.MANAGE_MASTERS, transfer,
+             "Move the leadership", Named, body=To),
+    Endpoint("POST", "/api/v1/cluster/snapshot", Can.MANAGE_MASTERS, snapshot, "Take a snapshot",
+             Snapshot),
+)  # fmt: skip

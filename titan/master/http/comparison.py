@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.api.runs import RunView
 from titan.api.states import JobState, RunState
 from titan.errors import NotFound
@@ -147,12 +148,6 @@ def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Di
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/runs/{run}/comparison",
-        get_comparison,
-        "What differs from the last good run",
-        Comparison,
-        ComparisonQuery,
-    ),
-)
+    Endpoint("GET", "/api/v1/runs/{run}/comparison", Can.VIEW, get_comparison,
+             "What differs from the last good run", Comparison, ComparisonQuery),
+)  # fmt: skip

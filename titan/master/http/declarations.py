@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from titan.api.pipeline_commands import run_command, save_command
+from titan.api.rules import Can
 from titan.api.runs import GetRun
 from titan.api.submission import addition
 from titan.errors import InvalidSpec, LimitExceeded
@@ -158,24 +159,13 @@ async def _stored(api: Api, ready: Packed) -> Digest:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/schema/pipeline",
-        schema,
-        "The JSON Schema of a pipeline's YAML",
-        dict[str, Any],
-    ),
-    Endpoint(
-        "POST",
-        "/api/v1/pipelines/check",
-        check,
-        "What is wrong with a pipeline",
-        Checked,
-        body=Check,
-    ),
-    Endpoint("PUT", "/api/v1/pipelines/{name}", save, "Save a pipeline", Saved, body=Save),
-    Endpoint("POST", "/api/v1/runs", submit, "Start a run", Submitted, body=Submit),
-    Endpoint(
-        "POST", "/api/v1/runs/{run}/jobs", add_jobs, "Add jobs to a live run", Changed, body=Join
-    ),
-)
+    Endpoint("GET", "/api/v1/schema/pipeline", Can.VIEW, schema,
+             "The JSON Schema of a pipeline's YAML", dict[str, Any]),
+    Endpoint("POST", "/api/v1/pipelines/check", Can.VIEW, check, "What is wrong with a pipeline",
+             Checked, body=Check),
+    Endpoint("PUT", "/api/v1/pipelines/{name}", Can.SAVE_PIPELINES, save, "Save a pipeline", Saved,
+             body=Save),
+    Endpoint("POST", "/api/v1/runs", Can.START_RUNS, submit, "Start a run", Submitted, body=Submit),
+    Endpoint("POST", "/api/v1/runs/{run}/jobs", Can.CHANGE_RUNS, add_jobs,
+             "Add jobs to a live run", Changed, body=Join),
+)  # fmt: skip

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
 import msgspec
 from aiohttp import web
 
+from titan.api.rules import Can
 from titan.errors import LimitExceeded, UserError
 from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S
 from titan.master.http import json_body
@@ -20,6 +21,7 @@ from titan.master.http.api import Api
 from titan.spec.namespaces import PARAMETER
 
 T = TypeVar("T")
+PUBLIC: Final = None  # the permission of an endpoint that needs no authentication
 _ASIDE_BYTES: Final = (
     64 * 1024
 )  # a body that is larger is read beside the loop, which serves others
@@ -58,6 +60,7 @@ class Endpoint(NamedTuple):
 
     method: str
     path: str
+    permission: Can | None
     serve: Serve
     about: str
     answers: Any = None
@@ -65,7 +68,7 @@ class Endpoint(NamedTuple):
     body: Any = None
     status: int = 200
     content: str = "application/json"
-    is_open: bool = False  # also for those who have not signed in
+    role_in: Literal["requested", "any", "default"] = "requested"  # whose namespace role counts
 
     @property
     def changes(self) -> bool:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.fsm.kernel.events import (
     AnyEvent,
@@ -102,7 +103,6 @@ def _place(fact: str) -> tuple[int, int]:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", "/api/v1/events", list_facts, "What happened, newest first", Page[Fact], FactsQuery
-    ),
-)
+    Endpoint("GET", "/api/v1/events", Can.VIEW, list_facts, "What happened, newest first",
+             Page[Fact], FactsQuery),
+)  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.gates import DecideGate, GateView, GetGate, ListGates
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
@@ -90,18 +91,12 @@ async def _decide(api: Api, call: Call, decision: str) -> Decided:
 
 _GATE: Final = "/api/v1/runs/{run}/gates/{gate}"
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", "/api/v1/gates", list_gates, "Gates that wait for people", Page[GateView], GatesQuery
-    ),
-    Endpoint(
-        "GET",
-        "/api/v1/gates/{gate}",
-        get_gate,
-        "A gate of the newest run where it waits",
-        GateView,
-        ReadQuery,
-    ),
-    Endpoint("GET", _GATE, get_gate, "One gate", GateView, ReadQuery),
-    Endpoint("POST", f"{_GATE}/approve", approve, "Approve at a gate", Decided, body=Word),
-    Endpoint("POST", f"{_GATE}/reject", reject, "Reject at a gate", Decided, body=Word),
-)
+    Endpoint("GET", "/api/v1/gates", Can.VIEW, list_gates, "Gates that wait for people",
+             Page[GateView], GatesQuery),
+    Endpoint("GET", "/api/v1/gates/{gate}", Can.VIEW, get_gate,
+             "A gate of the newest run where it waits", GateView, ReadQuery),
+    Endpoint("GET", _GATE, Can.VIEW, get_gate, "One gate", GateView, ReadQuery),
+    Endpoint("POST", f"{_GATE}/approve", Can.DECIDE, approve, "Approve at a gate", Decided,
+             body=Word),
+    Endpoint("POST", f"{_GATE}/reject", Can.DECIDE, reject, "Reject at a gate", Decided, body=Word),
+)  # fmt: skip

@@ -30,7 +30,7 @@ from titan.fsm.state.triggers import Trigger
 from titan.ids import RunId
 from titan.limits import EVENT_ANSWER_S, EVENT_BYTES_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.guard import HOOK
 from titan.master.http.signatures import Request, check, names
 from titan.security.permissions import MASTER
@@ -155,5 +155,5 @@ def _data(request: Request) -> Any:
 
 
 ENDPOINTS: Final = (
-    Endpoint("POST", HOOK, take, "Tell a trigger that something has happened", Taken, is_open=True),
+    Endpoint("POST", HOOK, PUBLIC, take, "Tell a trigger that something has happened", Taken),
 )

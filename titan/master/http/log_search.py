@@ -13,6 +13,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.errors import TitanError
 from titan.fsm.state.model import Job
 from titan.ids import JobId, RunId
@@ -139,12 +140,6 @@ async def _search(api: Api, run: RunId, job: JobId, text: str) -> JobHits:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/runs/{run}/log/search",
-        search_logs,
-        "Lines with a text in a run's logs",
-        Page[JobHits],
-        SearchQuery,
-    ),
-)
+    Endpoint("GET", "/api/v1/runs/{run}/log/search", Can.VIEW, search_logs,
+             "Lines with a text in a run's logs", Page[JobHits], SearchQuery),
+)  # fmt: skip

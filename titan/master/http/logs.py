@@ -7,6 +7,7 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
+from titan.api.rules import Can
 from titan.errors import TitanError
 from titan.ids import AttemptId
 from titan.master.http.api import Api
@@ -106,20 +107,8 @@ def _tail(api: Api, call: Call) -> int:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/runs/{run}/jobs/{job}/log",
-        read_log,
-        "What a job has written",
-        query=LogQuery,
-        content="text/plain",
-    ),
-    Endpoint(
-        "GET",
-        "/api/v1/runs/{run}/jobs/{job}/log/times",
-        read_times,
-        "When a job has written what",
-        LogTimes,
-        TimesQuery,
-    ),
-)
+    Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/log", Can.VIEW, read_log,
+             "What a job has written", query=LogQuery, content="text/plain"),
+    Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/log/times", Can.VIEW, read_times,
+             "When a job has written what", LogTimes, TimesQuery),
+)  # fmt: skip

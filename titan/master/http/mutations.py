@@ -18,6 +18,7 @@ from titan.api.mutations import (
     Rerun,
     RevisionView,
 )
+from titan.api.rules import Can
 from titan.api.states import JobState
 from titan.errors import NotFound
 from titan.ids import JobId, RunId
@@ -203,19 +204,14 @@ def _letters(api: Api, which: Which) -> tuple[Letter, ...]:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint("POST", f"{_RUN}/changes", change_run, "Change a run", Revised, body=Changes),
-    Endpoint(
-        "GET",
-        f"{_RUN}/changes",
-        list_changes,
-        "How a run's graph has changed",
-        list[RevisionView],
-        ReadQuery,
-    ),
-    Endpoint("GET", f"{_RUN}/graph", get_graph, "A run's graph", GraphView, GraphQuery),
-    Endpoint("GET", "/api/v1/dead", list_dead, "Dead letters", Page[DeadView], DeadQuery),
-    Endpoint(
-        "GET", "/api/v1/dead/count", count_dead, "How many dead letters", Counted, DeadCountQuery
-    ),
-    Endpoint("POST", "/api/v1/dead/replay", replay, "Replay dead letters", Replayed, body=Which),
-)
+    Endpoint("POST", f"{_RUN}/changes", Can.CHANGE_RUNS, change_run, "Change a run", Revised,
+             body=Changes),
+    Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "How a run's graph has changed",
+             list[RevisionView], ReadQuery),
+    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "A run's graph", GraphView, GraphQuery),
+    Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "Dead letters", Page[DeadView], DeadQuery),
+    Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "How many dead letters", Counted,
+             DeadCountQuery),
+    Endpoint("POST", "/api/v1/dead/replay", Can.CHANGE_RUNS, replay, "Replay dead letters",
+             Replayed, body=Which),
+)  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from titan.api.namespaces import NamespaceView, RemoveNamespace
+from titan.api.rules import Can
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import Changed, ReadQuery
@@ -23,6 +24,8 @@ async def remove_namespace(api: Api, call: Call) -> Changed:
 
 _ALL: Final = "/api/v1/namespaces"
 ENDPOINTS: Final = (
-    Endpoint("GET", _ALL, list_namespaces, "Namespaces", Page[NamespaceView], ReadQuery),
-    Endpoint("DELETE", f"{_ALL}/{{name}}", remove_namespace, "Remove an empty namespace", Changed),
-)
+    Endpoint("GET", _ALL, Can.VIEW, list_namespaces, "Namespaces", Page[NamespaceView], ReadQuery,
+             role_in="any"),
+    Endpoint("DELETE", f"{_ALL}/{{name}}", Can.OPERATE, remove_namespace,
+             "Remove an empty namespace", Changed, role_in="default"),
+)  # fmt: skip

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from titan.api.notes import AddNote, ListNotes, NoteView, RemoveNote
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.ids import RunId
 from titan.master.http.api import Api
@@ -55,7 +56,9 @@ async def remove_note(api: Api, call: Call) -> Effect:
 
 _NOTES: Final = "/api/v1/runs/{run}/notes"
 ENDPOINTS: Final = (
-    Endpoint("GET", _NOTES, list_notes, "Notes on a run", Page[NoteView], ReadQuery),
-    Endpoint("POST", _NOTES, add_note, "Write a note on a run", NoteAdded, body=NewNote),
-    Endpoint("DELETE", f"{_NOTES}/{{number}}", remove_note, "Remove a note", Effect),
-)
+    Endpoint("GET", _NOTES, Can.VIEW, list_notes, "Notes on a run", Page[NoteView], ReadQuery),
+    Endpoint("POST", _NOTES, Can.CHANGE_RUNS, add_note, "Write a note on a run", NoteAdded,
+             body=NewNote),
+    Endpoint("DELETE", f"{_NOTES}/{{number}}", Can.CHANGE_RUNS, remove_note, "Remove a note",
+             Effect),
+)  # fmt: skip

@@ -17,6 +17,7 @@ from aiohttp import web
 
 from titan.api.files import GetOutputs, OutputsView
 from titan.api.jobs import GetOutput
+from titan.api.rules import Can
 from titan.errors import NotFound, UserError
 from titan.ids import Digest
 from titan.limits import LIST_PAGE_MAX, OUTPUT_SHOWN_BYTES_MAX, SOURCE_BYTES_MAX
@@ -185,29 +186,12 @@ async def _entries(api: Api, manifest: Manifest) -> tuple[FileEntry, ...]:
 _JOB: Final = "/api/v1/runs/{run}/jobs/{job}"
 _BYTES: Final = "application/octet-stream"
 ENDPOINTS: Final = (
-    Endpoint("GET", f"{_JOB}/output", get_output, "What a job has put out", OutputView, ReadQuery),
-    Endpoint(
-        "GET",
-        f"{_JOB}/output/raw",
-        download_output,
-        "The same, as bytes",
-        query=ReadQuery,
-        content=_BYTES,
-    ),
-    Endpoint(
-        "GET",
-        f"{_JOB}/artifacts",
-        list_files,
-        "Files that a job has left",
-        Page[FileView],
-        FilesQuery,
-    ),
-    Endpoint(
-        "GET",
-        f"{_JOB}/artifacts/file",
-        download_file,
-        "One of them, as bytes",
-        query=FileQuery,
-        content=_BYTES,
-    ),
-)
+    Endpoint("GET", f"{_JOB}/output", Can.VIEW, get_output, "What a job has put out", OutputView,
+             ReadQuery),
+    Endpoint("GET", f"{_JOB}/output/raw", Can.VIEW, download_output, "The same, as bytes",
+             query=ReadQuery, content=_BYTES),
+    Endpoint("GET", f"{_JOB}/artifacts", Can.VIEW, list_files, "Files that a job has left",
+             Page[FileView], FilesQuery),
+    Endpoint("GET", f"{_JOB}/artifacts/file", Can.VIEW, download_file, "One of them, as bytes",
+             query=FileQuery, content=_BYTES),
+)  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.pauses import ListPauses, PauseRun, PauseStarts, PauseView
+from titan.api.rules import Can
 from titan.ids import RunId
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -49,18 +50,18 @@ async def _set(api: Api, call: Call, *, is_paused: bool, reason: str = "", by: s
 
 
 _PAUSED: Final = (
-    ("/api/v1/runs/{run}", "a run"),
-    ("/api/v1/pipelines/{name}", "all runs of a pipeline"),
-    ("/api/v1/cluster", "everything"),
+    ("/api/v1/runs/{run}", "a run", Can.CHANGE_RUNS),
+    ("/api/v1/pipelines/{name}", "all runs of a pipeline", Can.OPERATE),
+    ("/api/v1/cluster", "everything", Can.OPERATE),
 )
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pauses", list_pauses, "Pauses", Page[PauseView], ReadQuery),
+    Endpoint("GET", "/api/v1/pauses", Can.VIEW, list_pauses, "Pauses", Page[PauseView], ReadQuery),
     *(
-        Endpoint("POST", f"{path}/pause", pause, f"Pause {what}", Effect, body=PauseOrder)
-        for path, what in _PAUSED
+        Endpoint("POST", f"{path}/pause", can, pause, f"Pause {what}", Effect, body=PauseOrder)
+        for path, what, can in _PAUSED
     ),
     *(
-        Endpoint("POST", f"{path}/resume", resume, f"Resume {what}", Effect)
-        for path, what in _PAUSED
+        Endpoint("POST", f"{path}/resume", can, resume, f"Resume {what}", Effect)
+        for path, what, can in _PAUSED
     ),
 )

@@ -16,6 +16,7 @@ from titan.api.pipelines import (
     PipelineView,
     SubmitSaved,
 )
+from titan.api.rules import Can
 from titan.errors import UserError
 from titan.ids import RunId, is_run_id, new_run_id
 from titan.limits import LIST_PAGE_MAX
@@ -119,15 +120,12 @@ async def delete(api: Api, call: Call) -> Deleted:
 
 _PIPELINE: Final = "/api/v1/pipelines/{name}"
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/pipelines",
-        list_pipelines,
-        "Saved pipelines",
-        Page[PipelineView],
-        PipelinesQuery,
-    ),
-    Endpoint("GET", _PIPELINE, get_pipeline, "One saved pipeline", PipelineView, VersionQuery),
-    Endpoint("POST", f"{_PIPELINE}/runs", start, "Start a run of it", Started, body=Start),
-    Endpoint("DELETE", _PIPELINE, delete, "Forget a saved pipeline", Deleted, WhichQuery),
-)
+    Endpoint("GET", "/api/v1/pipelines", Can.VIEW, list_pipelines, "Saved pipelines",
+             Page[PipelineView], PipelinesQuery),
+    Endpoint("GET", _PIPELINE, Can.VIEW, get_pipeline, "One saved pipeline", PipelineView,
+             VersionQuery),
+    Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Start a run of it", Started,
+             body=Start),
+    Endpoint("DELETE", _PIPELINE, Can.SAVE_PIPELINES, delete, "Forget a saved pipeline", Deleted,
+             WhichQuery),
+)  # fmt: skip

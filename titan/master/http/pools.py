@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.api.workers import ListPools, PoolView, RecordLaunch
 from titan.ids import RunId, new_launch_id
 from titan.limits import LAUNCHES_PER_COMMAND_MAX
@@ -51,13 +52,10 @@ async def why(api: Api, call: Call) -> Why:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pools", list_pools, "Pools of workers", Page[PoolView], ReadQuery),
-    Endpoint(
-        "POST", "/api/v1/pools/{pool}/launches", launch, "Start workers of a pool", Launched,
-        body=Launches,
-    ),
-    Endpoint(
-        "GET", "/api/v1/runs/{run}/jobs/{job}/why", why,
-        "Why a job does not run, and the smallest change that would start it", Why,
-    ),
+    Endpoint("GET", "/api/v1/pools", Can.VIEW, list_pools, "Pools of workers", Page[PoolView],
+             ReadQuery),
+    Endpoint("POST", "/api/v1/pools/{pool}/launches", Can.OPERATE, launch,
+             "Start workers of a pool", Launched, body=Launches, role_in="default"),
+    Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/why", Can.VIEW, why,
+             "Why a job does not run, and the smallest change that would start it", Why),
 )  # fmt: skip

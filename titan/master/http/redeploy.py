@@ -14,6 +14,7 @@ import msgspec
 
 from titan.api.pipeline_commands import run_command
 from titan.api.pipelines import GetPipeline, PipelineView
+from titan.api.rules import Can
 from titan.errors import Conflict, NotFound
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.model import Run
@@ -197,18 +198,10 @@ def _put(name: str, content: bytes, into: _Unpacked) -> None:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint(
-        "POST", f"{_RUN}/redeploy", redeploy, "The same jobs as a new run", Submitted, body=Redeploy
-    ),
-    Endpoint(
-        "GET", f"{_RUN}/source", get_source, "The run's pipeline with its files", Source, ReadQuery
-    ),
-    Endpoint(
-        "GET",
-        "/api/v1/pipelines/{name}/source",
-        get_saved_source,
-        "A saved pipeline with its files",
-        Source,
-        VersionQuery,
-    ),
-)
+    Endpoint("POST", f"{_RUN}/redeploy", Can.START_RUNS, redeploy, "The same jobs as a new run",
+             Submitted, body=Redeploy),
+    Endpoint("GET", f"{_RUN}/source", Can.VIEW, get_source, "The run's pipeline with its files",
+             Source, ReadQuery),
+    Endpoint("GET", "/api/v1/pipelines/{name}/source", Can.VIEW, get_saved_source,
+             "A saved pipeline with its files", Source, VersionQuery),
+)  # fmt: skip

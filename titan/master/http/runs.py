@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from titan.api.jobs import GetJob, GetJobSpec, JobView, ListJobs
+from titan.api.rules import Can
 from titan.api.runs import CancelJob, CancelRun, GetRun, ListRuns, RetryJob, RunView
 from titan.api.states import JobState, RunState
 from titan.api.steps import ListSteps, StepView
@@ -154,21 +155,19 @@ async def _write(api: Api, call: Call, command: CancelRun | CancelJob | RetryJob
 _RUN: Final = "/api/v1/runs/{run}"
 _JOB: Final = "/api/v1/runs/{run}/jobs/{job}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/runs", list_runs, "Runs, newest first", Page[RunView], RunsQuery),
-    Endpoint("GET", _RUN, get_run, "One run", RunView, ReadQuery),
-    Endpoint("POST", f"{_RUN}/cancel", cancel_run, "Cancel a run", Changed),
-    Endpoint("GET", f"{_RUN}/jobs", list_jobs, "Jobs of a run", Page[JobView], JobsQuery),
-    Endpoint("GET", _JOB, get_job, "One job", JobView, ReadQuery),
-    Endpoint("GET", f"{_JOB}/spec", get_spec, "A job's declaration", JobSpec, ReadQuery),
-    Endpoint("GET", f"{_JOB}/steps", list_steps, "A job's steps", Page[StepView], StepsQuery),
-    Endpoint("POST", f"{_JOB}/cancel", cancel_job, "Cancel a job and its descendants", Changed),
-    Endpoint("POST", f"{_JOB}/retry", retry_job, "Run an ended job again", Changed),
-    Endpoint(
-        "GET",
-        "/api/v1/jobs/{job}",
-        get_job,
-        "A job of the newest run that has it",
-        JobView,
-        ReadQuery,
-    ),
-)
+    Endpoint("GET", "/api/v1/runs", Can.VIEW, list_runs, "Runs, newest first", Page[RunView],
+             RunsQuery),
+    Endpoint("GET", _RUN, Can.VIEW, get_run, "One run", RunView, ReadQuery),
+    Endpoint("POST", f"{_RUN}/cancel", Can.CHANGE_RUNS, cancel_run, "Cancel a run", Changed),
+    Endpoint("GET", f"{_RUN}/jobs", Can.VIEW, list_jobs, "Jobs of a run", Page[JobView], JobsQuery),
+    Endpoint("GET", _JOB, Can.VIEW, get_job, "One job", JobView, ReadQuery),
+    Endpoint("GET", f"{_JOB}/spec", Can.VIEW, get_spec, "A job's declaration", JobSpec, ReadQuery),
+    Endpoint("GET", f"{_JOB}/steps", Can.VIEW, list_steps, "A job's steps", Page[StepView],
+             StepsQuery),
+    Endpoint("POST", f"{_JOB}/cancel", Can.CHANGE_RUNS, cancel_job,
+             "Cancel a job and its descendants", Changed),
+    Endpoint("POST", f"{_JOB}/retry", Can.CHANGE_RUNS, retry_job, "Run an ended job again",
+             Changed),
+    Endpoint("GET", "/api/v1/jobs/{job}", Can.VIEW, get_job, "A job of the newest run that has it",
+             JobView, ReadQuery),
+)  # fmt: skip

@@ -12,6 +12,7 @@ from typing import Annotated, Final
 import msgspec
 
 from titan.api.base import ClientCommand
+from titan.api.rules import Can
 from titan.api.schedules import (
     BackfillSchedule,
     DeleteSchedule,
@@ -237,13 +238,17 @@ async def _write(api: Api, call: Call, command: ClientCommand) -> Done:
 _ALL: Final = "/api/v1/schedules"
 _ONE: Final = "/api/v1/schedules/{name}"
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
-    Endpoint("GET", _ALL, list_schedules, "Schedules", Page[Scheduled], SchedulesQuery),
-    Endpoint("GET", _ONE, get_schedule, "One schedule", Scheduled, ReadQuery),
-    Endpoint("PUT", _ONE, set_schedule, "Set a schedule", Revision, body=Timing),
-    Endpoint("DELETE", _ONE, delete, "Forget a schedule", Effect),
-    Endpoint("POST", f"{_ONE}/pause", pause, "Let a schedule rest", Effect),
-    Endpoint("POST", f"{_ONE}/resume", resume, "Let a schedule go on", Effect),
-    Endpoint("POST", f"{_ONE}/run", run_now, "Start its pipeline now", Triggered),
-    Endpoint("POST", f"{_ONE}/backfill", backfill, "Make up for a range", Effect, body=Span),
-    Endpoint("GET", "/api/v1/cron", explain, "What a cron expression means", Explained, CronQuery),
-)
+    Endpoint("GET", _ALL, Can.VIEW, list_schedules, "Schedules", Page[Scheduled], SchedulesQuery),
+    Endpoint("GET", _ONE, Can.VIEW, get_schedule, "One schedule", Scheduled, ReadQuery),
+    Endpoint("PUT", _ONE, Can.SAVE_PIPELINES, set_schedule, "Set a schedule", Revision,
+             body=Timing),
+    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Forget a schedule", Effect),
+    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Let a schedule rest", Effect),
+    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Let a schedule go on", Effect),
+    Endpoint("POST", f"{_ONE}/run", Can.SAVE_PIPELINES, run_now, "Start its pipeline now",
+             Triggered),
+    Endpoint("POST", f"{_ONE}/backfill", Can.SAVE_PIPELINES, backfill, "Make up for a range",
+             Effect, body=Span),
+    Endpoint("GET", "/api/v1/cron", Can.VIEW, explain, "What a cron expression means", Explained,
+             CronQuery),
+)  # fmt: skip

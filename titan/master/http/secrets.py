@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -57,8 +58,11 @@ async def rotate(api: Api, call: Call) -> SecretChange:
 
 _ONE: Final = "/api/v1/secrets/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/secrets", list_secrets, "Secrets", Page[SecretView], ReadQuery),
-    Endpoint("PUT", _ONE, set_secret, "Set a secret", SecretChange, body=NewSecret),
-    Endpoint("DELETE", _ONE, remove_secret, "Forget a secret", SecretChange),
-    Endpoint("POST", "/api/v1/secrets/rotate", rotate, "Encrypt all secrets anew", SecretChange),
-)
+    Endpoint("GET", "/api/v1/secrets", Can.VIEW, list_secrets, "Secrets", Page[SecretView],
+             ReadQuery),
+    Endpoint("PUT", _ONE, Can.SET_SECRETS, set_secret, "Set a secret", SecretChange,
+             body=NewSecret),
+    Endpoint("DELETE", _ONE, Can.SET_SECRETS, remove_secret, "Forget a secret", SecretChange),
+    Endpoint("POST", "/api/v1/secrets/rotate", Can.SET_SECRETS, rotate, "Encrypt all secrets anew",
+             SecretChange, role_in="default"),
+)  # fmt: skip

@@ -26,8 +26,7 @@ from titan.master.http.openapi import document
 from titan.master.http.routes import ENDPOINTS
 from titan.master.http.trusted_proxies import NOBODY, TrustedProxies
 from titan.master.public_url import NOWHERE, PublicUrl
-from titan.security import permissions
-from titan.security.permissions import EVERYBODY, ROUTES, Principal, need
+from titan.security.permissions import EVERYBODY, Principal, need
 from titan.spec import traceparent
 from titan.wire.endpoint import TurnedAway
 from titan.wire.room import room
@@ -144,10 +143,9 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     async def serve(request: web.Request) -> web.StreamResponse:
-        by = EVERYBODY if endpoint.is_open else api.identities.of(request)
+        by = EVERYBODY if endpoint.permission is None else api.identities.of(request)
         mine = api.inside(namespace_asked(request), by=by)
-        if not endpoint.is_open:
-            _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
+        _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()
@@ -168,10 +166,10 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
 
 def _check_right(api: Api, endpoint: Endpoint, by: Principal, *, run: str) -> None:
     """Raise `AccessDenied` unless the caller may ask so in the namespace, `NotFound` for another's run."""
-    route = f"{endpoint.method} {endpoint.path}"
-    inside = by.anywhere() if route in permissions.ANYWHERE else api.enter(run=run)
-    asking = by if route in permissions.CLUSTER_ROUTES else inside
-    need(asking, ROUTES.get(route, permissions.NOBODY), what=endpoint.about.lower())
+    if endpoint.permission is not None:
+        inside = by.anywhere() if endpoint.role_in == "any" else api.enter(run=run)
+        asking = by if endpoint.role_in == "default" else inside
+        need(asking, endpoint.permission.right, what=endpoint.about.lower())
 
 
 def _fingerprint(endpoint: Endpoint, call: Call) -> int:

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.api.rules import Can
 from titan.api.services import GetService, ListServices, ServiceView, StopService
 from titan.ids import JobId, RunId
 from titan.master.http.api import Api
@@ -31,11 +32,10 @@ async def stop_service(api: Api, call: Call) -> Changed:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/services", list_services, "Services", Page[ServiceView], ReadQuery),
-    Endpoint(
-        "GET", "/api/v1/services/{name}", get_service, "The service of a name", ServiceView, ReadQuery
-    ),
-    Endpoint(
-        "POST", "/api/v1/runs/{run}/services/{name}/stop", stop_service, "Stop a service", Changed
-    ),
+    Endpoint("GET", "/api/v1/services", Can.VIEW, list_services, "Services", Page[ServiceView],
+             ReadQuery),
+    Endpoint("GET", "/api/v1/services/{name}", Can.VIEW, get_service, "The service of a name",
+             ServiceView, ReadQuery),
+    Endpoint("POST", "/api/v1/runs/{run}/services/{name}/stop", Can.CHANGE_RUNS, stop_service,
+             "Stop a service", Changed),
 )  # fmt: skip

@@ -13,11 +13,12 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from titan.api.rules import Can
 from titan.api.security import AddAccessToken, EndSessions, RevokeAccessToken
 from titan.api.sign_in import Me, me
 from titan.errors import NotFound, NotSignedIn
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.identities import COOKIE, DEVICE, DEVICE_S, SESSION, SESSION_MS, SignIn
 from titan.security.permissions import OPERATE, Principal
 from titan.security.tokens import ACCESS, Token
@@ -123,8 +124,10 @@ def _me(api: Api, who: Principal) -> Me:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/session", who_am_i, "Who one is, and what one may do", Me),
-    Endpoint("POST", "/api/v1/session", sign_in, "Sign in", Me, body=SignIn, is_open=True),
-    Endpoint("DELETE", "/api/v1/session", sign_out, "Sign out", is_open=True),
-    Endpoint("POST", "/api/v1/session/pass", give_pass, "Go on at another master's address", Pass),
+    Endpoint("GET", "/api/v1/session", Can.VIEW, who_am_i, "Who one is, and what one may do", Me,
+             role_in="any"),
+    Endpoint("POST", "/api/v1/session", PUBLIC, sign_in, "Sign in", Me, body=SignIn),
+    Endpoint("DELETE", "/api/v1/session", PUBLIC, sign_out, "Sign out"),
+    Endpoint("POST", "/api/v1/session/pass", Can.VIEW, give_pass,
+             "Go on at another master's address", Pass, role_in="any"),
 )  # fmt: skip

@@ -12,11 +12,12 @@ from urllib.parse import quote, urlsplit
 import msgspec
 from aiohttp import web
 
+from titan.api.rules import Can
 from titan.api.sign_in import GetSignIn, Grant, Provider, SignInView
 from titan.errors import AccessDenied, NotSignedIn, TitanError
 from titan.master.gateway import need_sign_ins
 from titan.master.http.api import Api, Done
-from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.signing_in import keep_session
 from titan.wire.messages import PutSignIn
 from titan.wire.refusals import refusal
@@ -151,14 +152,15 @@ async def _put(api: Api, provider: bytes, *, secret: str | None) -> Done:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", "/api/v1/session/options", options, "How people can sign in", SignInOptions, is_open=True
-    ),
-    Endpoint(
-        "GET", "/api/v1/session/sso", begin, "Sign in by the provider, with a browser",
-        query=BeginQuery, status=302, content="text/html", is_open=True,
-    ),
-    Endpoint("GET", "/api/v1/sign-in", get_provider, "The provider by which people sign in", SignInView),
-    Endpoint("PUT", "/api/v1/sign-in", set_provider, "Set the provider", Done, body=ProviderGiven),
-    Endpoint("DELETE", "/api/v1/sign-in", remove_provider, "Let nobody sign in by a provider", Done),
+    Endpoint("GET", "/api/v1/session/options", PUBLIC, options, "How people can sign in",
+             SignInOptions),
+    Endpoint("GET", "/api/v1/session/sso", PUBLIC, begin,
+             "Sign in by the provider, with a browser", query=BeginQuery, status=302,
+             content="text/html"),
+    Endpoint("GET", "/api/v1/sign-in", Can.VIEW, get_provider,
+             "The provider by which people sign in", SignInView),
+    Endpoint("PUT", "/api/v1/sign-in", Can.MANAGE_ACCESS, set_provider, "Set the provider", Done,
+             body=ProviderGiven),
+    Endpoint("DELETE", "/api/v1/sign-in", Can.MANAGE_ACCESS, remove_provider,
+             "Let nobody sign in by a provider", Done),
 )  # fmt: skip

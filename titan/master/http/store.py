@@ -18,6 +18,7 @@ from titan.api.coordination import (
     KvSetRemove,
     KvView,
 )
+from titan.api.rules import Can
 from titan.errors import NotFound
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
@@ -120,11 +121,14 @@ async def _write(api: Api, call: Call, command: ClientCommand) -> Answer:
 
 _KEY: Final = "/api/v1/store/{key}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/store", list_keys, "Keys with a prefix", Page[KvView], KeysQuery),
-    Endpoint("GET", _KEY, get_key, "One key", KvView, ReadQuery),
-    Endpoint("PUT", _KEY, put_key, "Set a key", Answer, body=Value),
-    Endpoint("DELETE", _KEY, delete_key, "Remove a key", Answer),
-    Endpoint("POST", f"{_KEY}/incr", add, "Add to a counter", Answer, body=Step),
-    Endpoint("POST", f"{_KEY}/sadd", add_member, "Add a member to a set", Answer, body=Member),
-    Endpoint("POST", f"{_KEY}/srem", remove_member, "Remove a member", Answer, body=Member),
-)
+    Endpoint("GET", "/api/v1/store", Can.VIEW, list_keys, "Keys with a prefix", Page[KvView],
+             KeysQuery),
+    Endpoint("GET", _KEY, Can.VIEW, get_key, "One key", KvView, ReadQuery),
+    Endpoint("PUT", _KEY, Can.WRITE_DATA, put_key, "Set a key", Answer, body=Value),
+    Endpoint("DELETE", _KEY, Can.WRITE_DATA, delete_key, "Remove a key", Answer),
+    Endpoint("POST", f"{_KEY}/incr", Can.WRITE_DATA, add, "Add to a counter", Answer, body=Step),
+    Endpoint("POST", f"{_KEY}/sadd", Can.WRITE_DATA, add_member, "Add a member to a set", Answer,
+             body=Member),
+    Endpoint("POST", f"{_KEY}/srem", Can.WRITE_DATA, remove_member, "Remove a member", Answer,
+             body=Member),
+)  # fmt: skip

@@ -22,6 +22,7 @@ from titan.api.base import Query
 from titan.api.coordination import KvGet, KvList
 from titan.api.jobs import GetJob, ListJobs
 from titan.api.masters import masters_of
+from titan.api.rules import Can
 from titan.api.runs import GetRun, ListRuns
 from titan.api.schedules import GetSchedule, ListSchedules
 from titan.api.triggers import GetTrigger, ListTriggers
@@ -301,12 +302,7 @@ def _one(state: State, query: Query) -> Any:
 
 
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET",
-        "/api/v1/stream",
-        stream,
-        "Live views as server-sent events, resumed by Last-Event-ID at any master",
-        query=StreamQuery,
-        content="text/event-stream",
-    ),
-)
+    Endpoint("GET", "/api/v1/stream", Can.VIEW, stream,
+             "Live views as server-sent events, resumed by Last-Event-ID at any master",
+             query=StreamQuery, content="text/event-stream"),
+)  # fmt: skip

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from titan.api.rules import Can
 from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
@@ -46,8 +47,12 @@ async def list_limits(api: Api, call: Call) -> LimitsView:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/teams", list_teams, "Teams, their use and what waits", Page[TeamView]),
-    Endpoint("PUT", "/api/v1/teams/{team}", set_team, "Set share and quotas", Effect, body=TeamOrder),
-    Endpoint("DELETE", "/api/v1/teams/{team}", remove_team, "Remove share and quotas", Effect),
-    Endpoint("GET", "/api/v1/limits", list_limits, "Concurrency keys and rates", LimitsView, ReadQuery),
+    Endpoint("GET", "/api/v1/teams", Can.VIEW, list_teams, "Teams, their use and what waits",
+             Page[TeamView]),
+    Endpoint("PUT", "/api/v1/teams/{team}", Can.OPERATE, set_team, "Set share and quotas", Effect,
+             body=TeamOrder, role_in="default"),
+    Endpoint("DELETE", "/api/v1/teams/{team}", Can.OPERATE, remove_team, "Remove share and quotas",
+             Effect, role_in="default"),
+    Endpoint("GET", "/api/v1/limits", Can.VIEW, list_limits, "Concurrency keys and rates",
+             LimitsView, ReadQuery),
 )  # fmt: skip

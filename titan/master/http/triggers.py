@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from titan.api.base import ClientCommand
+from titan.api.rules import Can
 from titan.api.triggers import (
     DeleteTrigger,
     GetTrigger,
@@ -114,13 +115,13 @@ _ALL: Final = "/api/v1/triggers"
 _ONE: Final = "/api/v1/triggers/{name}"
 _OF_PIPELINE: Final = "/api/v1/pipelines/{name}/triggers"
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
-    Endpoint("GET", _ALL, list_triggers, "Triggers", Page[TriggerView], TriggersQuery),
-    Endpoint("GET", _ONE, get_trigger, "One trigger", TriggerView, ReadQuery),
-    Endpoint("DELETE", _ONE, delete, "Forget a trigger", Effect),
-    Endpoint("POST", f"{_ONE}/pause", pause, "Let a trigger rest", Effect),
-    Endpoint("POST", f"{_ONE}/resume", resume, "Let a trigger go on", Effect),
-    Endpoint(
-        "POST", f"{_ONE}/test", try_trigger, "What an event would start", TrialView, body=Trial
-    ),
-    Endpoint("PUT", _OF_PIPELINE, set_triggers, "Set a pipeline's triggers", Names, body=Wanted),
-)
+    Endpoint("GET", _ALL, Can.VIEW, list_triggers, "Triggers", Page[TriggerView], TriggersQuery),
+    Endpoint("GET", _ONE, Can.VIEW, get_trigger, "One trigger", TriggerView, ReadQuery),
+    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Forget a trigger", Effect),
+    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Let a trigger rest", Effect),
+    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Let a trigger go on", Effect),
+    Endpoint("POST", f"{_ONE}/test", Can.VIEW, try_trigger, "What an event would start", TrialView,
+             body=Trial),
+    Endpoint("PUT", _OF_PIPELINE, Can.SAVE_PIPELINES, set_triggers, "Set a pipeline's triggers",
+             Names, body=Wanted),
+)  # fmt: skip

@@ -7,6 +7,7 @@ from typing import Final, Literal
 import msgspec
 
 from titan.api.fleet import Beat, FleetStatus
+from titan.api.rules import Can
 from titan.api.security import Bar
 from titan.api.workers import ListWorkers, SetWorkerMode, WorkerView
 from titan.ids import RunId, WorkerId
@@ -79,23 +80,16 @@ async def pulse(api: Api, call: Call) -> PulseView:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/workers", list_workers, "Workers", Page[WorkerView], ReadQuery),
-    Endpoint(
-        "POST", "/api/v1/workers/{worker}/mode", set_mode, "Let a worker take work, or not", Changed,
-        body=Mode,
-    ),
-    Endpoint(
-        "POST", "/api/v1/workers/{worker}/bar", bar, "Shut a worker out, or let it in again", Changed,
-        body=Barring,
-    ),
-    Endpoint(
-        "GET", "/api/v1/fleet", fleet,
-        "Heartbeats of the workers and depths of the queues, as the leader knows them", FleetStatus,
-        FleetQuery,
-    ),
-    Endpoint(
-        "GET", "/api/v1/pulse", pulse,
-        "Throughput and latencies of the last quarter of an hour, as this master has counted them",
-        PulseView,
-    ),
+    Endpoint("GET", "/api/v1/workers", Can.VIEW, list_workers, "Workers", Page[WorkerView],
+             ReadQuery),
+    Endpoint("POST", "/api/v1/workers/{worker}/mode", Can.OPERATE, set_mode,
+             "Let a worker take work, or not", Changed, body=Mode, role_in="default"),
+    Endpoint("POST", "/api/v1/workers/{worker}/bar", Can.MANAGE_ACCESS, bar,
+             "Shut a worker out, or let it in again", Changed, body=Barring),
+    Endpoint("GET", "/api/v1/fleet", Can.VIEW, fleet,
+             "Heartbeats of the workers and depths of the queues, as the leader knows them",
+             FleetStatus, FleetQuery),
+    Endpoint("GET", "/api/v1/pulse", Can.VIEW, pulse,
+             "Throughput and latencies of the last quarter of an hour, as this master has counted them",
+             PulseView),
 )  # fmt: skip
