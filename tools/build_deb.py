@@ -3,7 +3,7 @@
 make deb
 
 The package holds wheels of Titan and of all that it runs on, so installing it needs no network. It makes a
-virtual environment in /opt/titan, a user `titan`, and two services that nobody has started yet.
+virtual environment in /opt/titan, the users `titan` and `titan-job`, and two services that are not enabled.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from titan import __version__
+from titan.cli.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.units import NODE, WORKER, Service, unit
 
 ROOT: Final = Path(__file__).parents[1]
@@ -22,6 +23,9 @@ BUILD: Final = ROOT / "build/deb"
 HOME: Final = "/opt/titan"
 WHEELS: Final = "/usr/share/titan/wheels"
 DRAIN_S: Final = 60
+WORKER_DATA: Final = "/var/lib/titan-worker"  # jobs cannot enter the master's /var/lib/titan
+SHARED_USER_DATA: Final = "/var/lib/titan/worker"  # of packages that ran everything as `titan`
+SHARED_USER_UNIT: Final = "/etc/systemd/system/titan-worker.service.d/00-shared-user.conf"
 
 CONTROL: Final = """\
 Package: titan-cluster
@@ -44,6 +48,17 @@ if [ "$1" = configure ]; then
     getent passwd titan >/dev/null || \\
         adduser --system --group --home /var/lib/titan --no-create-home --quiet titan
     install -d -o titan -g titan -m 750 /var/lib/titan
+    if ! getent passwd {JOB_USER} >/dev/null; then
+        adduser --system --group --home /var/lib/{JOB_USER} --shell /bin/sh --quiet {JOB_USER}
+        for gpu in video render; do
+            if getent group $gpu >/dev/null; then adduser --quiet {JOB_USER} $gpu; fi
+        done
+    fi
+    # An upgrade keeps the user of existing jobs, which may depend on its files.
+    if [ -n "$2" ] && dpkg --compare-versions "$2" lt 0.3.0 || [ -d {SHARED_USER_DATA} ]; then
+        install -D -m 644 /usr/share/titan/shared-user.conf {SHARED_USER_UNIT}
+        echo "jobs still run as the master's user; to change that, run titan-separate-users" >&2
+    fi
     /usr/bin/python3 -m venv --clear {HOME}
     {HOME}/bin/pip install --quiet --disable-pip-version-check \\
         --no-index --find-links {WHEELS} titan-cluster
@@ -52,6 +67,32 @@ if [ "$1" = configure ]; then
         systemctl try-restart titan-node titan-worker
     fi
 fi
+"""
+SHARED_USER: Final = f"""\
+# Jobs run as the master's user. titan-separate-users removes this file.
+[Service]
+User={MASTER_USER}
+ExecStart=
+ExecStart={HOME}/bin/titan worker --data {SHARED_USER_DATA} --drain-timeout {DRAIN_S} $TITAN_OPTIONS
+"""
+SEPARATE_USERS: Final = f"""\
+#!/bin/sh
+# Moves an upgraded worker to the users of a new install. Stops the worker meanwhile.
+set -e
+was_active=
+if [ -d /run/systemd/system ] && systemctl is-active --quiet titan-worker; then
+    was_active=yes
+    systemctl stop titan-worker
+fi
+if [ -d {SHARED_USER_DATA} ]; then
+    mv --no-target-directory {SHARED_USER_DATA} {WORKER_DATA}
+    rm -rf {WORKER_DATA}/environments  # they contain their old path, and are rebuilt on demand
+    chown --recursive --no-dereference {WORKER_USER}: {WORKER_DATA}/
+fi
+rm -f {SHARED_USER_UNIT}
+if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
+if [ -n "$was_active" ]; then systemctl start titan-worker; fi
+echo "jobs now run as {JOB_USER}"
 """
 PRERM: Final = """\
 #!/bin/sh
@@ -64,8 +105,9 @@ POSTRM: Final = f"""\
 #!/bin/sh
 set -e
 case "$1" in remove|purge) rm -rf {HOME} ;; esac
+if [ "$1" = purge ]; then rm -f {SHARED_USER_UNIT}; fi
 if [ "$1" = purge ] && [ -d /var/lib/titan ]; then
-    echo "what Titan has kept stays in /var/lib/titan" >&2
+    echo "data stays in /var/lib/titan and {WORKER_DATA}" >&2
 fi
 """
 DEFAULTS: Final = {
@@ -88,6 +130,8 @@ def main() -> None:
     for kind, options in DEFAULTS.items():
         _write(f"lib/systemd/system/titan-{kind}.service", _unit(kind))
         _write(f"etc/default/titan-{kind}", options, mode=0o640)
+    _write("usr/share/titan/shared-user.conf", SHARED_USER)
+    _write("usr/sbin/titan-separate-users", SEPARATE_USERS, mode=0o755)
     (BUILD / "usr/bin").mkdir(parents=True)
     (BUILD / "usr/bin/titan").symlink_to(f"{HOME}/bin/titan")
     major, minor = python.split(".")
@@ -120,14 +164,16 @@ def _gather_wheels(folder: Path) -> None:
 
 
 def _unit(kind: str) -> str:
-    command = [f"{HOME}/bin/titan", kind, "--data", f"/var/lib/titan/{kind}"]
+    command = [f"{HOME}/bin/titan", kind, "--data"]
     if kind == WORKER:
-        command += ["--drain-timeout", str(DRAIN_S)]
+        command += [WORKER_DATA, "--run-as", JOB_USER, "--drain-timeout", str(DRAIN_S)]
+    else:
+        command += ["/var/lib/titan/node"]
     text = unit(
         Service(
             kind=kind,
             command=command,
-            user="titan",
+            user=WORKER_USER if kind == WORKER else MASTER_USER,
             environment_file=f"/etc/default/titan-{kind}",
             stop_s=DRAIN_S,
         )

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from titan.cli import install as module
+from titan.cli import service_users
 from titan.cli.install import install
 from titan.cli.local import quiet_ports
 from titan.cli.units import quoted
@@ -116,3 +117,36 @@ def test_nothing_is_written_for_a_service_that_could_not_start(
 )  # fmt: skip
 def test_words_reach_the_service_as_they_were_typed(word: str, written: str) -> None:
     assert quoted(word) == written
+
+
+def test_new_installs_use_separate_users_and_old_ones_move_on_request(calls, tmp_path, monkeypatch):
+    created, given = [], []
+    monkeypatch.setenv("SUDO_USER", "ann")
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(shutil, "chown", lambda *_: None)
+    monkeypatch.setattr(service_users, "create", created.append)
+    monkeypatch.setattr(
+        service_users, "give", lambda folder, user: given.append((folder.name, user))
+    )
+    monkeypatch.setattr(
+        module,
+        "_place",
+        lambda name, is_own: module.Place(
+            tmp_path, tmp_path / "env", tmp_path / name, ("systemctl",)
+        ),
+    )
+
+    def users(*words):
+        asked(*words)
+        text = (tmp_path / f"titan-{words[-1]}.service").read_text()
+        return setting(text, "User"), setting(text, "ExecStart").partition(" --run-as ")[2]
+
+    assert users("node") == ("titan", "")
+    assert users("worker") == ("root", "titan-job")
+    assert created == ["titan", "titan-job"]
+    assert users("worker") == ("root", "titan-job")
+    assert users("--as", "nobody", "worker") == users("worker") == ("nobody", "")
+    assert not given
+    assert users("--separate-users", "worker") == ("root", "titan-job")
+    assert given == [("titan-worker", "root")]
+    assert "stop titan-worker" in calls.read_text()

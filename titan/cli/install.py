@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import shutil
 import subprocess
 import sys
@@ -14,12 +15,14 @@ from typing import Any, Final, NamedTuple
 import click
 from click.core import ParameterSource
 
-from titan.cli import output
+from titan.cli import output, service_users
+from titan.cli.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.units import NODE, WORKER, Service, unit
 from titan.errors import UserError
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
 _BOOTED: Final = Path("/run/systemd/system")  # as sd_booted(3) has it
+_SEPARATE: Final = {NODE: (MASTER_USER, ""), WORKER: (WORKER_USER, JOB_USER)}  # service, jobs
 _PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
 
 
@@ -36,7 +39,10 @@ class Place(NamedTuple):
 @click.option("--user", "is_own", is_flag=True,
               help="A service of yours, without root.")  # fmt: skip
 @click.option("--as", "runs_as", default="", metavar="USER",
-              help="As whom it runs.  [default: who has called sudo]")  # fmt: skip
+              help="Run the service, and a worker's jobs, as this user.")  # fmt: skip
+@click.option("--separate-users", is_flag=True,
+              help="Move an existing service to the users of a new install: titan for a master, "
+              "root for a worker, titan-job for its jobs.")  # fmt: skip
 @click.option("--service", default="", metavar="NAME", help="[default: titan-node or titan-worker]")
 @click.option("--show", is_flag=True, help="Print the unit and change nothing.")
 @click.option("--no-start", is_flag=True, help="Neither start it now nor with the machine.")
@@ -46,6 +52,7 @@ def install(
     *,
     is_own: bool,
     runs_as: str,
+    separate_users: bool,
     service: str,
     show: bool,
     no_start: bool,
@@ -64,7 +71,14 @@ def install(
     if not any(each.partition("=")[0] == "--data" for each in options):
         options = (*options, "--data", str(place.data))
     words, token, leaving_s = _checked(kind, options)
-    user = "" if is_own else runs_as or os.environ.get("SUDO_USER", "") or "root"
+    file, data = place.units / f"{name}.service", Path(words[words.index("--data") + 1])
+    if separate_users and (is_own or runs_as):
+        raise UserError("--separate-users cannot be combined with --user or --as")
+    user, job_user = ("" if is_own else runs_as), ""
+    if not (is_own or runs_as):
+        user, job_user = (None if separate_users else _users_so_far(file, data)) or _SEPARATE[kind]
+    if job_user and "--run-as" not in words:
+        words += ["--run-as", job_user]
     text = unit(
         Service(
             kind=kind,
@@ -77,11 +91,17 @@ def install(
     if show:
         output.say(text.rstrip())
         return
-    _check_machine(user, is_own=is_own)
-    _write(place.units / f"{name}.service", text, mode=0o644)
+    _check_machine(runs_as, is_own=is_own)
+    for needed in {MASTER_USER, JOB_USER} & {user, job_user}:
+        service_users.create(needed)
+    if separate_users and data.exists():
+        if file.exists():
+            _ask(place, "stop", name)
+        service_users.give(data, user=user)
+    _write(file, text, mode=0o644)
     if token:
         _write(place.settings, f"{_TOKEN}={token}\n", mode=0o600)
-    _make_folder(Path(words[words.index("--data") + 1]), user=user)
+    _make_folder(data, user=user)
     _ask(place, "daemon-reload")
     if no_start:
         output.say(
@@ -92,6 +112,17 @@ def install(
     _ask(place, "restart", name)  # also where it has run with other options
     follow = "journalctl --user -u" if is_own else "journalctl -u"
     output.say(f"{name} runs, and starts with the machine; what it says: {follow} {name}")
+
+
+def _users_so_far(file: Path, data: Path) -> tuple[str, str] | None:
+    """The users of an earlier install, which a reinstall keeps: of the service and of its jobs."""
+    text = file.read_text() if file.exists() else ""
+    if user := re.search(r"^User=(.+)$", text, re.MULTILINE):
+        job_user = re.search(r"^ExecStart=.* --run-as (\S+)", text, re.MULTILINE)
+        return user[1], job_user[1] if job_user else ""
+    if os.access(data, os.R_OK) and any(data.iterdir()):  # started by hand so far
+        return data.owner(), ""
+    return None
 
 
 def _place(name: str, *, is_own: bool) -> Place:
@@ -162,7 +193,7 @@ def _check_machine(user: str, *, is_own: bool) -> None:
             hint="sudo titan install …, or a service of your own: titan install --user …",
         )
     try:
-        pwd.getpwnam(user)
+        pwd.getpwnam(user or "root")
     except KeyError:
         raise UserError(f"there is no user {user}", hint=f"useradd --system {user}") from None
 
@@ -178,9 +209,9 @@ def _write(path: Path, text: str, *, mode: int) -> None:
 
 def _make_folder(folder: Path, *, user: str) -> None:
     """The data directory, if it is new: it belongs to whom the service runs as."""
-    if folder.exists():
+    if folder.exists() and any(folder.iterdir()):
         return
-    folder.mkdir(parents=True, mode=0o700)
+    folder.mkdir(parents=True, mode=0o700, exist_ok=True)
     if user:
         shutil.chown(folder, user)
 
