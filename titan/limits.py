@@ -531,6 +531,7 @@ SECRETS_MAX: Final = 1000  # of a cluster: all of them are in the memory of ever
 SECRET_BYTES_MAX: Final = 32 * KIB  # a private key with its chain has ten; Linux takes 128 for one
 SECRET_BYTES_MIN: Final = 4  # what is shorter cannot be hidden: half of every log would be stars
 SECRET_LINE_BYTES_MIN: Final = 8  # the same for one line of several: as `{` or `"type": …`
+SECRET_ESCAPED_BYTES_MAX: Final = 4 * KIB  # longer values are masked in fewer escaped forms
 SECRET_NAME_CHARS_MAX: Final = 128
 SECRET_PATTERNS_MAX: Final = 64  # of names of pipelines that may use one; each is looked at
 SECRETS_PER_JOB_MAX: Final = 64  # all are looked for in everything that the job prints

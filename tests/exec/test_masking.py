@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import base64
+import html
+import json
+import shlex
+import subprocess
 from itertools import pairwise
 from pathlib import Path
+from urllib.parse import quote, urlencode
 
 import pytest
 from hypothesis import given
@@ -12,6 +18,7 @@ from hypothesis import strategies as st
 from tests.exec.support import order
 from titan.exec.launch.secret_env import hidden, is_in_output, variables
 from titan.exec.warden.masking import Masker
+from titan.sdk.task.own_secrets import OwnSecrets
 
 KEY = "-----BEGIN KEY-----\nabcdefghijkl\nmnopqrstuvwx\n-----END KEY-----\n"
 
@@ -52,7 +59,8 @@ def test_what_cannot_be_a_secret_any_more_is_told_at_once() -> None:
 def test_each_line_of_a_secret_is_hidden_and_nothing_that_is_everywhere() -> None:
     found = hidden(order(1, given={"KEY": KEY, "PIN": "123", "WORD": "geheim\n"}))
     lines = [line.encode() for line in KEY.splitlines()]
-    assert set(found) == {KEY.encode(), KEY.strip().encode(), *lines, b"geheim", b"geheim\n"}
+    literal = {form for form in found if form in f"{KEY} 123 geheim\n".encode()}
+    assert literal == {KEY.encode(), KEY.strip().encode(), *lines, b"geheim", b"geheim\n"}
     assert masked([KEY.encode()], found) == b"***"
     assert masked([lines[1], b"\r\n", lines[2]], found) == b"***\r\n***"
 
@@ -74,3 +82,40 @@ def test_the_beginning_of_a_secret_of_any_length_waits_for_its_end(size: int) ->
     text = b"<" + secret + b">"
     for at in {1, 2, size // 2 + 1, size, size + 1}:
         assert masked([text[:at], text[at:]], [secret]) == b"<***>"
+
+
+def printed_by_bash(script, secret):
+    command = ["bash", "-c", f"exec 2>&1; {script}"]
+    return subprocess.check_output(command, env={"S": secret, "LC_ALL": "C.UTF-8"}, text=True)
+
+
+@pytest.mark.parametrize("secret", ['Asecret"va\\lué/+ 1', "Asecret's <&> $x", "Asecret'\"🩷;"])
+def test_a_secret_is_masked_in_its_usual_escaped_forms(secret, tmp_path):
+    told = order(1, given={"S": secret})
+    for printed in (
+        str(subprocess.CalledProcessError(1, ["curl", secret])),
+        str(subprocess.CalledProcessError(1, ["curl", json.dumps({"p": secret})])),
+        json.dumps({"p": secret}),
+        json.dumps({"error": repr([secret])}),
+        repr(f'"{secret}"'.encode()),
+        quote(secret),
+        urlencode({"p": secret}),
+        shlex.quote(secret),
+        html.escape(secret),
+        printed_by_bash('set -x; : "$S"; printf %q "$S"; declare -p S', secret),
+    ):
+        assert b"Asecret" not in masked(cut(printed.encode(), [9, 30]), hidden(told)), printed
+        assert is_in_output(told, printed.encode(), tmp_path / "none")
+    for user in ("", "a:", "ab:", "abc:"):
+        header = base64.b64encode(f"{user}{secret}".encode())
+        before, after = masked([header], hidden(told)).split(b"***")
+        assert len(before) <= len(user) + 2
+        assert len(after.rstrip(b"=")) <= 1
+
+
+def test_the_sdk_finds_a_secret_that_is_only_part_of_a_variable(monkeypatch):
+    monkeypatch.setenv("URL", "pg://u:hunté2@h/db")
+    secrets = OwnSecrets({"URL": "pg://u:${{ secrets.PW }}@h/db"})
+    assert secrets.masked("log in with hunté2") == "log in with ***"
+    assert secrets.found_in(json.dumps("hunté2").encode()) == "URL"
+    assert secrets.found_in(b"pg://u:") == ""

@@ -61,6 +61,13 @@ def filled_in(variables: Mapping[str, str], value_of: Callable[[str], str]) -> d
     }
 
 
+def values_in(text: str, *, template: str) -> tuple[str, ...]:
+    """The reverse of `filled_in` for one variable: its whole text, and the secret values within it."""
+    literals = _IN_TEXT.split(template)[::2]
+    found = re.fullmatch("(.*?)".join(map(re.escape, literals)), text, re.DOTALL)
+    return (text, *(found.groups() if found else ()))
+
+
 def is_allowed(allowed: Iterable[str], names: Iterable[str]) -> bool:
     """Whether a pipeline or run that is called by one of `names` may use a secret that is for `allowed`."""
     patterns = tuple(allowed)

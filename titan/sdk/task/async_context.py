@@ -92,6 +92,8 @@ class AsyncTaskContext(TaskFacts):
         if self._trouble is not None:
             trouble, self._trouble = self._trouble, None
             raise trouble
+        if note:
+            note = (await self.steps.secrets()).masked(note)
         report = ReportProgress(ppm=round(fraction * 1_000_000), note=_clipped(note))
         if self._reporting is not None and not self._reporting.done():
             self._newest = report

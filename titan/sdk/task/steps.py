@@ -12,8 +12,6 @@ import contextlib
 import functools
 import hashlib
 import inspect
-import json
-import os
 import textwrap
 import threading
 import time
@@ -36,12 +34,12 @@ from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
     OUTPUT_BYTES_MAX,
-    SECRET_BYTES_MIN,
     STEPS_BYTES_PER_JOB_MAX,
 )
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.context import shared_by
+from titan.sdk.task.own_secrets import OwnSecrets
 from titan.spec import call_pickles
 from titan.spec.call_annotations import as_type
 from titan.spec.call_types import hints_of
@@ -115,7 +113,7 @@ class Steps:
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
-        self._secrets: tuple[str, ...] | None = None  # the job's variables that hold some
+        self._secrets: OwnSecrets | None = None
         self._inline_bytes = 0  # of the job's values in the cluster's state
 
     async def begin(
@@ -169,7 +167,13 @@ class Steps:
 
     async def _record_of(self, doing: Doing, value: Any) -> RecordStep:
         data = _encoded(value, doing)
-        await self._refuse_secrets(doing, data)
+        secrets = await self.secrets()
+        name = secrets.masked(doing.name)
+        if variable := secrets.found_in(data):
+            raise UserError(
+                f"the result of step {name!r} holds the secret in {variable}",
+                hint="everyone who can view the run can read its steps; leave the secret out",
+            )
         blob = Digest("")
         if len(data) <= min(OUTPUT_BYTES_MAX, _INLINE_BYTES_MAX - self._inline_bytes):
             self._inline_bytes += len(data)
@@ -178,7 +182,7 @@ class Steps:
             await self._client._put(blob, len(data), lambda: BytesIO(data))
         return RecordStep(
             key=doing.key,
-            name=doing.name,
+            name=name,
             work=_label(doing.work),
             value=b"" if blob else data,
             blob=blob,
@@ -187,18 +191,12 @@ class Steps:
             units=dict(doing.units),
         )
 
-    async def _refuse_secrets(self, doing: Doing, data: bytes) -> None:
+    async def secrets(self) -> OwnSecrets:
+        """Returns the job's secrets. Their declaration is read from the cluster once."""
         if self._secrets is None:
             query = GetJobSpec(run=RunId(self._me.run), job=JobId(self._me.job))
-            self._secrets = tuple((await self._client._read(query, JobSpec)).secrets)
-        for name in self._secrets:
-            value = os.environ.get(name, "").strip()
-            forms = value, json.dumps(value, ensure_ascii=False)[1:-1]
-            if len(value) >= SECRET_BYTES_MIN and any(os.fsencode(one) in data for one in forms):
-                raise UserError(
-                    f"the result of step {doing.name!r} holds the secret in {name}",
-                    hint="whoever may look at the run can read its steps; leave the secret out",
-                )
+            self._secrets = OwnSecrets((await self._client._read(query, JobSpec)).secrets)
+        return self._secrets
 
     async def _all(self) -> dict[str, StepValue]:
         if self._known is None:
