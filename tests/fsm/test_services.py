@@ -16,6 +16,7 @@ from titan.fsm.kernel.events import AttemptRevoked, JobChanged, JobReady
 from titan.fsm.state.records import Service
 from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
+from titan.master.metrics.throughput import ready_ms
 from titan.spec.model import JobSpec
 from titan.spec.service import RestartSpec
 
@@ -398,3 +399,16 @@ def test_the_list_tells_health_and_address(machine: MachineDriver) -> None:
     ]
     machine.do(StopService(run=run, job=WEB))
     assert read(machine.state, ListServices()) == []
+
+
+def test_the_queue_time_of_a_dependent_job_starts_when_the_service_is_healthy(
+    machine: MachineDriver,
+) -> None:
+    run, attempt = start(machine, job("client", "web"))
+    assert ready_ms(machine.state, machine.run(run), machine.job(run, "client")) is None
+    machine.wait(500)
+    healthy(machine, attempt)
+    assert (
+        ready_ms(machine.state, machine.run(run), machine.job(run, "client"))
+        == machine.state.now_ms
+    )

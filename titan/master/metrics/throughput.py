@@ -14,6 +14,7 @@ from typing import Final
 from titan.api.fleet import Beat
 from titan.fsm.kernel.events import AttemptAssigned
 from titan.fsm.state.model import Job, Run, State
+from titan.ids import JobId
 from titan.limits import PULSE_BEATS_KEPT, PULSE_SAMPLES_MAX
 
 BEAT_MS: Final = 5_000
@@ -98,8 +99,17 @@ def ready_ms(state: State, run: Run, job: Job) -> int | None:
     at little cost."""
     if len(job.parents) > _PARENTS_MAX or (not job.parents and run.id in state.histories):
         return None
-    ended_ms = max((run.jobs[parent].ended_ms for parent in job.parents), default=run.created_ms)
+    ended_ms = max((_released_ms(run, name) for name in job.parents), default=run.created_ms)
+    if not ended_ms:
+        return None
     history = state.histories.get(run.id)
     if history and history.revisions and history.revisions[-1].at_ms > ended_ms:
         return None  # it may have been added when its parents had long ended
     return ended_ms
+
+
+def _released_ms(run: Run, parent: JobId) -> int:
+    """When a parent ended or, for a running service, became healthy; 0 if neither has happened."""
+    service = run.services.get(parent)
+    healthy_ms = service.health_ms if service is not None and service.released else 0
+    return run.jobs[parent].ended_ms or healthy_ms
