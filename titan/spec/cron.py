@@ -144,6 +144,8 @@ def _zone_hint(name: str) -> str:
 def _checked(expression: str) -> str:
     text = expression.strip()
     fields = _without_question_marks(NICKNAMES.get(text.lower(), text))
+    if text.lower() == "@reboot":
+        raise ValueError("@reboot is not supported; to keep a program running, use 'type: service'")
     if len(text) > CRON_CHARS_MAX or fields.startswith("@"):
         known = ", ".join(NICKNAMES)
         hint = _cron_hint(text) or f"; nicknames are {known}"

@@ -182,6 +182,7 @@ class JobSpec(
     rates: Since6[tuple[Rate, ...]] = ()
 
 
+SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing
 CATCHUPS: Final = ("none", "last", "all")
 OVERLAPS: Final = ("allow", "skip", "queue", "cancel_running")
 

@@ -66,3 +66,5 @@ class Since:
 
     PORTABLE_APPLY: Final = 7  # the digest covers no message text
     SIGN_OUT_AUDIT: Final = 7
+    APPROVED_ANSWERS: Final = 7  # an approval counts only for the answers that its approver saw
+    SCHEDULED_TIME: Final = 7  # a firing's time overrides the default of `scheduled_time_ms`

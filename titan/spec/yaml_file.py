@@ -8,9 +8,10 @@ in `fields/`. Reads the file itself and looks whether named files exist; packing
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.limits import INPUTS_MAX, YAML_BYTES_MAX
@@ -19,7 +20,7 @@ from titan.spec.bundle import Bundle, bundle_files, bundle_project
 from titan.spec.fields import DEFAULT_FIELD, ROOT_FIELD
 from titan.spec.file_names import readable
 from titan.spec.ignore import how_to_include
-from titan.spec.model import Concurrency, Input, PipelineSpec
+from titan.spec.model import SCHEDULED_TIME, Concurrency, Input, PipelineSpec
 from titan.spec.problems import Place, Problems
 from titan.spec.values import kind_of
 from titan.spec.yaml_checks import (
@@ -35,6 +36,11 @@ from titan.spec.yaml_files import FilesReader
 from titan.spec.yaml_jobs import JobsReader
 from titan.spec.yaml_notes import note_jobs, note_parameters
 from titan.spec.yaml_tree import Node, SourceText, read_tree
+
+_CRONTAB: Final = re.compile(
+    r"^(?P<when>@[a-z]+|[0-9*][0-9*,/-]*(?:[ \t]+[0-9*][0-9*,/-]*){2}(?:[ \t]+[\w*,/-]+){2})[ \t]+\S",
+    re.MULTILINE,
+)
 
 
 class LoadedPipeline(NamedTuple):
@@ -110,12 +116,22 @@ def parse_pipeline(
     text = SourceText.of(data, problems)
     tree = None if text is None else read_tree(text, problems=problems)
     if tree is None or tree.kind != "mapping":
-        if not problems:
+        if text is not None and (entry := _CRONTAB.search(text.text)):
+            problems.add(_crontab_hint(entry["when"]), place=Place(1, 1))
+        elif not problems:
             problems.add("must be a mapping with the key 'jobs'", place=Place(1, 1))
         problems.raise_if_any()
         raise AssertionError("unreachable: a problem was just added")
     assert text is not None
     return _Reader(problems, path, text, open_world=open_world).pipeline(tree)
+
+
+def _crontab_hint(when: str) -> str:
+    field = "type: service" if when == "@reboot" else f"schedule: '{' '.join(when.split())}'"
+    return (
+        "looks like a crontab, not a pipeline; write one YAML file per entry, "
+        f"with its command under 'jobs' and {field}"
+    )
 
 
 class _Reader:
@@ -143,8 +159,9 @@ class _Reader:
         if "parameters" in root:
             root["parameters"] = yaml_values.by_name(root["parameters"])
         parameters = self._parameters(root.get("parameters"))
-        tags = self._labels(root.get("labels"), parameters)
-        concurrency = self._concurrency(root.get("concurrency"), parameters)
+        usable = {SCHEDULED_TIME: Input("int"), **parameters} if "schedule" in root else parameters
+        tags = self._labels(root.get("labels"), usable)
+        concurrency = self._concurrency(root.get("concurrency"), usable)
         defaults = self._defaults(root.get("defaults"))
         reads = list(self._jobs.jobs(root.get("jobs"), defaults, tree.place))
         is_project = plain.get("project")
@@ -156,7 +173,7 @@ class _Reader:
         check_services(reads, self._problems)
         check_graph(reads, self._problems, open_world=self._open_world)
         check_expressions(reads, self._problems, text=self._text)
-        check_conditions(reads, parameters, self._problems, text=self._text)
+        check_conditions(reads, usable, self._problems, text=self._text)
         check_truth(reads, root.get("parameters"), self._problems)
         check_triggers(
             plain.get("triggers") or {}, root.get("triggers"), parameters, self._problems

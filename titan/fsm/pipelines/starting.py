@@ -13,6 +13,7 @@ from titan.fsm.runs import submit as runs
 from titan.ids import RunId
 from titan.spec.model import Scalar
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 def start_saved(
@@ -56,5 +57,7 @@ def start_saved(
     stage.run.token = token
     stage.run.schedule, stage.run.trigger, stage.run.hops = plain(schedule), plain(trigger), hops
     stage.run.parameters = {**(also or {}), **stage.run.parameters}
+    if also and state.version >= Since.SCHEDULED_TIME:  # a declared default is for manual runs
+        stage.run.parameters |= {name: one for name, one in also.items() if name not in parameters}
     runs.launch(turn, stage, last, above=above, own=found.budget, due_ms=due_ms)
     return ""

@@ -26,8 +26,7 @@ from titan.limits import (
     SCHEDULE_FIRINGS_KEPT,
     SCHEDULE_QUEUE_MAX,
 )
-
-PARAMETER = "scheduled_time_ms"  # how a run of a schedule learns its nominal time
+from titan.spec.model import SCHEDULED_TIME
 
 
 @handles(FireSchedule)
@@ -179,7 +178,7 @@ def start(
         schedule.pipeline,
         version=schedule.version,
         parameters=schedule.parameters,
-        also={PARAMETER: nominal_ms},
+        also={SCHEDULED_TIME: nominal_ms},
         owner=owner or schedule.owner,
         token="" if turn.at.client else schedule.token,  # somebody asks just now, or nobody
         schedule=schedule.name,
