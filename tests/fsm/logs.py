@@ -812,6 +812,7 @@ def _decide(state: State, dice: Dice) -> Command:
         decision=dice.choice(["approve", "approve", "approve", "reject"]),
         by=dice.choice(["ann", "bob"]),
         answers=dice.choice([{}, {"n": 4}, {"n": "5"}, {"s": "y"}, {"jobs": 2}, {"cpu_s": 1}]),
+        seen={"n": 4} if state.version >= 7 and dice.random() < 0.2 else {},
     )
 
 

@@ -471,3 +471,43 @@ def test_a_gate_that_times_out_in_the_middle_of_a_cancel_fails_after_it(
             machine.wait(0)
     assert machine.states(run)["ok"] == "FAILED"
     assert machine.states(run)["after"] == "SKIPPED"
+
+
+# --- an approval counts only for the answers that its approver saw --------------------------------
+
+REFUND = {"amount": Input("int", default=1000), "note": Input()}
+
+
+@pytest.mark.parametrize("first", [{"amount": 50}, {}])
+def test_changing_an_approved_value_voids_earlier_approvals(
+    machine: MachineDriver, first: Any
+) -> None:
+    run = waiting(machine, form=REFUND, approvers=Approvers(count=2))
+    machine.do(decide(run, answers={**first, "note": "kept"}))
+    assert machine.do(decide(run, "bob", answers={"amount": 5000})) == ["WAITING", 1, 2]
+    view = read(machine.state, GetGate(gate="ok"))
+    assert [(one.by, one.superseded) for one in view.decisions] == [("ann", True), ("bob", False)]
+    assert [one.by for one in view.approvals] == ["bob"]
+    assert machine.do(decide(run, seen=view.answers)) == ["COMPLETED", 2, 2]
+    assert json.loads(machine.job(run, "ok").output) == {"amount": 5000, "note": "kept"}
+    assert machine.refuse(decide(run, answers={"amount": 50})) == "gate_decided"
+
+
+def test_approving_again_keeps_the_answers_that_others_approved(machine: MachineDriver) -> None:
+    run = waiting(machine, form=REFUND, approvers=Approvers(count=3))
+    machine.do(decide(run, answers={"amount": 50}))
+    for by in ("bob", "ann", "cy"):
+        machine.do(decide(run, by))
+    assert json.loads(machine.job(run, "ok").output)["amount"] == 50
+
+
+def test_an_approval_of_outdated_values_is_refused(machine: MachineDriver) -> None:
+    run = waiting(machine, form=REFUND, approvers=Approvers(count=2))
+    opened_ms = machine.run(run).gates[JobId("ok")].opened_ms
+    machine.do(decide(run, answers={"amount": 50, "note": "x"}))
+    for seen in ({"amount": 1000}, {"note": None}):
+        assert machine.refuse(decide(run, "bob", seen=seen)) == "gate_changed"
+    assert machine.refuse(decide(run, "bob", seen_opened_ms=opened_ms - 1)) == "gate_changed"
+    assert machine.refuse(decide(run, "bob", seen={"amuont": 50})) == "invalid_answers"
+    current = decide(run, "bob", seen={"amount": "50"}, seen_opened_ms=opened_ms)
+    assert machine.do(current) == ["COMPLETED", 2, 2]

@@ -10,6 +10,7 @@ from titan.api.base import ClientCommand, Query
 from titan.api.rules import RUN, Audit, Can, Rules, had_effect
 from titan.ids import JobId, RunId
 from titan.spec.model import Input, Scalar
+from titan.spec.versions import Since7
 
 
 def _describe(cmd: DecideGate, _: object) -> str:
@@ -21,6 +22,8 @@ class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
 
     The same decision by the same person again has no effect and is answered alike, also once it is
     decided. Any other decision is then refused as `gate_decided`.
+
+    An approval is refused as `gate_changed` if `seen` or `seen_opened_ms` is out of date.
     """
 
     _audit = Audit(
@@ -36,6 +39,8 @@ class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
     role: str = ""
     comment: str = ""
     answers: dict[str, Scalar] = {}
+    seen: Since7[dict[str, Scalar]] = {}  # values of the form that the approver was shown
+    seen_opened_ms: Since7[int] = 0  # `GateView.opened_ms` as it was shown; 0: not checked
 
 
 class ListGates(Query, frozen=True, kw_only=True, tag="gates"):
@@ -66,6 +71,7 @@ class DecisionView(msgspec.Struct, frozen=True, kw_only=True):
     comment: str
     answers: dict[str, Scalar]
     round: int
+    superseded: bool = False  # an approval that was voided by a later change to the answers
 
 
 class GateView(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,3 +91,13 @@ class GateView(msgspec.Struct, frozen=True, kw_only=True):
     roles: tuple[str, ...]
     form: dict[str, Input]
     decisions: tuple[DecisionView, ...] = ()
+    round: int = 0  # only decisions of this round count; 0 before it waits, and from older masters
+    answers: dict[str, Scalar] = {}  # the form's current values: answers so far, else defaults
+    checks_seen: bool = False  # whether the cluster's version enforces `DecideGate.seen`
+
+    @property
+    def approvals(self) -> list[DecisionView]:
+        """The approvals that count."""
+        recent = (one.round for one in self.decisions if one.at_ms >= self.opened_ms)
+        current = self.round or max(recent, default=0)
+        return [one for one in self.decisions if (one.decision, one.round) == ("approve", current)]

@@ -13,6 +13,7 @@ from titan.cli import ask, output
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.cli.run import read_pairs
 from titan.cli.targets import about, complete_job, read_target
+from titan.spec.gates import answers_text
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -44,25 +45,21 @@ def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
 
 def gate_row(gate: GateView) -> tuple[str, ...]:
     """A gate as a row of the table."""
-    given = sum(one.decision == "approve" for one in gate.decisions if one.round == _round(gate))
-    fields = [f"{name}{'*' if one.required else ''}" for name, one in gate.form.items()]
+    fields = [
+        answers_text({name: gate.answers.get(name)}) or f"{name}{'*' if one.required else ''}"
+        for name, one in gate.form.items()
+    ]
     return (
         gate.run,
         gate.run_name,
         gate.id,
         output.ago(gate.opened_ms),
         output.took(time.time_ns() // 1_000_000, gate.due_ms),
-        f"{given} of {gate.wanted}",
+        f"{len(gate.approvals)} of {gate.wanted}",
         ", ".join((*gate.users, *(f"role {role}" for role in gate.roles))) or "anybody",
         gate.message,
         ", ".join(fields) or "-",
     )
-
-
-def _round(gate: GateView) -> int:
-    """The newest round anybody decided in, unless it was before the gate opened last."""
-    newest = [one.round for one in gate.decisions if one.at_ms >= gate.opened_ms]
-    return max(newest, default=0)
 
 
 def _who_options() -> Decorator:
@@ -84,30 +81,50 @@ def _who_options() -> Decorator:
 @click.argument("gate", nargs=-1, required=True, metavar="[RUN] GATE", shell_complete=complete_job)
 @click.option("--answer", "pairs", multiple=True, metavar="NAME=VALUE",
               help="Fill in a field of the gate's form; may be repeated.")  # fmt: skip
+@click.option("--seen", "seen_pairs", multiple=True, metavar="NAME=VALUE",
+              help="Approve only if the field still has this value; may be repeated.")  # fmt: skip
 @_who_options()
 @masters_option()
 @json_option()
 def approve(
     *, gate: tuple[str, ...], pairs: tuple[str, ...], in_run: str, comment: str, by: str, role: str,
-    masters: ask.Masters, as_json: bool,
+    seen_pairs: tuple[str, ...], masters: ask.Masters, as_json: bool,
 ) -> None:  # fmt: skip
-    """Approve GATE: its id, or the id of the job it comes after."""
-    answers = read_pairs(pairs, option="--answer")
+    """Approve GATE: its id, or the id of the job it comes after.
 
+    Changing an answer that others have approved voids their approvals.
+    """
+    answers = read_pairs(pairs, option="--answer")
+    seen = read_pairs(seen_pairs, option="--seen")
     target = read_target(gate, in_run=in_run)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
+        before = await client.get_gate(target.job, target.run or None)
         done = await client.approve(
-            target.job,
-            target.run or None,
+            before.id,
+            before.run,
             comment=comment,
             answers=answers,
             by=by or None,
             role=role,
+            seen=seen,
         )
+        if before.form and not as_json:
+            _show_answers(before, await client.get_gate(done.gate, done.run))
         return done, client.is_safe
 
     _tell(*ask.run(masters, about(target, work)), as_json=as_json)
+
+
+def _show_answers(before: GateView, after: GateView) -> None:
+    if text := answers_text(after.answers):
+        output.say(f"answers: {text}", err=True)
+    counted = [one.by for one in after.approvals]
+    voided = [one.by for one in before.approvals if one.by not in counted]
+    if voided and after.round > before.round:
+        output.say(
+            f"the answers changed, which voids the approval of {', '.join(voided)}", err=True
+        )
 
 
 @click.command()

@@ -215,7 +215,7 @@ def _show_decisions(view: JobView) -> None:
         [
             (
                 str(one.round),
-                one.decision,
+                f"{one.decision} (voided)" if one.superseded else one.decision,
                 one.by,
                 one.role or "-",
                 output.ago(one.at_ms),

@@ -12,6 +12,7 @@ from mcp.server.mcpserver.exceptions import ToolError
 from titan.errors import TitanError
 
 if TYPE_CHECKING:
+    from titan.api.gates import GateView
     from titan.sdk import AsyncClient
     from titan.sdk.handles import AsyncRunHandle
 
@@ -35,6 +36,7 @@ class Service:
         self.client = client
         self.agent_run = name or AGENT
         self.limits = limits
+        self.gates_seen: dict[tuple[str, str], GateView] = {}  # the last listing, by run and gate
         self._is_limited = False
         self._limiting = asyncio.Lock()
 

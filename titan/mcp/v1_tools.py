@@ -173,11 +173,17 @@ class GateTools(Tools):
         """Approve a gate, such as hitl-gate-build, so that the jobs after it begin. Ask your user first.
 
         `answers_json` is a JSON object that fills in the gate's form; `list_gates` shows its fields.
+        The approval is refused if the answers have changed since `list_gates` showed them. Changing an
+        answer voids the approvals of others.
         """
         given = _parsed(answers_json, name="answers_json") if answers_json else None
         if not isinstance(given, dict | None):
             raise InvalidSpec("answers_json must be an object")
-        done = await self.client.approve(gate_id, comment=comment, answers=given)
+        gate = await self.client.get_gate(gate_id)
+        gate = self.service.gates_seen.get((gate.run, gate.id), gate)
+        seen = gate.answers if gate.checks_seen else None
+        done = await self.client.approve(gate, comment=comment, answers=given, seen=seen)
+        self.service.gates_seen.pop((gate.run, gate.id), None)
         if done.state == "WAITING":
             said = f"{done.approvals} of {done.wanted} approvals; it still waits"
         else:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from titan.api.gates import GateView
 from titan.mcp import answers
 from titan.mcp.service import Tools, tool
+from titan.spec.gates import answers_text
 
 
 class WaitTools(Tools):
@@ -20,11 +22,8 @@ class WaitTools(Tools):
     async def list_gates(self, run: str = "") -> str:
         """What waits for people: gates with their questions and the fields of their forms."""
         found = await self.client.pending_gates(run or None)
-        rows = [
-            f"{gate.id} in {gate.run}: {gate.message!r}"
-            + "".join(f"\n  field {name}: {field.type}" for name, field in gate.form.items())
-            for gate in found
-        ]
+        self.service.gates_seen = {(gate.run, gate.id): gate for gate in found}
+        rows = [_gate_text(gate) for gate in found]
         return answers.shortened(rows or ["nothing waits"], more="Name a run.")
 
     @tool
@@ -36,3 +35,15 @@ class WaitTools(Tools):
             for one in await self.client.list_workers()
         ]
         return answers.shortened(rows or ["there is none"], more="")
+
+
+def _gate_text(gate: GateView) -> str:
+    lines = [f"{gate.id} in {gate.run}: {gate.message!r}"]
+    for name, field in gate.form.items():
+        choices = f", one of {list(field.choices)}" if field.choices else ""
+        lines.append(f"field {name}: {field.type}{', required' if field.required else ''}{choices}")
+    if text := answers_text(gate.answers):
+        lines.append(f"current answers: {text}")
+    for one in gate.approvals:
+        lines.append(f"approved by {one.by!r}" + (f": {one.comment!r}" if one.comment else ""))
+    return "\n  ".join(lines)

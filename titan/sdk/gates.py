@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from titan.api.gates import DecideGate, GateView, GetGate, ListGates
+from titan.errors import Conflict
 from titan.ids import JobId, RunId
 from titan.sdk.caller import owner, values
 from titan.sdk.transport.session import ClientCore
@@ -37,6 +38,7 @@ class GatesApi(ClientCore):
         answers: Mapping[str, Scalar] | None = None,
         by: str | None = None,
         role: str = "",
+        seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
         """Approve a gate, named by its id or by the job it comes after, in the newest run where it waits.
 
@@ -44,10 +46,21 @@ class GatesApi(ClientCore):
         no effect. Raises `NotFound`; `InvalidSpec` with everything that is wrong with the answers;
         `AccessDenied` for one who may not decide; `Conflict` with the reason `gate_decided`, naming who
         decided and when, or `not_ready` before it waits.
+
+        Changing a value that others have approved voids their approvals. `seen` holds the form values that
+        the approver reviewed, by default those of `gate` if it is a `GateView`. If one has changed since,
+        this raises `Conflict` with the reason `gate_changed`.
         """
         fields = values(answers, what="answers")
         return await self._decide(
-            gate, run, decision="approve", comment=comment, answers=fields, by=by, role=role
+            gate,
+            run,
+            decision="approve",
+            comment=comment,
+            answers=fields,
+            by=by,
+            role=role,
+            seen=seen,
         )
 
     async def reject(
@@ -83,8 +96,15 @@ class GatesApi(ClientCore):
         answers: dict[str, Scalar],
         by: str | None,
         role: str,
+        seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
         found = gate if isinstance(gate, GateView) else await self.get_gate(str(gate), run)
+        if seen and not found.checks_seen:
+            why = "checking the answers that you saw needs version 7 on every master"
+            raise Conflict(why, hint="upgrade the masters", reason="not_yet")
+        was_viewed = found is gate and found.checks_seen
+        if seen is None and was_viewed:
+            seen = {name: value for name, value in found.answers.items() if value is not None}
         command = DecideGate(
             run=found.run,
             gate=found.id,
@@ -93,6 +113,8 @@ class GatesApi(ClientCore):
             role=role,
             comment=comment,
             answers=answers,
+            seen=values(seen, what="seen"),
+            seen_opened_ms=found.opened_ms if was_viewed else 0,
         )
         state, given, wanted = await self._write(command)
         return Decided(found.run, found.id, state, given, wanted)

@@ -1182,6 +1182,7 @@ class TitanClient(ClientBase):
         answers: Mapping[str, Scalar] | None = None,
         by: str | None = None,
         role: str = "",
+        seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
         """Approve a gate, named by its id or by the job it comes after, in the newest run where it waits.
 
@@ -1189,9 +1190,15 @@ class TitanClient(ClientBase):
         no effect. Raises `NotFound`; `InvalidSpec` with everything that is wrong with the answers;
         `AccessDenied` for one who may not decide; `Conflict` with the reason `gate_decided`, naming who
         decided and when, or `not_ready` before it waits.
+
+        Changing a value that others have approved voids their approvals. `seen` holds the form values that
+        the approver reviewed, by default those of `gate` if it is a `GateView`. If one has changed since,
+        this raises `Conflict` with the reason `gate_changed`.
         """
         return self._call(
-            self._there().approve(gate, run, comment=comment, answers=answers, by=by, role=role)
+            self._there().approve(
+                gate, run, comment=comment, answers=answers, by=by, role=role, seen=seen
+            )
         )
 
     def reject(

@@ -17,7 +17,7 @@ from titan.ids import JobId, is_job_id
 from titan.limits import APPROVERS_MAX, NAME_CHARS_MAX
 from titan.spec import job_texts
 from titan.spec.inputs import declared
-from titan.spec.model import Approvers, Input, JobSpec
+from titan.spec.model import Approvers, Input, JobSpec, Scalar
 from titan.spec.problems import did_you_mean
 from titan.spec.values import kind_of, number, text_of, whole
 
@@ -86,6 +86,12 @@ def form(value: object) -> dict[str, Input]:
     if wrong:
         raise ValueError("; ".join(wrong))
     return found
+
+
+def answers_text(answers: Mapping[str, Scalar]) -> str:
+    """The fields that have a value, on one line: `amount=50, region="eu"`."""
+    given = [(name, value) for name, value in answers.items() if value is not None]
+    return ", ".join(f"{name}={msgspec.json.encode(value).decode()}" for name, value in given)
 
 
 def why_not_declared(attrs: Mapping[str, Any]) -> str:

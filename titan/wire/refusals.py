@@ -46,6 +46,8 @@ _HINTS: Final = {
     "attempt_not_live": "another attempt of this task has replaced this one; its effects no longer count",
     "budget_exhausted": "raise the limit: titan budgets set BUDGET --jobs N, or set_budget()",
     "cas_failed": "read the key again and begin anew; nothing of the commit has happened",
+    "gate_changed": "review the current answers (titan gates), then approve again",
+    "stale_base": "nothing was changed; review the current version, then try again",
     "job_over": "only a job that has not ended can be told something",
     "lock_lost": "somebody else may hold the lock by now; acquire it again and begin anew",
     "mailbox_full": "let a task take the signals that wait, then try again",

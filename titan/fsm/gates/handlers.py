@@ -16,6 +16,7 @@ from titan.api.gates import DecideGate
 from titan.api.states import JobState
 from titan.fsm.budgets import payments
 from titan.fsm.channels import telling
+from titan.fsm.gates import answers as form_answers
 from titan.fsm.jobs import lifecycle
 from titan.fsm.jobs.filling import known_spec
 from titan.fsm.jobs.kinds import asks_for_worker
@@ -129,14 +130,25 @@ def decide_gate(state: State, cmd: DecideGate, at: Stamp) -> Outcome:
     spec, gate = decode_spec(job), run.gates.get(job.id)
     cmd = _in_their_role(state, spec, cmd)
     if _same(gate, cmd, known_as) is not None and job.state is _LEADS_TO[cmd.decision]:
-        return _answer(job, spec, gate)
+        return _repeated(state, job, spec, gate, cmd)
     if job.state is not JobState.WAITING or gate is None:
         return _why_not_now(job, gate)
     if not may_decide(spec, by=cmd.by, role=cmd.role, known_as=known_as):
         return Rejected("not_an_approver", _who_may(job, spec))
     if cmd.decision == REJECT:
         return _reject(Turn(state, at), run, job, spec, cmd, known_as=known_as)
-    return _approve(Turn(state, at), run, job, spec, cmd, known_as=known_as)
+    if state.version >= Since.APPROVED_ANSWERS:
+        refusal = form_answers.why_stale(spec.form, gate, cmd)
+    return refusal or _approve(Turn(state, at), run, job, spec, cmd, known_as=known_as)
+
+
+def _repeated(state: State, job: Job, spec: JobSpec, gate: Gate | None, cmd: DecideGate) -> Outcome:
+    """A decided gate confirms a repeated decision, unless it comes with different answers."""
+    if state.version >= Since.APPROVED_ANSWERS and gate is not None and cmd.decision == APPROVE:
+        given, _ = fill(spec.form, with_truths(spec.form, cmd.answers), complete=False)
+        if not given.items() <= form_answers.current(spec.form, gate).items():
+            return _why_not_now(job, gate)
+    return _answer(job, spec, gate)
 
 
 def _why_not(cmd: DecideGate, known_as: KnownAs) -> Rejected | None:
@@ -207,6 +219,14 @@ def _approve(
         said = with_truths(spec.form, said)
     given, wrong = fill(spec.form, said, complete=False)
     mine = _same(before, cmd, known_as)
+    if turn.state.version >= Since.APPROVED_ANSWERS:
+        if wrong:
+            mine = None  # invalid answers are refused below, also in a repeated approval
+        elif form_answers.changes_approved(spec.form, before, given):
+            given = form_answers.given_so_far(before) | given
+            before, mine = form_answers.next_round(before), None
+        elif mine is not None:  # others may have approved this person's earlier answers
+            given = mine.answers | given
     if mine is not None and mine.answers == given:
         return _answer(job, spec, before)
     others = _of_others(before, cmd, known_as)
@@ -219,6 +239,7 @@ def _approve(
         return Rejected("invalid_answers", f"gate '{job.id}': {'; '.join(wrong)}")
     if len(output) > OUTPUT_BYTES_MAX or len(msgspec.json.encode(given)) > OUTPUT_BYTES_MAX:
         return Rejected("too_large", f"the answers have at most {OUTPUT_BYTES_MAX} bytes")
+    run.gates[job.id] = before
     gate = _record(turn, run, job, cmd, answers=given, known_as=known_as)
     if output:
         job.output = output

@@ -8,6 +8,7 @@ from itertools import dropwhile, islice
 from titan.api.gates import DecisionView, GateView, GetGate, ListGates
 from titan.api.states import JobState
 from titan.errors import NotFound
+from titan.fsm.gates import answers
 from titan.fsm.gates.handlers import find_gate
 from titan.fsm.jobs.filling import known_spec
 from titan.fsm.jobs.reasons import Reasons
@@ -15,6 +16,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Decision
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
+from titan.spec.version_gates import Since
 
 
 def decision_views(run: Run, job_id: JobId) -> tuple[DecisionView, ...]:
@@ -34,6 +36,7 @@ def _decision(one: Decision) -> DecisionView:
         comment=one.comment,
         answers=one.answers,
         round=one.round,
+        superseded=one.superseded,
     )
 
 
@@ -55,6 +58,9 @@ def gate_view(run: Run, job: Job, *, reasons: Reasons) -> GateView:
         roles=spec.approvers.roles,
         form=spec.form,
         decisions=decision_views(run, job.id),
+        round=gate.round if gate else 0,
+        answers=answers.current(spec.form, gate),
+        checks_seen=reasons.state.version >= Since.APPROVED_ANSWERS,
     )
 
 

@@ -14,7 +14,7 @@ from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
-from titan.spec.versions import Since3, Since4, Since5, Since6
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
 
 
 class AuditEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -145,6 +145,7 @@ class Decision(msgspec.Struct, frozen=True, array_like=True):
     comment: str = ""
     answers: dict[str, Scalar] = {}
     round: int = 1
+    superseded: Since7[bool] = False  # voided by a later change to the answers
 
 
 class Gate(msgspec.Struct, frozen=True, array_like=True):
@@ -152,7 +153,7 @@ class Gate(msgspec.Struct, frozen=True, array_like=True):
 
     opened_ms: int
     due_ms: int  # when it fails if nobody decides; counts while its job is WAITING
-    round: int = 1  # how often it was opened
+    round: int = 1  # advances when it is reopened, and when approved answers change
     decisions: tuple[Decision, ...] = ()  # of this round, in order
     earlier: tuple[Decision, ...] = ()  # of the rounds before, newest last
 

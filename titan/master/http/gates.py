@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -28,12 +28,18 @@ class GatesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Word(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who decides, in which role, and why. `answers` fill in the form; a rejection needs none."""
+    """Who decides, in which role, and why. `answers` fill in the form; a rejection needs none.
+
+    `seen` and `seen_opened_ms` are the gate's `answers` and `opened_ms` as the approver saw them. If they
+    have changed, the approval is refused with 409.
+    """
 
     by: str
     role: str = ""
     comment: str = ""
     answers: dict[str, Scalar] = {}
+    seen: dict[str, Scalar] = {}
+    seen_opened_ms: Annotated[int, msgspec.Meta(ge=0, le=2**62)] = 0
 
 
 class Decided(msgspec.Struct, frozen=True):
@@ -72,7 +78,7 @@ async def reject(api: Api, call: Call) -> Decided:
 async def _decide(api: Api, call: Call, decision: str) -> Decided:
     word: Word = call.body
     try:
-        answers = scalars(word.answers)
+        answers, seen = scalars(word.answers), scalars(word.seen)
     except ValueError as why:
         raise UserError(f"answers: {why}") from None
     command = DecideGate(
@@ -83,6 +89,8 @@ async def _decide(api: Api, call: Call, decision: str) -> Decided:
         role=word.role,
         comment=word.comment,
         answers=answers,
+        seen=seen,
+        seen_opened_ms=word.seen_opened_ms,
     )
     done = await api.write(command, key=call.idempotency_key)
     state, approvals, wanted = done.value
