@@ -487,6 +487,7 @@ LIMITS_EACH_MAX: Final = 8  # concurrency keys, and rates, of one run or job
 LIMIT_KEY_CHARS_MAX: Final = 512  # a path or an address fits
 LIMIT_MAX: Final = 10**12  # of a key or a rate: bytes in a day
 KEY_CLAIMS_MAX: Final = 500_000  # runs and jobs that hold keys or wait for them; more fail
+PAUSED_GATE_WAIT_MS_MIN: Final = 1000  # each restart of a paused gate's timeout is a log entry
 ANCESTORS_SEARCHED_MAX: Final = 64  # for the one that holds the key which a job waits for
 WAITERS_SEARCHED_MAX: Final = 1000  # and the other way round
 RATES_MAX: Final = 100_000  # spent from during their last period; jobs of further ones wait

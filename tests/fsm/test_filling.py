@@ -8,12 +8,15 @@ from typing import Any
 
 import pytest
 
-from tests.fsm.driver import MachineDriver, job
+from tests.fsm.driver import MachineDriver, call, job
 from titan.api.commands import VERSION
 from titan.api.gates import GetGate
+from titan.api.jobs import FinishAttempt, ReleaseAttempt
 from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun
-from titan.api.runs import SubmitRun
+from titan.api.pipelines import SavePipeline
+from titan.api.runs import RetryJob, SubmitRun
 from titan.api.secrets import KeepSecret
+from titan.api.waits import ResumeJob, SuspendAttempt, Wait
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import JobReady
 from titan.fsm.kernel.outcomes import Rejected
@@ -258,3 +261,43 @@ def test_a_value_beside_a_secret_cannot_ask_for_a_secret(machine: MachineDriver)
     run = machine.submit(jobs)
     put_out(machine, run, "count", "${{ secrets.PW }}")
     assert "asks for a secret itself" in machine.view(run, "use").reason
+
+
+@pytest.mark.parametrize(("version", "expected"), [(6, b"567"), (7, b"123")])
+def test_job_attempt_counts_failures_only(version: int, expected: bytes) -> None:
+    machine = MachineDriver(version=version)
+    fields = {"expressions": True, "args": (b"${{ job.attempt }}",), "preemptible": True}
+    run, name = machine.submit([job("a", retries=1, **fields)]), JobId("a")
+    machine.wait(0)
+    for cause in ("retracted", "preempted", "lost"):
+        machine.do(ReleaseAttempt(attempt=machine.assign(run, "a"), cause=cause))
+    machine.do(SuspendAttempt(waits=(Wait(signal="go"),)), attempt=machine.assign(run, "a"))
+    machine.do(ResumeJob(run=run, job=name))
+    seen = b""
+    for _ in range(3):
+        machine.wait(60_000)
+        seen += order(machine, run, "a").args[0]
+        machine.do(FinishAttempt(attempt=machine.job(run, "a").live, exit_code=1))
+        if machine.job(run, "a").state.is_over:
+            machine.do(RetryJob(run=run, job=name))
+    assert seen == expected
+
+
+@pytest.mark.parametrize(
+    ("output", "test"),
+    [(b"ok\n", '== "ok"'), (b"ok\n", '== "ok\\n"'), (b".5\r\n", "> 0.3"), (b'"7"', "!= 7")],
+)
+def test_an_output_is_the_same_value_behind_foreach_and_a_sub_run(
+    machine: MachineDriver, output: bytes, test: str
+) -> None:
+    machine.do(SavePipeline(name="inner", jobs=(job("each", foreach_items=b"[1]"),)))
+    when = f"outputs.one {test} and outputs.sub.each[0] {test}"
+    when += " and len(outputs.one) == len(outputs.sub.each[0])"
+    run = machine.submit([job("one"), call("sub", "inner"), job("use", "one", "sub", when=when)])
+    machine.wait(0)
+    (inner,) = (one for one in machine.state.runs if one != run)
+    machine.run_job(run, "one", output=output)
+    machine.run_job(inner, "each.0", output=output)
+    machine.wait(0)
+    machine.run_job(run, "use")
+    assert machine.run_view(run).state == "COMPLETED"

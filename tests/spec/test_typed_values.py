@@ -105,9 +105,10 @@ def test_values_of_a_subrun_arrive_as_they_were_put_out(output: bytes, passed_on
 def test_elements_and_joined_outputs_keep_numbers_as_they_are() -> None:
     listed = typed_output(b'[3.10, {"v": [1.0, "a"]}, null, NaN]')
     assert [to_json(one) for one in listed] == [b"3.10", b'{"v":[1.0,"a"]}', b"null", b"null"]
-    assert output_json(b" 3.10\n") == b"3.10"
-    assert output_json(b"main\n") == b'"main\\n"'  # as released
-    assert output_json(b'{"loss": NaN, "n": 1.50}') == b'{"loss":null,"n":1.50}'
+    assert output_json(b" 3.10\n", version=7) == b"3.10"
+    assert output_json(b"main\r\n", version=7) == b'"main"'
+    assert output_json(b"main\n", version=6) == b'"main\\n"'  # as released
+    assert output_json(b'{"loss": NaN, "n": 1.50}', version=7) == b'{"loss":null,"n":1.50}'
 
 
 @pytest.mark.parametrize(

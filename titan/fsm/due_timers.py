@@ -22,6 +22,7 @@ from titan.fsm.kernel.events import KeyChanged, WorkerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome
 from titan.fsm.mutations import followup
+from titan.fsm.pauses import held_timers
 from titan.fsm.pauses.standing import pause_over
 from titan.fsm.propagation import resume
 from titan.fsm.runs import retention, staging, subrun_links, subruns
@@ -70,6 +71,7 @@ def advance_time(state: State, cmd: AdvanceTime, at: Stamp) -> Outcome:  # noqa:
             timers.counts(state, timer)
             and not _is_parked(state, timer)
             and not _is_early(state, timer)
+            and not (state.pauses and held_timers.hold(turn, timer))
         ):
             at.budget.left -= _TIMER_STEPS
             _FIRE[timer.kind](turn, timer.key)

@@ -18,6 +18,7 @@ import msgspec
 
 from titan.spec import scalars
 from titan.spec.json_text import STRING, as_json, decode_json
+from titan.spec.version_gates import Since
 
 _STRING_OR_NO_NUMBER: Final = re.compile(STRING + rb"|-?Infinity|NaN", re.DOTALL)
 
@@ -116,8 +117,11 @@ def typed_output(output: bytes) -> Any:
     try:
         return typed_json(output)
     except ValueError:
-        text = output.decode(errors="replace")
-        return TypedText(text.removesuffix("\n").removesuffix("\r"))
+        return TypedText(_trimmed(output))
+
+
+def _trimmed(output: bytes) -> str:
+    return output.decode(errors="replace").removesuffix("\n").removesuffix("\r")
 
 
 def typed_json(data: bytes) -> Any:
@@ -138,8 +142,13 @@ def _float(text: str) -> Any:
     return TypedText(text) if scalars.number_of(text) is None else TypedFloat(text)
 
 
-def output_json(output: bytes) -> bytes:
-    """An output as JSON among others: itself when it is JSON, with null for `NaN`, else its whole text."""
+def output_json(output: bytes, *, version: int) -> bytes:
+    """An output as a `foreach` job or a sub-run collects it, at that cluster version.
+
+    JSON stays as it is, with null for `NaN`. Other text becomes the string that `typed_output` reads.
+    """
+    if version < Since.TYPED_VALUES:
+        return as_json(output)
     try:
         decode_json(output)
     except ValueError:
@@ -149,7 +158,7 @@ def output_json(output: bytes) -> bytes:
     try:
         return to_json(typed_json(output))
     except ValueError:
-        return as_json(output)
+        return to_json(_trimmed(output)) if version >= Since.TRIMMED_OUTPUTS else as_json(output)
 
 
 def settled(value: Any) -> Any:

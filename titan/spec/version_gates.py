@@ -68,3 +68,8 @@ class Since:
     SIGN_OUT_AUDIT: Final = 7
     APPROVED_ANSWERS: Final = 7  # an approval counts only for the answers that its approver saw
     SCHEDULED_TIME: Final = 7  # a firing's time overrides the default of `scheduled_time_ms`
+    TRIMMED_OUTPUTS: Final = 7  # outputs behind `foreach` and sub-runs lose their final newline
+    ATTEMPT_COUNTS_FAILURES: Final = 7  # `job.attempt` ignores attempts that did not fail
+    FREE_RESUMPTION: Final = 7  # a suspended task does not pay its rates again
+    KEY_LINEAGE: Final = 7  # reruns and backfills queue for keys; sub-runs share their parent's
+    PAUSE_HOLDS_GATES: Final = 7  # a pause also holds gates, key claims and `cancel_oldest`

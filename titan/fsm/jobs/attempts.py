@@ -167,8 +167,7 @@ def _open(turn: Turn, run: Run, job: Job, *, worker: Worker, port: int = 0) -> A
     if state.teams:
         quotas.count(state, attempt, sign=1)
     if rates.RATED in job.spec:
-        for cost in rates.costs_of(state, run, job):
-            rates.pay(turn, cost)
+        rates.charge(turn, run, job, attempt)
     if state.secrets:
         secrets.note_use(state, run, job, now_ms=at.now_ms)
     turn.events.append(AttemptAssigned(attempt.id, at.index, run.id, job.id, worker.id))

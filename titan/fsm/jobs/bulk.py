@@ -13,6 +13,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import artifacts, checkpoints
 from titan.fsm.jobs import dead_letters, steps
+from titan.fsm.jobs.filling import carry_failures
 from titan.fsm.kernel.events import JobChanged, JobReady, JobsChanged, JobsReady, JobWithdrawn
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.sharing import claims
@@ -98,6 +99,7 @@ class BulkReopen:
         self._names.append(job.id)
         if job.state is JobState.DEAD:
             dead_letters.leave(self._turn.state, self._run, job)
+        carry_failures(self._run, job)
         job.state = JobState.PENDING
         job.waiting_for = waiting_for
         job.retries_used = 0

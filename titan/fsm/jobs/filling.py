@@ -18,8 +18,10 @@ from titan.fsm.jobs.retry_policy import decode_spec, has_expressions
 from titan.fsm.jobs.triggers import as_parent
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.runs.admission import demand_of
+from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import instance_id
+from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.limits import COMMAND_CHARS_SHOWN, EXPRESSION_DATA_BYTES_MAX, LABEL_VALUE_CHARS_MAX
 from titan.spec.conditions import ITEM, ITEM_INDEX
@@ -29,7 +31,7 @@ from titan.spec.json_text import as_value
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import Source, split
-from titan.spec.typed_values import typed, typed_output
+from titan.spec.typed_values import TypedText, typed, typed_output
 from titan.spec.values import text_of
 from titan.spec.version_gates import Since
 
@@ -61,13 +63,38 @@ def data_for(
         },
         "params": parameters,
     }
+    if state.version >= Since.TRIMMED_OUTPUTS:
+        for name, job in asked.items():
+            names["outputs"][name] = _as_at_source(state, run, job, names["outputs"][name])
     if spec.instance_of:
         names["item"] = read(spec.env.get(ITEM, "").encode())
     if "run" in expression.names:
         names["run"] = _about_run(run)
     if "job" in expression.names:
-        names["job"] = _about_job(run.jobs[spec.id], spec)
+        names["job"] = _about_job(run, run.jobs[spec.id], spec)
     return names
+
+
+def _as_at_source(state: State, run: Run, job: Job | None, value: Any) -> Any:
+    """Restore the type of the text outputs that a `foreach` job or a sub-run collected.
+
+    Collecting turns `.5` into a JSON string. It must still compare as a number, as it does when an
+    expression reads it from the job that wrote it.
+    """
+    if job is None:
+        return value
+    if type(value) is str:
+        return value if job.output.lstrip().startswith(b'"') else TypedText(value)
+    if isinstance(value, list) and job.id in run.foreach:
+        jobs = read_only(run.jobs)
+        return [
+            _as_at_source(state, run, jobs.get(instance_id(job.id, index)), one)
+            for index, one in enumerate(value)
+        ]
+    if isinstance(value, dict) and (child := state.runs.get(subrun_of(run, job))):
+        jobs = read_only(child.jobs)
+        return {key: _as_at_source(state, child, jobs.get(key), one) for key, one in value.items()}
+    return value
 
 
 def source_of(run: Run, spec: JobSpec, name: JobId) -> Job:
@@ -104,12 +131,28 @@ def _about_run(run: Run) -> dict[str, Any]:
     }
 
 
-def _about_job(job: Job, spec: JobSpec) -> dict[str, Any]:
+def _attempt(run: Run, job: Job) -> int:
+    """One more than the job's failures. Suspension, preemption and lost workers are not failures."""
+    if (
+        run.rules < Since.ATTEMPT_COUNTS_FAILURES or job.id in run.services
+    ):  # a service counts its starts
+        return job.attempts + (job.state is JobState.PENDING)
+    return 1 + job.earlier_failures + job.retries_used
+
+
+def carry_failures(run: Run, job: Job) -> None:
+    """Keep `job.attempt` rising when a job that did not complete is about to be reopened."""
+    if run.rules < Since.ATTEMPT_COUNTS_FAILURES:
+        return
+    if job.state is JobState.COMPLETED:
+        job.earlier_failures = 0
+    elif job.started_ms:
+        job.earlier_failures += job.retries_used + (job.state in (JobState.FAILED, JobState.DEAD))
+
+
+def _about_job(run: Run, job: Job, spec: JobSpec) -> dict[str, Any]:
     """`JOB_KEYS` of the language. A job that has yet to start is about its next attempt."""
-    about: dict[str, Any] = {
-        "id": job.id,
-        "attempt": job.attempts + (job.state is JobState.PENDING),
-    }
+    about: dict[str, Any] = {"id": job.id, "attempt": _attempt(run, job)}
     if spec.instance_of:
         about["index"] = int(spec.env.get(ITEM_INDEX, "0"))
     return about

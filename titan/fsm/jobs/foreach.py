@@ -10,7 +10,6 @@ changed what was declared.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -36,11 +35,9 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
 )
 from titan.spec.conditions import ITEM, ITEM_INDEX, asks_each
-from titan.spec.json_text import as_json
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.typed_values import output_json, to_json
-from titan.spec.version_gates import Since
 
 _STEPS_EACH = 4  # what making an instance takes besides its edges, in edges
 _ENVELOPE_BYTES = 256  # names around an element in the declaration of its instance
@@ -243,8 +240,7 @@ def _join(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) -> No
         job.upstream_failed = is_upstream_failed(run, declared, culprit)
         to, reason = JobState.SKIPPED, why_never(declared, culprit)
     elif to is JobState.COMPLETED:
-        is_typed = turn.state.version >= Since.TYPED_VALUES
-        job.output, reason = _outputs(run, job, as_json=output_json if is_typed else as_json)
+        job.output, reason = _outputs(run, job, version=turn.state.version)
     lifecycle.end(turn, run, job, to=to, reason=reason)
     lifecycle.settle(turn, run, [job])
 
@@ -261,13 +257,13 @@ def _end_of(run: Run, job: Job, known: Expansion) -> tuple[JobState, str]:
     return to, f"{why}; the first, '{first.id}', is {first.state.value}"
 
 
-def _outputs(run: Run, job: Job, *, as_json: Callable[[bytes], bytes]) -> tuple[bytes, str]:
+def _outputs(run: Run, job: Job, *, version: int) -> tuple[bytes, str]:
     """The outputs of all instances as a JSON list, in order; null for one that has none."""
     parts: list[bytes] = []
     size = 2
     for name in instances(run, job.id):
         output = run.jobs[name].output
-        parts.append(as_json(output) if output else b"null")
+        parts.append(output_json(output, version=version) if output else b"null")
         size += len(parts[-1]) + 1
         if size > OUTPUT_BYTES_MAX:
             return (

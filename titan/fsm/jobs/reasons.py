@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from titan.api.pauses import pause_words
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.jobs.filling import known_spec
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, policy_of
 from titan.fsm.jobs.triggers import as_parent
+from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.propagation import pending
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.services.lifecycle import shown_health
@@ -20,6 +22,7 @@ from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
 from titan.fsm.waits.awaited import listed, suspension_of
 from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 
 _NAMES_SHOWN = 5
 
@@ -57,7 +60,12 @@ class Reasons:
 
     def _unblocked(self, run: Run, job: Job) -> str:
         state = self.state
-        if wait := key_wait(state, run, job):
+        wait = key_wait(state, run, job)
+        # Gated, because the reason of a service's failed rollout enters the state.
+        pause = pause_over(state, run) if state.version >= Since.PAUSE_HOLDS_GATES else ""
+        if pause and (wait or job.not_before_ms <= state.now_ms):
+            return pause_words(view_of(state, pause))
+        if wait:
             return wait.text
         if job.not_before_ms:
             return _held(job, now_ms=state.now_ms)

@@ -6,7 +6,9 @@ from titan.api.pauses import ListPauses, PauseRun, PauseStarts, PauseView
 from titan.fsm.kernel.events import PausesChanged, RunChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pauses import held_timers
 from titan.fsm.pauses.standing import key_of, view_of
+from titan.fsm.sharing import claims
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Pause
 from titan.ids import RunId
@@ -38,25 +40,28 @@ def pause_starts(state: State, cmd: PauseStarts, at: Stamp) -> Outcome:
 
 
 def _set(state: State, cmd: PauseRun | PauseStarts, at: Stamp, *, key: str) -> Outcome:
+    turn = Turn(state, at)
     known = state.pauses.get(key)
     if not cmd.is_paused:
         if known is None:
             return Applied(False)
-        del state.pauses[key]
+        held_timers.release(state, state.pauses.pop(key))
+        claims.pause_ended(turn)
     elif known is None and len(state.pauses) >= PAUSES_MAX:
         return Rejected("limit", f"at most {PAUSES_MAX} pauses at once; pause everything instead")
     else:
         since_ms = at.now_ms if known is None else known.since_ms
         reason, by = cmd.reason[:NOTICE_CHARS_MAX], cmd.by[:NAME_CHARS_MAX]
-        state.pauses[key] = Pause(reason=reason, by=by, since_ms=since_ms)
-    turn = Turn(state, at)
+        parked = [] if known is None else known.parked
+        state.pauses[key] = Pause(reason=reason, by=by, since_ms=since_ms, parked=parked)
     turn.events.append(PausesChanged())
     return turn.done(True)
 
 
 def run_forgotten(state: State, run: RunId) -> None:
     """The run is no longer in the state."""
-    state.pauses.pop(key_of(run=run), None)
+    if pause := state.pauses.pop(key_of(run=run), None):
+        held_timers.release(state, pause)
 
 
 def list_pauses(state: State, _: ListPauses) -> list[PauseView]:

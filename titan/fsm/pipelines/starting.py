@@ -30,6 +30,7 @@ def start_saved(
     trigger: str = "",
     hops: int = 0,
     due_ms: int = 0,
+    is_backfill: bool = False,
 ) -> str:
     """Make the run and let it start, or answer why there is none.
 
@@ -55,6 +56,7 @@ def start_saved(
     staging.drop(state, run)
     stage.run.owner = owner
     stage.run.token = token
+    stage.run.is_backfill = is_backfill and state.version >= Since.KEY_LINEAGE
     stage.run.schedule, stage.run.trigger, stage.run.hops = plain(schedule), plain(trigger), hops
     stage.run.parameters = {**(also or {}), **stage.run.parameters}
     if also and state.version >= Since.SCHEDULED_TIME:  # a declared default is for manual runs

@@ -7,7 +7,7 @@ runs itself ends at `SUBRUN_DEPTH_MAX`, one that does so twice at `SUBRUNS_PER_R
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
@@ -30,12 +30,10 @@ from titan.limits import (
     SUBRUN_DEPTH_MAX,
     SUBRUNS_PER_RUN_MAX,
 )
-from titan.spec.json_text import as_json
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
 from titan.spec.typed_values import output_json
-from titan.spec.version_gates import Since
 
 _NAMES_SHOWN: Final = 4
 _END: Final = {
@@ -138,8 +136,7 @@ def _runs_for(child: Run, run: Run, job: Job) -> bool:
 
 def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
     to = JobState.SKIPPED if child.skipped else _END.get(child.state, JobState.FAILED)
-    is_typed = turn.state.version >= Since.TYPED_VALUES
-    output, left_out = outputs_of(child, as_json=output_json if is_typed else as_json)
+    output, left_out = outputs_of(child, version=turn.state.version)
     reason = f"run {child.id} is {child.state.value}" if to is not JobState.COMPLETED else ""
     if to is JobState.COMPLETED:
         job.output = output
@@ -164,12 +161,12 @@ def _first_failure(child: Run) -> str:
 # --- its output -----------------------------------------------------------------------------------
 
 
-def outputs_of(run: Run, *, as_json: Callable[[bytes], bytes]) -> tuple[bytes, int]:
+def outputs_of(run: Run, *, version: int) -> tuple[bytes, int]:
     """The outputs of the run's completed leaves by id, as JSON, and how many had no room."""
     parts: list[bytes] = []
     size, left_out = 2, 0
     for job in _leaves(run):
-        part = msgspec.json.encode(job.id) + b":" + as_json(job.output)
+        part = msgspec.json.encode(job.id) + b":" + output_json(job.output, version=version)
         if size + len(part) + 1 > OUTPUT_BYTES_MAX:
             left_out += 1
         else:

@@ -183,6 +183,7 @@ def start(
         token="" if turn.at.client else schedule.token,  # somebody asks just now, or nobody
         schedule=schedule.name,
         due_ms=due_ms,
+        is_backfill=kind == "backfill",
     )
     if why:
         telling.firing_failed(turn, schedule, why=why)

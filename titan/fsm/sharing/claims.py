@@ -4,6 +4,9 @@ A run claims its keys when it is submitted or revived, a job once nothing else k
 hold them until they end. Keys are taken one by one, the smallest limit first, then by name: with one order
 for all, claims on several keys neither deadlock nor starve. Ending whoever is over a limit reaches into
 another run, so it is left to a timer (`eviction.py`).
+
+A holder lends its place to one descendant at a time (`lineage.py`). A sub-run with its parent's key
+therefore starts, and its siblings still respect the limit.
 """
 
 from __future__ import annotations
@@ -22,11 +25,14 @@ from titan.fsm.jobs.retry_policy import has_keys
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged, RunAdmitted
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.pauses.standing import pause_over
+from titan.fsm.sharing import lineage
 from titan.fsm.state.model import Job, Run, State, Timer
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, ConcurrencyKey, KeyClaim
 from titan.ids import JobId, RunId
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
 
 _TURNED_AWAY: Final = {"skip": JobState.SKIPPED, "cancel_newest": JobState.CANCELLED}
 
@@ -93,6 +99,17 @@ def release(turn: Turn, run: RunId, job: JobId = WHOLE_RUN) -> None:
     for key in reversed(held):  # who waits for a later key goes before those who come to it now
         _hand_on(turn, key)
     _forget_unused(state, claim)
+    for name, number in claim.borrowed.items():
+        if lender := state.key_claims.get(number):
+            lender.lent.remove(name)
+            _lend_to_next(turn, lender, name)
+
+
+def pause_ended(turn: Turn) -> None:
+    """Apply `cancel_oldest` for the claims that arrived during a pause and can now start."""
+    for claim in turn.state.key_claims.values():
+        if claim.cancels_on_resume and not claim.evicted_ms:
+            _cancel_oldest(turn, claim)
 
 
 def _own_key(run: Run, spec: JobSpec) -> str:
@@ -111,7 +128,19 @@ def _in_order(wanted: Sequence[Concurrency], *, default: str) -> tuple[Concurren
     return tuple(found.values())
 
 
+def _effective(state: State, run: Run, job: JobId, limit: Concurrency) -> Concurrency:
+    """Reruns, backfills and descendants of the key's holder queue, whatever `on_limit` says."""
+    if limit.on_limit != "queue" and (
+        lineage.is_rerun(state, run, job)
+        or lineage.is_backfill(state, run)
+        or lineage.holder_above(state, run, job, key=limit.key)
+    ):
+        return msgspec.structs.replace(limit, on_limit="queue")
+    return limit
+
+
 def _open(state: State, run: Run, job: JobId, wanted: tuple[Concurrency, ...]) -> KeyClaim:
+    wanted = tuple([_effective(state, run, job, one) for one in wanted])
     number = next(reversed(state.key_claims), 0) + 1
     claim = KeyClaim(number=number, namespace=run.namespace, run=run.id, job=job, limits=wanted)
     state.key_claims[number] = state.claimants[run.id, job] = claim
@@ -136,12 +165,25 @@ def _arrive(turn: Turn, claim: KeyClaim) -> None:
             )
             _evict(turn, claim, to=_TURNED_AWAY[one.on_limit], reason=reason)
             return
-    for one in claim.limits:
-        if one.on_limit == "cancel_oldest":
-            reason = f"{claimant(claim)} has taken its place at concurrency key '{one.key}'"
-            for number in _key(state, claim, one).wanting[: -one.limit]:
-                _evict(turn, state.key_claims[number], to=JobState.CANCELLED, reason=reason)
+    _cancel_oldest(turn, claim)
     _take_keys(state, claim)
+
+
+def _cancel_oldest(turn: Turn, claim: KeyClaim) -> None:
+    """Cancel the older claims that this one replaces, unless a pause keeps it from starting."""
+    state = turn.state
+    replacing = [one for one in claim.limits if one.on_limit == "cancel_oldest"]
+    if replacing and state.version >= Since.PAUSE_HOLDS_GATES:
+        claim.cancels_on_resume = bool(pause_over(state, state.runs[claim.run]))
+        if claim.cancels_on_resume:
+            return
+    for one in replacing:
+        reason = f"{claimant(claim)} has taken its place at concurrency key '{one.key}'"
+        wanting = _key(state, claim, one).wanting
+        for number in wanting[: bisect_left(wanting, claim.number) + 1][: -one.limit]:
+            older = state.key_claims[number]
+            if not lineage.is_backfill(state, state.runs[older.run]):
+                _evict(turn, older, to=JobState.CANCELLED, reason=reason)
 
 
 def _evict(turn: Turn, claim: KeyClaim, *, to: JobState, reason: str) -> None:
@@ -159,6 +201,10 @@ def _evict(turn: Turn, claim: KeyClaim, *, to: JobState, reason: str) -> None:
 def _take_keys(state: State, claim: KeyClaim) -> None:
     """Take keys as long as they are free, and stand in line for the first that is not."""
     for one in claim.limits[claim.held :]:
+        lender = _lender(state, claim, one.key)
+        if lender is not None and one.key not in lender.lent:
+            _borrow(state, claim, one, lender=lender)
+            continue
         key = _key(state, claim, one)
         if len(key.holders) >= one.limit:
             insort(key.lines.setdefault(one.limit, []), claim.number)
@@ -172,12 +218,39 @@ def _hand_on(turn: Turn, key: ConcurrencyKey) -> None:
     while firsts := [
         (line[0], most) for most, line in key.lines.items() if len(key.holders) < most
     ]:
-        number, most = min(firsts)
-        _leave_line(key, most, number)
-        claim = turn.state.key_claims[number]
-        _take_keys(turn.state, claim)
-        if claim.is_granted:
-            _wake(turn, claim)
+        number, _ = min(firsts)
+        _advance(turn, key, turn.state.key_claims[number])
+
+
+def _advance(turn: Turn, key: ConcurrencyKey, claim: KeyClaim) -> None:
+    """Take a claim out of the queue of a key that it can now have."""
+    _leave_line(key, claim.limits[claim.held].limit, claim.number)
+    _take_keys(turn.state, claim)
+    if claim.is_granted:
+        _wake(turn, claim)
+
+
+def _lender(state: State, claim: KeyClaim, name: str) -> KeyClaim | None:
+    return lineage.holder_above(state, state.runs[claim.run], claim.job, key=name)
+
+
+def _borrow(state: State, claim: KeyClaim, limit: Concurrency, *, lender: KeyClaim) -> None:
+    _remove(_key(state, claim, limit).wanting, claim.number)
+    _forget_unused(state, claim)
+    claim.limits = tuple([one for one in claim.limits if one.key != limit.key])
+    claim.borrowed[limit.key] = lender.number
+    lender.lent.append(limit.key)
+
+
+def _lend_to_next(turn: Turn, lender: KeyClaim, name: str) -> None:
+    """Give the lender's place to its oldest descendant that waits for the key."""
+    state = turn.state
+    key = state.concurrency_keys.get((lender.namespace, name), ConcurrencyKey())
+    for number in heapq.merge(*key.lines.values()):
+        claim = state.key_claims[number]
+        if _lender(state, claim, name) is lender:
+            _advance(turn, key, claim)
+            return
 
 
 def _wake(turn: Turn, claim: KeyClaim) -> None:

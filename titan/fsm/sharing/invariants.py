@@ -37,6 +37,15 @@ def _validate_keys(state: State) -> None:
     assert state.claimants == fresh.claimants, "claims are filed wrongly"
     assert len(state.claimants) == len(state.key_claims), "somebody has two claims"
     assert state.concurrency_keys == fresh.concurrency_keys, "keys miscount their claims"
+    everyone = state.key_claims
+    lent = [(name, claim.number) for claim in everyone.values() for name in claim.lent]
+    borrowed = [
+        loan
+        for claim in everyone.values()
+        for loan in claim.borrowed.items()
+        if loan[1] in everyone
+    ]
+    assert sorted(lent) == sorted(borrowed), "lenders and borrowers of keys disagree"
     for (_, name), key in state.concurrency_keys.items():
         holders = [state.key_claims[number] for number in key.holders]
         named = [one.limit for claim in holders for one in claim.limits if one.key == name]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from titan import limits
+from titan.api.states import SUSPENDED
 from titan.fsm.jobs.filling import filled_spec
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
@@ -18,6 +19,7 @@ from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.sharing import RateWindow, WindowId
 from titan.spec.operations import ExpressionError
 from titan.spec.sharing import rate_words, units_of
+from titan.spec.version_gates import Since
 
 RATED: Final = b"\xa5rates"  # in the `spec` of a job that has some, as msgpack spells it
 
@@ -32,6 +34,32 @@ class Cost(NamedTuple):
 
 def costs_of(state: State, run: Run, job: Job) -> list[Cost]:
     """What the job pays as it starts."""
+    if RATED not in job.spec or _is_resuming(state, run, job):
+        return []
+    return _declared_costs(state, run, job)
+
+
+def _is_resuming(state: State, run: Run, job: Job) -> bool:
+    """Whether the job's next attempt continues a suspended one, which has already paid."""
+    if state.version < Since.FREE_RESUMPTION or not job.started_ms:
+        return False
+    last = next((one for one in reversed(job.history) if one.cause != "retracted"), None)
+    if last is None or last.cause != SUSPENDED:
+        return False
+    return all(run.reopened.get(name, 0) <= last.assigned_ms for name in job.parents)
+
+
+def charge(turn: Turn, run: Run, job: Job, attempt: Attempt) -> None:
+    """Pay for a new attempt. A resumed one pays only for the units that it reports."""
+    is_resuming = _is_resuming(turn.state, run, job)
+    for cost in _declared_costs(turn.state, run, job):
+        if is_resuming:
+            attempt.prepaid[cost.window[1]] = 0
+        else:
+            pay(turn, cost)
+
+
+def _declared_costs(state: State, run: Run, job: Job) -> list[Cost]:
     if RATED not in job.spec:
         return []
     try:
@@ -93,7 +121,7 @@ def spend(turn: Turn, attempt: Attempt, *, name: str, units: int) -> None:
     """A task has used so many units, first of those that its start has paid. The rest may be over the
     limit: later jobs wait for that."""
     run = turn.state.runs[attempt.run]
-    for cost in costs_of(turn.state, run, run.jobs[attempt.job]):
+    for cost in _declared_costs(turn.state, run, run.jobs[attempt.job]):
         if cost.window[1] == name:
             left = attempt.prepaid.get(name, cost.units) - units
             attempt.prepaid[name] = max(0, left)
@@ -104,7 +132,7 @@ def spend(turn: Turn, attempt: Attempt, *, name: str, units: int) -> None:
 def settle(turn: Turn, attempt: Attempt) -> None:
     """A task that has told what it used has ended by itself: it gets back what it has paid too much."""
     run = turn.state.runs[attempt.run]
-    for cost in costs_of(turn.state, run, run.jobs[attempt.job]):
+    for cost in _declared_costs(turn.state, run, run.jobs[attempt.job]):
         if left := attempt.prepaid.get(cost.window[1]):
             _refund(turn, cost.window, left, since_ms=attempt.assigned_ms)
 

@@ -66,7 +66,7 @@ def _in_line(state: State, claim: KeyClaim) -> KeyWait:
 def _holder_above(state: State, claim: KeyClaim, key: str) -> KeyClaim | None:
     for name in islice(_above(state, claim.run, claim.job), ANCESTORS_SEARCHED_MAX):
         other = state.claimants.get(name)
-        if other is None:
+        if other is None or key in other.lent:  # a sibling has its place, and will return it
             continue
         if any(one.key == key for one in other.limits[: other.held]):
             return other

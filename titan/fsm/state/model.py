@@ -63,7 +63,7 @@ from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, Worker
 from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
-from titan.spec.versions import Since3, Since4, Since5, Since6
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
 
 PREEMPTIBLE: Final = (
     b"\xabpreemptible\xc3"  # in `Job.spec`: `preemptible: true`, as msgpack spells it
@@ -118,6 +118,7 @@ class Job(msgspec.Struct, kw_only=True, array_like=True, gc=False):
     unpaid: bool = False  # no budget has paid for it: it cannot start
     upstream_failed: Since3[bool] = False  # skipped since a job above it failed: counts as failed
     added: Since5[Added | None] = None  # by a task of the run; None when it was submitted otherwise
+    earlier_failures: Since7[int] = 0  # failed attempts before it was last reopened
 
 
 class Run(msgspec.Struct, kw_only=True, array_like=True):
@@ -185,6 +186,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     idle_ms: Since6[int] = 0  # how long it had ended before jobs of it were reopened
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # as declared
     skipped: Since6[bool] = False  # as a whole, by `on_limit`: it has achieved nothing
+    is_backfill: Since7[bool] = False  # started by a backfill of its schedule
 
 
 class Attempt(msgspec.Struct, kw_only=True):

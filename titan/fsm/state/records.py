@@ -428,6 +428,7 @@ class Pause(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     by: str
     since_ms: int
+    parked: Since7[list[tuple[int, int, str, tuple[str, ...]]]] = []  # timers that it holds back
 
 
 class RunNote(msgspec.Struct, frozen=True, array_like=True, gc=False):

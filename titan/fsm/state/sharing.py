@@ -9,6 +9,7 @@ import msgspec
 from titan.api.states import JobState
 from titan.ids import JobId, RunId
 from titan.spec.model import Concurrency
+from titan.spec.versions import Since7
 
 WHOLE_RUN: Final = JobId("")  # in place of a job: the claim is the run's own
 UNTIL_GRANTED_MS: Final = 1 << 62  # `Job.not_before_ms` while it waits for a key; no timer has it
@@ -40,6 +41,10 @@ class KeyClaim(msgspec.Struct, kw_only=True):
     ends_as: JobState = JobState.CANCELLED
     reason: str = ""
     parked: list[tuple[int, int, str, tuple[str, ...]]] = []  # timers of a run that waits
+    # Keys that it uses in an ancestor's place, with that claim's number. They are not in `limits`.
+    borrowed: Since7[dict[str, int]] = {}
+    lent: Since7[list[str]] = []  # keys that a descendant uses in its place
+    cancels_on_resume: Since7[bool] = False  # `cancel_oldest` waits for the end of a pause
 
     @property
     def is_granted(self) -> bool:
