@@ -254,6 +254,7 @@ WORKSPACE_WATCHED_MAX: Final = (
     1024  # files looked at after each attempt: some ms; copying takes 100
 )
 LOGS_KEPT: Final = 50_000  # logs of ended attempts on a worker, by default
+LAYERS_FREE_MAX: Final = 64  # unchanged Python layers kept for the next attempts
 ENVIRONMENTS_MAX: Final = 16  # virtual environments kept by a worker; each may have gigabytes
 IMAGES_REMEMBERED_MAX: Final = 1000  # names of images known to be on a worker
 BUILD_LOG_BYTES_MAX: Final = 256 * KIB  # of a build in the log of each job that waits for it

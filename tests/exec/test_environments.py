@@ -22,7 +22,8 @@ from titan.wire.messages import KillAttempt
 
 pytestmark = pytest.mark.timeout(120)
 
-USES = "import sys, titan_tiny; print(titan_tiny.VALUE, sys.prefix)"
+BASE = "os.environ['TITAN_BASE_PYTHON'].removesuffix('/bin/python')"
+USES = f"import os, titan_tiny; print(titan_tiny.VALUE, {BASE})"
 
 
 @pytest.fixture
@@ -81,8 +82,8 @@ async def test_commands_find_the_environment_first_in_their_path(
     line = b'python -c "import titan_tiny; print(titan_tiny.VALUE)"; echo $VIRTUAL_ENV'
     master.say(order(1, shell=line, env=offline(wheels), requirements=("titan_tiny",)))
     assert (await result(master, 1)).exit_code == 0
-    (root,) = built(running)
-    assert log_text(running, 1).endswith(f"\n42\n{root}/venv\n")
+    (layer,) = (running.data / "layers").iterdir()
+    assert log_text(running, 1).endswith(f"\n42\n{layer}/venv\n")
 
 
 async def test_scripts_and_commands_of_an_environment_can_import_titan(
@@ -216,7 +217,7 @@ async def test_a_job_may_name_an_interpreter_or_an_environment_of_the_worker(
     master: FakeMaster, start: StartWorker
 ) -> None:
     running = await start()
-    digest = bundle(master, a_py="import sys; print(sys.prefix)")
+    digest = bundle(master, a_py=f"import os, pytest; print({BASE})")
     for attempt, python in ((1, sys.prefix), (2, f"{sys.prefix}/bin/python")):
         master.say(order(attempt, file="a.py", bundle=digest, python=python))
         assert (await result(master, attempt)).exit_code == 0

@@ -9,7 +9,7 @@ from pathlib import Path
 def make_wheel(
     folder: Path, name: str, *, version: str = "1.0", code: str = "VALUE = 42\n"
 ) -> Path:
-    """A wheel with one module."""
+    """A wheel with one module, and a console script of the same name that calls its `main`."""
     folder.mkdir(parents=True, exist_ok=True)
     info = f"{name}-{version}.dist-info"
     path = folder / f"{name}-{version}-py3-none-any.whl"
@@ -22,7 +22,9 @@ def make_wheel(
             f"{info}/WHEEL",
             "Wheel-Version: 1.0\nGenerator: tests\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         )
-        wheel.writestr(f"{info}/RECORD", "")
+        wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")
+        names = (*wheel.namelist(), f"{info}/RECORD")
+        wheel.writestr(f"{info}/RECORD", "".join(f"{one},,\n" for one in names))
     return path
 
 

@@ -22,9 +22,11 @@ _PACKAGES = ("msgspec", "pathspec", "cloudpickle", "cronsim", "yaml", "_yaml", "
 class Lender:
     """The last to be asked for a module, so what the Python has itself goes before."""
 
-    def __init__(self, root: str, library: str) -> None:
+    def __init__(self, root: str, library: str, pip_folder: str) -> None:
         self._places = {"titan": [root], "titan_sdk": [root]}
         self._places |= {name: [library] for name in _PACKAGES}
+        if pip_folder:
+            self._places["pip"] = [pip_folder]
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -53,9 +55,9 @@ def _is_for_this_python(found: ModuleSpec | None) -> bool:
     return places is not None and PathFinder.find_spec("msgspec._core", places) is not None
 
 
-def lend(root: str, library: str) -> None:
+def lend(root: str, library: str, pip_folder: str = "") -> None:
     """Let this Python find Titan, which lies in `root`, and what it needs, which lies in `library`."""
-    sys.meta_path.append(Lender(root, library))
+    sys.meta_path.append(Lender(root, library, pip_folder))
 
 
 def borrow(root: str, library: str) -> None:

@@ -6,8 +6,11 @@ import os
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
+import msgspec
+
+from titan.exec.functions.orders import process_env
 from titan.exec.functions.process import FunctionProcess
 from titan.exec.functions.protocol import CallEnd, output_file, value_file
 from titan.exec.host.gpu_cards import GpuCards
@@ -35,10 +38,6 @@ class LaunchContext(Protocol):
     """What function processes are started with."""
 
     @property
-    def python(self) -> str:
-        """The worker's own interpreter."""
-
-    @property
     def base_env(self) -> dict[str, str]:
         """What every job gets."""
 
@@ -60,11 +59,6 @@ class BundleCopier(Protocol):
 
     def __call__(self, order: RunAttempt, workspace: Workspace, /) -> Awaitable[None]:
         """Fill the workspace."""
-
-
-class _Python(NamedTuple):
-    path: str
-    env: dict[bytes, bytes]
 
 
 class FunctionLauncher:
@@ -110,8 +104,12 @@ class FunctionLauncher:
         try:
             if order.bundle:
                 await self._fill(order, workspace)
-            python = await self._python(order, workspace, key)
-            return self._spawn(order, workspace, key=key, python=python, ends=(on_end, on_hang_up))
+            # The environment and the layer belong to the process, which outlives this call.
+            stand_in = msgspec.structs.replace(order, attempt=key)
+            if self._isolation.takes_time(order.spec):
+                where = self._logs.begin(order.run, order.spec.id, order.attempt)
+                await self._isolation.prepare(stand_in, workspace, log_to=where)
+            return self._spawn(order, workspace, stand_in=stand_in, ends=(on_end, on_hang_up))
         except BaseException:
             self._isolation.forget(key)
             self._remove(workspace)
@@ -124,33 +122,19 @@ class FunctionLauncher:
         Path(value_file(process.logs)).unlink(missing_ok=True)
         self._remove(process.workspace)
 
-    async def _python(self, order: RunAttempt, workspace: Workspace, key: AttemptId) -> _Python:
-        """The interpreter that the job asks for; its environment is kept as long as the process."""
-        env: dict[bytes, bytes] = {}
-        if not self._isolation.takes_time(order.spec):
-            return _Python(self._around.python, env)
-        stand_in = RunAttempt(
-            attempt=key,
-            fence=0,
-            epoch=0,
-            run=order.run,
-            number=1,
-            spec=order.spec,
-            env=order.env,
-        )
-        where = self._logs.begin(order.run, order.spec.id, order.attempt)
-        await self._isolation.prepare(stand_in, workspace, log_to=where)
-        return _Python(self._isolation.interpreter(stand_in, env), env)
+    def has_installs(self, process: FunctionProcess) -> bool:
+        """Whether a call has changed its packages, which the next call must not see."""
+        return self._isolation.has_installs(process.key)
 
     def _spawn(
         self,
         order: RunAttempt,
         workspace: Workspace,
         *,
-        key: AttemptId,
-        python: _Python,
+        stand_in: RunAttempt,
         ends: tuple[OnEnd, Callable[[], None]],
     ) -> FunctionProcess:
+        key = stand_in.attempt
         logs = str(self._folder / str(-key))
         env = env_vars.of_process(
             self._around.base_env,
@@ -160,20 +144,18 @@ class FunctionLauncher:
             tmp=workspace.tmp,
             cwd=workspace.cwd,
             bundle=order.bundle,
+            declared=process_env(order),
         )
         env.update(self._around.cards.env(order.attempt))
         env[b"TITAN_CALL_LOGS"] = os.fsencode(logs)
         env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(logs))
-        if python.env:  # what its environment is called, and the PATH that leads there
-            env.update(python.env)
-            env[b"PATH"] = os.fsencode(Path(python.path).parent) + b":" + env.get(b"PATH", b"")
+        python = self._isolation.interpreter(stand_in, workspace, env)
         ours, theirs = socket.socketpair()
         with theirs:
             self._warden.spawn(
                 key,
                 argv=[
-                    os.fsencode(word)
-                    for word in (python.path, "-c", _PROGRAM, PACKAGE_ROOT, LIBRARY)
+                    os.fsencode(word) for word in (python, "-c", _PROGRAM, PACKAGE_ROOT, LIBRARY)
                 ],
                 cwd=workspace.cwd,
                 env=env,

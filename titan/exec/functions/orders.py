@@ -8,6 +8,7 @@ from titan.exec.functions.protocol import CallOrder
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest
 from titan.limits import CALL_INPUTS_BYTES_MAX
+from titan.spec import traceparent
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -23,6 +24,13 @@ def is_shared(spec: JobSpec) -> bool:
     )
 
 
+def process_env(order: RunAttempt) -> dict[str, str]:
+    """The variables that calls must agree on to share a process, because modules read them on import."""
+    env = {**order.env, **order.spec.env}
+    env.pop(traceparent.VARIABLE, None)  # differs for every attempt
+    return env
+
+
 def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
     """The call that an attempt is; `paths`: where its large values are. Raises `CannotStart` when its
     inputs did not fit."""
@@ -34,6 +42,8 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
             f"{CALL_INPUTS_BYTES_MAX} bytes together",
             hint="every job whose result is an argument has to complete; combine many in steps",
         )
+    env = {**order.env, **order.spec.env}
+    env.pop("PATH", None)  # the process has it already, behind its Python layer
     return CallOrder(
         attempt=order.attempt,
         number=order.number,
@@ -47,7 +57,7 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
         serializer=call.serializer,
         inputs=order.results,
         workspace=call.workspace,
-        env={**order.env, **order.spec.env},
+        env=env,
         blobs=tuple([paths[one.digest] for one in call.blobs]),
         args_are_blob=call.args_are_blob,
         token=order.token,

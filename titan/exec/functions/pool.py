@@ -1,6 +1,6 @@
 """Warm function processes: which may make which call, their starts, their ends.
 
-Owns a *crew* for each bundle and Python: processes that have imported the same code. A process makes one
+Owns a *crew* for each bundle, Python and `env`: processes that imported the same code. A process makes one
 call at a time and waits for the next, so no more are busy than there are slots and waiting tasks. They are
 the warden's children like all jobs. A call that is killed takes its process with it and nobody else's.
 Tells the core through `feed` what it is told of other attempts, and decides nothing.
@@ -24,7 +24,7 @@ from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending
 from titan.exec.files.call_values import large_values
 from titan.exec.functions.launcher import FunctionLauncher
 from titan.exec.functions.measuring import SHORT_US
-from titan.exec.functions.orders import call_of, is_shared
+from titan.exec.functions.orders import call_of, is_shared, process_env
 from titan.exec.functions.process import FunctionProcess
 from titan.exec.functions.protocol import CallEnd, CallOrder
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
@@ -33,7 +33,6 @@ from titan.exec.host.resources import in_mb
 from titan.exec.launch.command_line import CannotStart
 from titan.exec.logs.shipping import Finished
 from titan.exec.logs.store import LogStore
-from titan.exec.python.virtualenvs import of_pip
 from titan.exec.warden.client import WardenClient
 from titan.ids import AttemptId
 from titan.limits import CALL_PROCESS_IDLE_S, CALL_PROCESSES_IDLE_MAX
@@ -176,10 +175,10 @@ class FunctionPool:
 
     def _crew(self, order: RunAttempt) -> ProcessSet:
         spec = order.spec
-        pip = tuple(sorted(of_pip(spec.env).items())) if spec.requirements else ()
         cards = self._cards.of(order.attempt)  # a process is shown them once, before its imports
+        env = frozenset(process_env(order).items())
         code = (order.env.get(namespaces.VARIABLE), order.bundle)  # no memory across namespaces
-        key = (cards, code, spec.python, spec.requirements, spec.requirements_file, pip)
+        key = (cards, code, spec.python, spec.requirements, spec.requirements_file, env)
         process_set = self._function_pool.get(key)
         if process_set is None:
             process_set = self._function_pool[key] = ProcessSet(key, cards=cards)
@@ -246,7 +245,7 @@ class FunctionPool:
         )
         if end.log_bytes:
             process.next_output()
-        if end.is_last or process.is_doomed:
+        if end.is_last or process.is_doomed or self._starter.has_installs(process):
             process.close()
         else:
             process.idle_since_s = time.monotonic()

@@ -26,6 +26,7 @@ _GROUPS: Final = 0x3FFF_0000
 _ENTERED: Final = (
     "work",
     "environments",
+    "layers",
     "files",
 )  # by names that jobs are told; nobody lists them
 _libc: Final = ctypes.CDLL(None, use_errno=True)
@@ -101,6 +102,11 @@ class JobUser(NamedTuple):
             os.chown(folder, self.uid, group)
         os.chown(workspace.root, -1, group)
         workspace.root.chmod(0o770)
+
+    def admit(self, folder: Path, number: int) -> None:
+        """Let one attempt, and no other, enter a directory of the worker."""
+        os.chown(folder, -1, _group_of(number))
+        folder.chmod(0o750)
 
     @contextlib.contextmanager
     def acting(self, number: int) -> Iterator[None]:

@@ -1,6 +1,6 @@
 """The runner's door to isolation: what must be ready before a job, how it is started, what its end was.
 
-Owns, for each attempt between `prepare` and `forget`, the environment it uses, its control group, and
+Owns, for each attempt between `prepare` and `forget`, its Python layer, its control group, and
 the file that tells the sandbox or the container what a process list must not show. Decides nothing
 about results but their cause.
 """
@@ -19,6 +19,7 @@ from typing import Any, Final
 from titan.errors import InvalidSpec
 from titan.exec.host import gpus
 from titan.exec.host.gpu_cards import GpuCards
+from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.capabilities import IsolationCapabilities
 from titan.exec.isolation.cgroups import Cgroup
 from titan.exec.isolation.container import ENGINE_FAILED, Engine, leads_engine, open_to_all
@@ -32,6 +33,7 @@ from titan.exec.launch.command_line import CannotStart
 from titan.exec.log_fields import about
 from titan.exec.python import interpreters as pythons
 from titan.exec.python.interpreters import Interpreter, Interpreters
+from titan.exec.python.layers import Layer, Layers
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
 from titan.exec.warden.helpers import HelperPrograms
 from titan.exec.workspaces.workspace import Workspace
@@ -99,6 +101,13 @@ class Isolation:
         """The fences of a worker whose own interpreter is `python`."""
         if self.techniques.engine is not None:
             self.techniques.engine.use(tools, must_sweep=self.has_left.exists())
+        own, on_path = pythons.discover(python, env=self.env, user=tools.user)
+        layers = Layers(
+            self.environments.with_name("layers"),
+            on_path=on_path,
+            search=self.env.get("PATH", os.defpath),
+            user=tools.user,
+        )
         return IsolationLauncher(
             self.private / "told",
             isolation=self,
@@ -109,8 +118,11 @@ class Isolation:
                 env=self.env,
                 count_max=self.environments_max,
                 build_s=self.build_timeout_s,
+                on_removed=layers.drop_clones,
             ),
-            python=python,
+            layers=layers,
+            python=own,
+            user=tools.user,
         )
 
 
@@ -124,7 +136,9 @@ class IsolationLauncher:
         isolation: Isolation,
         pythons: Interpreters,
         environments: Virtualenvs,
-        python: str,
+        layers: Layers,
+        python: Interpreter,
+        user: JobUser | None,
     ) -> None:
         self._folder = folder
         self._has = isolation.techniques
@@ -133,6 +147,9 @@ class IsolationLauncher:
         self._cards = isolation.cards
         self._pythons = pythons
         self._environments = environments
+        self._layers = layers
+        self._layer_of: dict[AttemptId, Layer] = {}
+        self._user = user
         self._python = python  # the worker's own, for jobs that name none
         self._search = isolation.env.get("PATH", os.defpath)
         self._grounds: dict[AttemptId, _Ground] = {}
@@ -167,16 +184,32 @@ class IsolationLauncher:
         lines = _lines(spec, workspace)
         if not (lines or spec.python or spec.isolation == "sandbox"):
             return
-        path = pythons.find(spec.python, search=self._search) if spec.python else self._python
+        path = pythons.find(spec.python, search=self._search) if spec.python else self._python.path
         ground.python = await self._pythons.ask(path)
         if lines:
-            ground.environment = await self._environments.acquire(
+            self._layer_of[order.attempt] = await self._clone(order, ground, lines, log_to=log_to)
+
+    async def _clone(
+        self, order: RunAttempt, ground: _Ground, lines: tuple[str, ...], *, log_to: Path
+    ) -> Layer:
+        """A layer over the environment with these requirements, which is rebuilt if it was modified."""
+        assert ground.python is not None
+        is_sandboxed = order.spec.isolation == "sandbox"
+        for _ in range(2):
+            shared = ground.environment = await self._environments.acquire(
                 ground.python,
                 lines,
-                job_env={**order.env, **spec.env},
+                job_env={**order.env, **order.spec.env},
                 log_to=log_to,
-                wheels_only=spec.isolation == "sandbox",
+                wheels_only=is_sandboxed,
             )
+            if layer := await self._layers.clone(shared, is_sandboxed=is_sandboxed):
+                return layer
+            log.warning("the environment %s was modified; rebuilding it", shared.root)
+            ground.environment = None
+            self._environments.discard(shared)
+            self._environments.release(shared)
+        raise NotPrepared("other jobs keep editing the files of its Python environment in place")
 
     def launch(self, order: RunAttempt, workspace: Workspace, *, env: dict[bytes, bytes]) -> Launch:
         """The command and its limits. Raises `CannotStart`, `NotPrepared`, `OSError`."""
@@ -184,13 +217,14 @@ class IsolationLauncher:
         if spec.isolation != "container":
             script_remarks.watch(spec, env, cwd=workspace.cwd)
         if order.attempt not in self._grounds and not (spec.limits or spec.resources):
-            argv = drivers.command(spec, cwd=workspace.cwd, env=env, python=self._python)
-            is_script = drivers.is_script(spec, argv, python=self._python)
+            python = self.interpreter(order, workspace, env)
+            argv = drivers.command(spec, cwd=workspace.cwd, env=env, python=python)
+            is_script = drivers.is_script(spec, argv, python=python)
             return Launch(argv, env, _SCRIPT if is_script else _PLAIN)
         ground = self._grounds.setdefault(order.attempt, _Ground(limits_of(spec)))
         if spec.isolation == "container":
             return self._in_container(order, workspace, ground, env=env)
-        python = _environment(spec, ground, env) or self._python
+        python = self.interpreter(order, workspace, env)
         if spec.isolation == "sandbox":
             return self._in_sandbox(order, workspace, ground, python=python, env=env)
         argv = drivers.command(spec, cwd=workspace.cwd, env=env, python=python)
@@ -199,10 +233,35 @@ class IsolationLauncher:
             how["is_script"] = True
         return Launch(argv, env, how)
 
-    def interpreter(self, order: RunAttempt, env: dict[bytes, bytes]) -> str:
-        """The prepared Python of the job; puts its environment into `env`."""
+    def interpreter(self, order: RunAttempt, workspace: Workspace, env: dict[bytes, bytes]) -> str:
+        """The Python of the job's layer; points `env` at the layer. Raises `OSError`."""
+        spec, python, is_activated = order.spec, self._python, False
         ground = self._grounds.get(order.attempt)
-        return (_environment(order.spec, ground, env) if ground else "") or self._python
+        if spec.python and ground and ground.python and ground.environment is None:
+            python = ground.python
+            is_activated = _activate(spec, python, env)
+        layer = self._layer_of.get(order.attempt)
+        if layer is None:
+            if spec.isolation == "sandbox":
+                return python.path  # mounted read-only
+            layer = self._layer_of[order.attempt] = self._layers.overlay(
+                python, is_activated=is_activated, env=env, cwd=workspace.cwd
+            )
+        if self._user is not None and spec.isolation == "process":
+            self._user.admit(layer.root, order.attempt)
+        layer.activate(env)
+        return layer.python
+
+    def has_installs(self, attempt: AttemptId) -> bool:
+        """Whether it has installed or removed a Python package."""
+        layer = self._layer_of.get(attempt)
+        return layer is not None and layer.has_installs()
+
+    async def evict_environment(self) -> bool:
+        """Delete one idle environment to free disk space. Returns whether there was one."""
+        found = await self._environments.evict()
+        await self._layers.wait_removed()
+        return found
 
     def probe(
         self, order: RunAttempt, workspace: Workspace, *, probe: JobSpec, env: dict[bytes, bytes]
@@ -224,7 +283,7 @@ class IsolationLauncher:
                 os.fsencode(name): os.fsencode(value) for name, value in self._engine().env.items()
             }
             return self._engine().inside(order.attempt, inner), own
-        python = self.interpreter(order, env)
+        python = self.interpreter(order, workspace, env)
         if spec.isolation != "sandbox":
             return drivers.command(probe, cwd=workspace.cwd, env=env, python=python), env
         ground = self._grounds[order.attempt]
@@ -290,9 +349,12 @@ class IsolationLauncher:
     ) -> list[bytes]:
         """The command that runs `what` as the order's job sees the machine. Writes `told`."""
         binds = [] if ground.python is None else list(ground.python.prefixes)
+        writable = []
         if ground.environment is not None:
             binds.append(ground.environment.folder)
-        found_by = {**env, b"PATH": self._sandbox().search(env.get(b"PATH", b""), binds)}
+            writable.append(self._layer_of[order.attempt].folder)
+        path = self._sandbox().search(env.get(b"PATH", b""), [*binds, *writable])
+        found_by = {**env, b"PATH": path}
         argv = drivers.command(what, cwd=workspace.cwd, env=found_by, python=python)
         return self._sandbox().command(
             argv,
@@ -300,6 +362,7 @@ class IsolationLauncher:
             workspace=workspace,
             env=_inside(order.spec, env),
             binds=binds,
+            writable=writable,
             has_network=bool(order.spec.network),
             has_gpus=bool(self._cards.of(order.attempt)),
             cards=[card.node for card in self._cards.devices(order.attempt)],
@@ -411,6 +474,8 @@ class IsolationLauncher:
 
     def forget(self, attempt: AttemptId) -> None:
         """The attempt is over: let go of what it had."""
+        if (layer := self._layer_of.pop(attempt, None)) is not None:
+            self._layers.give_back(layer)
         ground = self._grounds.pop(attempt, None)
         if ground is None:
             return
@@ -431,28 +496,24 @@ class IsolationLauncher:
     async def close(self) -> None:
         """Stop preparing; every process of a job is gone already."""
         await self._environments.close()
+        await self._layers.wait_removed()
         if self._has.engine is not None:
             await self._has.engine.close()
         await asyncio.gather(*self._removals, return_exceptions=True)
         await asyncio.to_thread(self._has.cgroups.close)
 
 
-def _environment(spec: JobSpec, ground: _Ground, env: dict[bytes, bytes]) -> str:
-    """Put the job's own environment first in its PATH; its interpreter, "" when it has none."""
-    if ground.environment is not None:
-        folder, python = ground.environment.folder, ground.environment.python
-    elif spec.python and ground.python is not None:
-        folder, python = Path(ground.python.path).parent.parent, ground.python.path
-    else:
-        return ""
+def _activate(spec: JobSpec, python: Interpreter, env: dict[bytes, bytes]) -> bool:
+    """Put the environment that the job names first in its PATH. Returns whether it names one."""
+    folder = Path(python.path).parent.parent
     if (folder / "pyvenv.cfg").exists():
         env[b"VIRTUAL_ENV"] = os.fsencode(folder)
     elif (folder / "conda-meta").is_dir():
         env[b"CONDA_PREFIX"] = os.fsencode(folder)
     elif Path(spec.python) != folder:
-        return python  # an interpreter by itself; those beside it were not asked for
+        return False  # an interpreter by itself; those beside it were not asked for
     env[b"PATH"] = os.fsencode(folder / "bin") + b":" + env.get(b"PATH", b"")
-    return python
+    return True
 
 
 def _lines(spec: JobSpec, workspace: Workspace) -> tuple[str, ...]:

@@ -55,6 +55,7 @@ class Sandbox:
         has_network: bool,
         has_gpus: bool = False,
         cards: Iterable[str] = (),
+        writable: Sequence[Path] = (),
     ) -> list[bytes]:
         """The command that runs `argv` in a sandbox. Writes `arguments`, to be its descriptor 3.
 
@@ -64,10 +65,11 @@ class Sandbox:
         """
         seen = [*self._seen, *binds]
         inside = [*_moved(argv[:_PATHS], workspace.cwd), *argv[_PATHS:]]
-        self._check_visible(inside[0], seen)
+        self._check_visible(inside[0], [*seen, *writable])
         told: list[bytes] = [
             *map(os.fsencode, self._view(seen, workspace, has_network=has_network)),
             *map(os.fsencode, gpu_devices(tuple(cards)) if has_gpus else ()),
+            *(os.fsencode(word) for path in writable for word in ("--bind", str(path), str(path))),
             b"--clearenv",
         ]
         for name, value in env.items():

@@ -31,7 +31,12 @@ _FALLBACK: Final = {
     "PYTHONUNBUFFERED": "1",
 }
 _TO_PACKAGES: Final = ("PIP_", "SSL_CERT_", "REQUESTS_CA_BUNDLE")
-_OF_THE_WORKER: Final = ("TITAN_WORKER_ID", "TITAN_WORKER_DIR", "TITAN_CAPABILITIES")
+_OF_THE_WORKER: Final = (
+    "TITAN_WORKER_ID",
+    "TITAN_WORKER_DIR",
+    "TITAN_CAPABILITIES",
+    "TITAN_BASE_PYTHON",
+)
 _CREDENTIALS: Final = "TITAN_CREDENTIALS"
 ROOTS_NAME: Final = "TITAN_ROOTS"  # whom a job trusts, as PEM: it may see no file of the worker's
 TOKEN_NAME: Final = "TITAN_JOB_TOKEN"  # noqa: S105 - what it is called
@@ -98,8 +103,9 @@ def of_process(
     tmp: Path,
     cwd: Path,
     bundle: str,
+    declared: Mapping[str, str],
 ) -> dict[bytes, bytes]:
-    """The environment of a process that serves many attempts; each brings its own part with its call."""
+    """The environment of a process that serves calls with the same `declared` variables."""
     own = {
         "TITAN_ATTEMPT": str(
             key
@@ -111,7 +117,8 @@ def of_process(
     }
     if roots:
         own[ROOTS_NAME] = roots
-    return {os.fsencode(name): os.fsencode(value) for name, value in {**base, **own}.items()}
+    allowed = {name: value for name, value in declared.items() if name not in _OF_THE_WORKER}
+    return _encoded({**base, **allowed, **own})
 
 
 def of_attempt(

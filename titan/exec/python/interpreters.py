@@ -3,26 +3,44 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import shutil
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.limits import NotPrepared
 from titan.exec.launch.command_line import CannotStart
 from titan.exec.warden.helpers import HelperPrograms, reason_in
 
+log = logging.getLogger(__name__)
+
 _PROBE_TIMEOUT_S: Final = 20.0
 _PIP_WITH_PYTHON: Final = (22, 3)  # the first that installs for another interpreter
 _PROBE: Final = """
-import json, sys
+import json, os, site, sys, sysconfig
 try:
     import pip
     v = [int(n) for n in pip.__version__.split(".")[:2]]
+    pip_folder = os.path.dirname(pip.__path__[0])
 except Exception:
-    v = [0, 0]
-print(json.dumps([sys.version, sys.prefix, sys.base_prefix, sys.exec_prefix, v]))
+    v, pip_folder = [0, 0], ""
+scripts = [sysconfig.get_path("scripts"), os.path.dirname(sys.executable)]
+if site.ENABLE_USER_SITE:
+    scripts.insert(0, os.path.join(site.getuserbase(), "bin"))
+print(json.dumps({
+    "version": sys.version,
+    "prefixes": [sys.prefix, sys.base_prefix, sys.exec_prefix],
+    "pip": [v, pip_folder],
+    "executable": sys.executable,
+    "base": os.path.realpath(getattr(sys, "_base_executable", sys.executable)),
+    "library": os.path.basename(sysconfig.get_path("stdlib")),
+    "system": sys.base_prefix in site.PREFIXES,
+    "scripts": scripts,
+}))
 """
 
 
@@ -30,9 +48,35 @@ class Interpreter(NamedTuple):
     """An interpreter as it describes itself."""
 
     path: str
-    version: str
-    prefixes: tuple[Path, ...]  # what it needs to run
-    has_pip: bool  # one that installs for other interpreters
+    version: str = ""
+    prefixes: tuple[Path, ...] = ()  # what it needs to run
+    pip_folder: str = ""  # contains a pip that can install for other interpreters
+    executable: str = ""  # differs from `path` if that is a wrapper script
+    base_executable: str = ""  # outside any virtual environment
+    packages: str = ""  # site-packages, relative to a virtual environment
+    is_virtual: bool = False
+    has_system_packages: bool = False
+    script_folders: tuple[Path, ...] = ()
+
+    @property
+    def prefix(self) -> Path:
+        """Its `sys.prefix`."""
+        return self.prefixes[0]
+
+    @property
+    def installation(self) -> tuple[object, ...]:
+        """Equal for all names of one interpreter."""
+        return self.prefixes, self.version
+
+    @property
+    def is_shim(self) -> bool:
+        """Whether a version manager such as pyenv selects it."""
+        return Path(self.path).parent.name == "shims"
+
+    @property
+    def can_overlay(self) -> bool:
+        """False for a wrapper script, whose settings a virtual environment would bypass."""
+        return bool(self.executable) and (self.executable == self.path or self.is_shim)
 
 
 class Interpreters:
@@ -55,6 +99,51 @@ class Interpreters:
             code, said = await self._tools.ask(argv, env=self._env, timeout_s=_PROBE_TIMEOUT_S)
             self._known[key] = _read(path, code, said)
         return self._known[key]
+
+
+def discover(
+    own: str, *, env: Mapping[str, str], user: JobUser | None
+) -> tuple[Interpreter, list[Interpreter]]:
+    """The worker's interpreter, and those behind `python3`, `python` and `pip` in PATH order.
+
+    Blocks: for the worker's start.
+    """
+    search = env.get("PATH", os.defpath)
+    found = [shutil.which(name, path=search) for name in ("python3", "python")]
+    for pip in filter(None, (shutil.which(name, path=search) for name in ("pip", "pip3"))):
+        found.append(shutil.which("python3", path=Path(pip).parent))
+    order = [Path(folder) for folder in search.split(os.pathsep)]
+    paths = [Path(one) for one in found if one and one.startswith("/")]
+    paths.sort(key=lambda path: order.index(path.parent))
+    workers = _probe(own, env=env, user=user)
+    known = {(Path(own).parent, Path(own).resolve()): workers}
+    on_path: dict[object, Interpreter] = {}
+    for path in paths:
+        key = (path.parent, path.resolve())
+        if key not in known:
+            known[key] = _probe(str(path), env=env, user=user)
+        on_path.setdefault(known[key].installation, known[key])
+    return workers, list(on_path.values())
+
+
+def _probe(path: str, *, env: Mapping[str, str], user: JobUser | None) -> Interpreter:
+    try:
+        done = subprocess.run(
+            [path, "-c", _PROBE],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            cwd="/",
+            env=env,
+            user=user.uid if user else None,
+            group=user.groups[0] if user else None,
+            extra_groups=user.groups if user else None,
+            timeout=_PROBE_TIMEOUT_S,
+            check=False,
+        )
+        return _read(path, done.returncode, (done.stdout or done.stderr).decode(errors="replace"))
+    except (OSError, subprocess.SubprocessError, NotPrepared) as error:
+        log.warning("jobs get no private layer over %s: %s", path, error)
+        return Interpreter(path)
 
 
 def find(name: str, *, search: str) -> str:
@@ -81,10 +170,22 @@ def find(name: str, *, search: str) -> str:
 
 def _read(path: str, code: int, said: str) -> Interpreter:
     try:
-        version, prefix, base, executables, pip = json.loads(said.splitlines()[-1])
-    except (ValueError, IndexError, TypeError):
+        told = json.loads(said.splitlines()[-1])
+        prefix, base_prefix, _ = told["prefixes"]
+        pip_version, pip_folder = told["pip"]
+        return Interpreter(
+            path,
+            version=told["version"],
+            prefixes=tuple(dict.fromkeys(map(Path, told["prefixes"]))),
+            pip_folder=pip_folder if tuple(pip_version) >= _PIP_WITH_PYTHON else "",
+            executable=told["executable"],
+            base_executable=told["base"],
+            packages=f"lib/{Path(told['library']).name}/site-packages",
+            is_virtual=prefix != base_prefix,
+            has_system_packages=told["system"],
+            script_folders=tuple(dict.fromkeys(map(Path, told["scripts"]))),
+        )
+    except (ValueError, LookupError, TypeError):
         raise NotPrepared(
             f"{path} does not answer as a Python: exit code {code}, {reason_in(said)}"
         ) from None
-    prefixes = tuple(dict.fromkeys(Path(folder) for folder in (prefix, base, executables)))
-    return Interpreter(path, version, prefixes, tuple(pip) >= _PIP_WITH_PYTHON)

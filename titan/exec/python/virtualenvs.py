@@ -5,19 +5,21 @@ job tells pip by its environment, so that no job can choose the packages of anot
 built where it stays, since scripts in it name their folder, and counts only once its mark is written.
 One build serves all that wait; it ends with the last of them. The least recently used are removed.
 Each can import Titan although it is not installed there: scripts use it as functions do.
+Jobs run in clones (`layers.py`). A seal detects a change that reached the environment anyway.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import json
 import logging
 import os
 import shutil
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -27,6 +29,7 @@ from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.limits import NotPrepared
 from titan.exec.launch.command_line import LIBRARY, PACKAGE_ROOT
 from titan.exec.python.interpreters import Interpreter
+from titan.exec.python.layouts import shebang
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.trees import below
 from titan.limits import BUILD_LOG_BYTES_MAX
@@ -45,6 +48,7 @@ _OF_JOBS: Final = (
     "PIP_ONLY_BINARY", "PIP_PRE", "PIP_PREFER_BINARY", "PIP_RETRIES", "PIP_TIMEOUT",
     "PIP_TRUSTED_HOST",
 )  # fmt: skip
+_PIP_SCRIPT: Final = b"import runpy\nrunpy.run_module('pip', run_name='__main__', alter_sys=True)\n"
 _PIP_OPTIONS: Final = ("--disable-pip-version-check", "--no-input")
 
 
@@ -59,6 +63,7 @@ class Virtualenv:
 
     digest: str
     root: Path
+    seal: str
     used: int = 0  # a counter, not a clock
     users: int = 0
 
@@ -71,6 +76,13 @@ class Virtualenv:
     def python(self) -> str:
         """Its interpreter."""
         return str(self.folder / "bin" / "python")
+
+    def is_intact(self) -> bool:
+        """Whether its files are as they were built. Blocks; for a thread."""
+        try:
+            return _seal_of(self.folder) == self.seal
+        except OSError:
+            return False
 
 
 @dataclass(slots=True)
@@ -91,12 +103,14 @@ class Virtualenvs:
         env: Mapping[str, str],
         count_max: int,
         build_s: float,
+        on_removed: Callable[[Virtualenv], None],
     ) -> None:
         self._root = root
         self._tools = tools
         self._env = dict(env)  # of builds: the worker's own settings for pip and proxies
         self._count_max = count_max
         self._build_s = build_s
+        self._on_removed = on_removed
         self._built: dict[str, Virtualenv] = {}
         self._builds: dict[str, _Build] = {}
         self._removals: set[asyncio.Task[None]] = set()
@@ -135,14 +149,34 @@ class Virtualenvs:
     def _is_here(self, digest: str) -> bool:
         """Whether it is built, and nobody has removed it."""
         found = self._built.get(digest)
-        if found is not None and not (found.root / _MARK).exists():
-            del self._built[digest]
+        if found is not None and not ((found.root / _MARK).exists() and found.folder.is_dir()):
+            self.discard(found)
             return False
         return found is not None
 
     def release(self, environment: Virtualenv) -> None:
         """A job that had it is over."""
         environment.users -= 1
+        self._remove_if_unused(environment)
+
+    def discard(self, environment: Virtualenv) -> None:
+        """Give it to no further job, and delete it after its last one."""
+        if self._built.get(environment.digest) is environment:
+            del self._built[environment.digest]
+            self._remove_if_unused(environment)
+
+    def _remove_if_unused(self, environment: Virtualenv) -> None:
+        if not environment.users and self._built.get(environment.digest) is not environment:
+            self._on_removed(environment)
+            self._remove_later(environment.root)
+
+    async def evict(self) -> bool:
+        """Delete the least recently used idle environment. Returns whether there was one."""
+        idle = [one for one in self._built.values() if not one.users and one.used]
+        if idle:
+            self.discard(min(idle, key=lambda one: one.used))
+            await asyncio.wait(self._removals)
+        return bool(idle)
 
     async def close(self) -> None:
         """Stop building and removing."""
@@ -224,14 +258,12 @@ class Virtualenvs:
             if code:
                 said = reason_in(last_of(root / _BUILD_LOG))
                 raise HelperFailed(f"its Python environment could not be built: {said}")
-        if user is None:
-            _lend_titan(root)
-        else:
-            await asyncio.to_thread(_take_back, root, user)
+        seal = await asyncio.to_thread(_finish, root, python, user)
+        about = {"digest": digest, "python": python.path, "seal": seal, "pip": python.pip_folder}
         mark = root / f"{_MARK}.new"
-        mark.write_text(json.dumps({"digest": digest, "python": python.path}))
+        mark.write_text(json.dumps(about))
         mark.replace(root / _MARK)
-        environment = self._built[digest] = Virtualenv(digest, root)
+        environment = self._built[digest] = Virtualenv(digest, root, seal)
         self._make_room(besides=environment)
         return environment
 
@@ -243,8 +275,7 @@ class Virtualenvs:
             key=lambda one: one.used,
         )
         for environment in idle[: max(0, len(self._built) - self._count_max)]:
-            del self._built[environment.digest]
-            self._remove_later(environment.root)
+            self.discard(environment)
 
     def _remove_later(self, root: Path) -> None:
         with contextlib.suppress(OSError):
@@ -256,18 +287,25 @@ class Virtualenvs:
         task.add_done_callback(self._removals.discard)
 
     def _load(self) -> None:
-        """Take over what an earlier life built, the least recently used first; remove the rest."""
-        found: list[tuple[float, Path, str]] = []
+        """Take over what an earlier life built, the least recently used first; remove the rest.
+
+        An environment without a seal is removed too: jobs of older workers could install into it.
+        """
+        found: list[tuple[float, Path, str, str]] = []
         for root in self._root.iterdir():
             try:
                 mark = root / _MARK
-                found.append((mark.stat().st_mtime, root, json.loads(mark.read_text())["digest"]))
-                _lend_titan(root)  # it may lie elsewhere since the worker was upgraded
+                about = json.loads(mark.read_text())
+                entry = (mark.stat().st_mtime, root, about["digest"], about["seal"])
+                _lend_titan(
+                    root, about["pip"]
+                )  # it may lie elsewhere since the worker was upgraded
+                found.append(entry)
             except (OSError, ValueError, KeyError):
                 shutil.rmtree(root, ignore_errors=True)
-        for _used, root, digest in sorted(found):
+        for _used, root, digest, seal in sorted(found):
             self._uses += 1
-            self._built[digest] = Virtualenv(digest, root, used=self._uses)
+            self._built[digest] = Virtualenv(digest, root, seal, used=self._uses)
 
 
 def digest_of(python: Interpreter, lines: Iterable[str], own: Mapping[str, str]) -> str:
@@ -280,7 +318,7 @@ def _steps(root: Path, python: Interpreter) -> list[list[str]]:
     """The commands that build one. An installed pip is faster than a copy in every environment."""
     venv = root / _VENV
     lines = str(root / _LINES)
-    if python.has_pip:
+    if python.pip_folder:
         return [
             [python.path, "-m", "venv", "--without-pip", str(venv)],
             [python.path, "-m", "pip", "--python", str(venv / "bin" / "python"), "install",
@@ -292,16 +330,60 @@ def _steps(root: Path, python: Interpreter) -> list[list[str]]:
     ]
 
 
-def _lend_titan(root: Path) -> None:
-    """Let the environment's Python find the worker's Titan when it has none itself.
+def _finish(root: Path, python: Interpreter, user: JobUser | None) -> str:
+    """Add Titan and pip to a new environment. Returns its seal."""
+    _lender_source()  # read as the worker: the user of jobs may not have access
+    with contextlib.nullcontext() if user is None else user.acting(0):
+        _lend_titan(root, python.pip_folder)
+        _add_pip_scripts(root / _VENV / "bin")
+    if user is not None:
+        _take_back(root)
+    return _seal_of(root / _VENV)
+
+
+def _add_pip_scripts(folder: Path) -> None:
+    """Without them a job's `pip` would be the next one in PATH, and install there."""
+    for python in list(folder.glob("python*")):
+        script = folder / python.name.replace("python", "pip")
+        if python.is_symlink() and not script.exists():
+            script.write_bytes(shebang(folder / "python") + _PIP_SCRIPT)
+            script.chmod(0o755)
+
+
+def _seal_of(folder: Path) -> str:
+    """A digest of the path, size, mode and modification time of every installed file."""
+    files = []
+    for entry in below(folder):
+        is_generated = "/__pycache__/" in entry.path or entry.name.startswith(_LENDER)
+        if not (is_generated or entry.is_dir(follow_symlinks=False)):
+            seen = entry.stat(follow_symlinks=False)
+            files.append((entry.path, seen.st_size, seen.st_mode, seen.st_mtime_ns))
+    return hashlib.sha256(json.dumps(sorted(files)).encode()).hexdigest()
+
+
+def _lend_titan(root: Path, pip_folder: str) -> None:
+    """Let the environment's Python find the worker's Titan and pip when it has none itself.
 
     A `.pth` file is run whenever that Python starts, however a job starts it. What it imports is a copy, so
     that nothing of Titan is loaded by jobs that do not ask for it.
     """
+    line = (  # a bytecode file would count as a change of the job's layer
+        "import sys; was = sys.dont_write_bytecode; sys.dont_write_bytecode = True; "
+        f"import {_LENDER}; sys.dont_write_bytecode = was; "
+        f"{_LENDER}.lend({PACKAGE_ROOT!a}, {LIBRARY!a}, {pip_folder!a})\n"
+    )
     for packages in (root / _VENV).glob("lib/python*/site-packages"):
-        shutil.copyfile(import_path.__file__, packages / f"{_LENDER}.py")
-        line = f"import {_LENDER}; {_LENDER}.lend({PACKAGE_ROOT!r}, {LIBRARY!r})\n"
-        (packages / f"{_LENDER}.pth").write_text(line)
+        for suffix, text in ((".py", _lender_source()), (".pth", line)):
+            fresh = packages / f"{_LENDER}.new"  # running jobs have hard links to the old file
+            fresh.unlink(missing_ok=True)
+            fresh.write_text(text)
+            fresh.chmod(0o644)
+            fresh.replace(fresh.with_suffix(suffix))
+
+
+@functools.cache
+def _lender_source() -> str:
+    return Path(import_path.__file__).read_text()
 
 
 async def _follow(source: Path, target: Path) -> None:
@@ -330,10 +412,8 @@ def _copy_on(source: Path, target: Path, *, at: int) -> int:
     return len(piece)
 
 
-def _take_back(root: Path, user: JobUser) -> None:
+def _take_back(root: Path) -> None:
     """What the jobs' user has built is the worker's from now on: no job changes it for others."""
-    with user.acting(0), contextlib.suppress(PermissionError):  # of a Titan that jobs may not see
-        _lend_titan(root)
     for entry in below(root):
         os.chown(entry.path, 0, 0, follow_symlinks=False)
     os.chown(root, 0, 0)

@@ -49,7 +49,8 @@ def key_of(argv: list[bytes], env: Mapping[bytes, bytes]) -> Key | None:
             shared.append((name, value))
         elif name.startswith(_DECIDED_AT_START):
             return None
-    return argv[0], tuple(sorted(shared))
+    # One server runs below all layers of an environment; each fork moves into its job's layer.
+    return env.get(b"TITAN_BASE_PYTHON", argv[0]), tuple(sorted(shared))
 
 
 class WarmProcess:

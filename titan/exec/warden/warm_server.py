@@ -162,8 +162,24 @@ def become(argv: list[bytes], cwd: bytes, env: dict[bytes, bytes], log_fd: int) 
     words = [os.fsdecode(word) for word in argv]
     sys.orig_argv = words
     sys.argv = words[1:]
+    if b"TITAN_BASE_PYTHON" in env:
+        _enter_layer(words[0])
     if not STREAMS[1]().write_through or not stat.S_ISREG(os.fstat(1).st_mode):
         _make_streams()
+
+
+def _enter_layer(python: str) -> None:
+    """Become the interpreter of the job's private environment (`titan/exec/python/layouts.py`)."""
+    shared, layer = sys.prefix, python.rsplit("/", 2)[0]
+    packages = f"{layer}/lib/{LIBRARY}/site-packages"
+    if os.access(f"{packages}/zz_titan_overlay.pth", os.F_OK):
+        sys.path.insert(FIRST_SITE, packages)
+    else:
+        sys.path[:] = [path.replace(shared, layer, 1) for path in sys.path]
+    sys.executable, sys.prefix, sys.exec_prefix = python, layer, layer
+    prefixes = sys.modules["site"].PREFIXES
+    prefixes[:] = [layer, *(one for one in prefixes if one == sys.base_prefix)]
+    sys.modules.pop("sysconfig", None)  # it caches the prefix, if a `.pth` file imported it
 
 
 def _make_streams() -> None:
@@ -323,6 +339,10 @@ def unfreeze() -> None:
         gc.unfreeze()
 
 
+LIBRARY = os.__file__.rsplit("/", 2)[1]  # python3.12
+FIRST_SITE = next(
+    (n for n, path in enumerate(sys.path) if path.endswith("-packages")), len(sys.path)
+)
 INHERITED = frozenset(sys.modules)
 LAST_INHERITED = next(reversed(sys.modules))
 PLAIN = frozenset((dict, list, tuple, type(serve), type(sys)))

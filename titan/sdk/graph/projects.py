@@ -181,6 +181,8 @@ def imports_of(root: Path, pid: int) -> Imports:  # noqa: ARG001 - a fork import
 def is_installed(path: Path) -> bool:
     """Whether a file lies in the library folders of this Python."""
     places = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")}
+    if "TITAN_BASE_PYTHON" in os.environ:  # a job also imports from below its layer
+        places.update(one for one in sys.path if one.endswith(("/site-packages", "/dist-packages")))
     return any(path.is_relative_to(Path(place).resolve()) for place in places if place)
 
 

@@ -1,0 +1,269 @@
+"""Python layers: the private environment of each attempt, so that what it installs reaches no other job.
+
+Owns `layers/`. One attempt uses a layer at a time. A layer that is verifiably unchanged is reused; any
+other is deleted. `layouts.py` describes the contents.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import time
+from collections.abc import Hashable, Sequence
+from pathlib import Path
+from typing import Final
+
+from titan.exec.host.job_user import JobUser
+from titan.exec.python.interpreters import Interpreter
+from titan.exec.python.layouts import Layout, add_overlay, clone_of
+from titan.exec.python.virtualenvs import Virtualenv
+from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
+from titan.exec.workspaces.trees import remove_tree
+from titan.limits import LAYERS_FREE_MAX
+from titan.wire.in_threads import undisturbed
+
+_VENV: Final = "venv"
+_BACKDATE_NS: Final = 2_000_000_000  # so that a write in the same clock tick changes the mtime
+_VERSION_FILES: Final = (".python-version", ".tool-versions", "mise.toml", ".mise.toml")
+
+
+class Layer:
+    """One layer, and how a job is pointed at it."""
+
+    def __init__(self, root: Path, *, key: Hashable) -> None:
+        self.root = root
+        self.key = key  # layers with equal keys are interchangeable
+        self.folder = root / _VENV  # the environment of the job's own interpreter
+        self.poetry = os.fsencode(root / "poetry")  # instead of the shared home directory
+        self.python = ""
+        self.path = b""  # goes in front of the job's PATH
+        self.env: dict[bytes, bytes] = {}
+        self._folders: dict[str, tuple[int, int]] = {}
+        self._targets: dict[str, tuple[int, int]] = {}  # the folders that every installer changes
+        self._links: dict[str, tuple[int, int, int]] = {}
+        self._files: dict[str, bytes] = {}
+
+    def create(self, layout: Layout, *, user: JobUser | None) -> None:
+        """Create it on disk. Blocks. Raises `OSError`."""
+        self.root.mkdir(0o700)
+        layout.folders.append(os.fsdecode(self.poetry))
+        folders = [Path(name) for name in dict.fromkeys(layout.folders)]
+        for folder in folders:
+            folder.mkdir()
+        for path, content in layout.files.items():
+            Path(path).write_bytes(content)
+            Path(path).chmod(0o755 if content.startswith(b"#!") else 0o644)
+        for path, target in layout.symlinks.items():
+            os.symlink(target, path)  # noqa: PTH211 - speed
+        for path, target in layout.hard_links.items():
+            _hard_link(target, path)
+        if user is not None:  # linked files stay root's: the job can replace them, not edit them
+            for path in (*layout.folders, *layout.files):
+                os.chown(path, user.uid, -1)
+        past_ns = time.time_ns() - _BACKDATE_NS
+        for folder in folders:
+            os.utime(folder, ns=(past_ns, past_ns))
+        self._record(layout, watches_files=user is not None)
+
+    def _record(self, layout: Layout, *, watches_files: bool) -> None:
+        watched = [*layout.folders, *layout.sources, *(layout.files if watches_files else ())]
+        self._folders = {path: _times(path) for path in watched}
+        self._targets = {
+            path: self._folders[path]
+            for path in layout.folders
+            if path.endswith(("/site-packages", f"{self.root.name}/poetry"))
+        }
+        self._links = {path: _signature(path) for path in layout.hard_links}
+        self._files = layout.files
+
+    def activate(self, env: dict[bytes, bytes]) -> None:
+        """Point a job's environment variables at the layer."""
+        env.update(self.env)
+        env.setdefault(b"POETRY_VIRTUALENVS_PATH", self.poetry)
+        env[b"PATH"] = self.path + env.get(b"PATH", b"")
+
+    def has_installs(self) -> bool:
+        """Whether a package was installed or removed. Cheap enough to ask after every call."""
+        return not _are_unchanged(self._targets)
+
+    def has_same_entries(self) -> bool:
+        """Whether no file was added, removed or replaced."""
+        return _are_unchanged(self._folders)
+
+    def is_pristine(self) -> bool:
+        """Whether, in addition, no file was edited. Blocks; for a thread."""
+        try:
+            return (
+                self.has_same_entries()
+                and all(_signature(path) == was for path, was in self._links.items())
+                and all(_holds(Path(path), was) for path, was in self._files.items())
+            )
+        except OSError:
+            return False
+
+
+class Layers:
+    """See the module. `on_path`: the interpreters that jobs find in the PATH `search`."""
+
+    def __init__(
+        self, root: Path, *, on_path: Sequence[Interpreter], search: str, user: JobUser | None
+    ) -> None:
+        self._root = root
+        self._on_path = on_path
+        self._has_shims = any(one.is_shim for one in on_path)
+        self._search = search
+        self._default_path = os.fsencode(search)
+        self._user = user
+        self._free: list[Layer] = []  # the most recently used last
+        self._removals: set[asyncio.Task[None]] = set()
+        root.mkdir(parents=True, exist_ok=True)
+        for left in root.iterdir():
+            remove_tree(left)
+
+    async def clone(self, environment: Virtualenv, *, is_sandboxed: bool) -> Layer | None:
+        """A layer over a built environment; None if that is no longer as it was built."""
+        key = (environment.root, is_sandboxed)
+        while True:
+            reused = self._take(key)
+            layer = reused or self._new(key)
+            is_good = False
+            try:
+                if reused is not None:
+                    is_good = await undisturbed(layer.is_pristine)
+                else:
+                    is_good = await undisturbed(self._make_clone, layer, environment, is_sandboxed)
+            finally:
+                if not is_good:
+                    self._remove(layer)
+            if is_good or reused is None:
+                return layer if is_good else None
+
+    def _make_clone(self, layer: Layer, environment: Virtualenv, is_sandboxed: bool) -> bool:
+        layout = clone_of(environment.folder, layer.folder, use_symlinks=is_sandboxed)
+        layer.create(layout, user=None if is_sandboxed else self._user)
+        layer.python = str(layer.folder / "bin" / "python")
+        layer.path = os.fsencode(f"{layer.folder}/bin:")
+        layer.env = {
+            b"VIRTUAL_ENV": os.fsencode(layer.folder),
+            b"TITAN_BASE_PYTHON": os.fsencode(environment.python),
+        }
+        if is_sandboxed:  # from the next tick on, the ctime shows even a disguised change
+            time.sleep(CLOCK_STEP_NS / 1e9)
+        return environment.is_intact()  # last, so that it covers what the layer recorded
+
+    def overlay(
+        self, python: Interpreter, *, is_activated: bool, env: dict[bytes, bytes], cwd: Path
+    ) -> Layer:
+        """A layer over `python` and over the interpreters in the job's PATH. Raises `OSError`.
+
+        `is_activated`: the environment of `python` is first in the PATH of `env`.
+        """
+        covers_path = env.get(b"PATH") == self._default_path
+        if (
+            covers_path and self._has_shims
+        ):  # a version manager may pick another Python for this job
+            covers_path = b"PYENV_VERSION" not in env and not any(
+                (cwd / name).exists() for name in _VERSION_FILES
+            )
+        key = (python.path, python.version, is_activated, covers_path)
+        while (layer := self._take(key)) is not None:
+            if layer.has_same_entries():
+                return layer
+            self._remove(layer)
+        layer = self._new(key)
+        on_path = [python] if is_activated else self._on_path if covers_path else []
+        try:
+            self._make_overlay(layer, python, on_path, search="" if is_activated else self._search)
+        except OSError:
+            self._remove(layer)
+            raise
+        if is_activated and python.is_virtual and python.can_overlay:
+            layer.env[b"VIRTUAL_ENV"] = os.fsencode(layer.folder)
+        return layer
+
+    def _make_overlay(
+        self, layer: Layer, python: Interpreter, on_path: Sequence[Interpreter], *, search: str
+    ) -> None:
+        layout = Layout()
+        layer.python = python.path
+        is_on_path = any(one.installation == python.installation for one in on_path)
+        for number, one in enumerate(on_path if is_on_path else (*on_path, python)):
+            if not one.can_overlay:
+                continue
+            is_own = one.installation == python.installation and python.can_overlay
+            folder = layer.folder if is_own else layer.root / f"{_VENV}-{number}"
+            with contextlib.nullcontext() if self._user is None else self._user.acting(0):
+                add_overlay(layout, one, folder, search=search)
+            if one in on_path:
+                layer.path += os.fsencode(f"{folder}/bin:")
+            if is_own:
+                layer.python = str(folder / "bin" / Path(one.path).name)
+                layer.env[b"TITAN_BASE_PYTHON"] = os.fsencode(python.path)
+        layer.create(layout, user=self._user)
+
+    def give_back(self, layer: Layer) -> None:
+        """Its attempt has ended: keep it for the next one, or delete it."""
+        if layer.has_installs():
+            self._remove(layer)
+            return
+        self._free.append(layer)
+        if len(self._free) > LAYERS_FREE_MAX:
+            self._remove(self._free.pop(0))
+
+    def drop_clones(self, environment: Virtualenv) -> None:
+        """The environment is being deleted; hard links would keep its files on disk."""
+        for is_sandboxed in (False, True):
+            while (layer := self._take((environment.root, is_sandboxed))) is not None:
+                self._remove(layer)
+
+    async def wait_removed(self) -> None:
+        """Wait for deletions in progress."""
+        if self._removals:
+            await asyncio.wait(self._removals)
+
+    def _take(self, key: Hashable) -> Layer | None:
+        for at in range(len(self._free) - 1, -1, -1):
+            if self._free[at].key == key:
+                return self._free.pop(at)
+        return None
+
+    def _new(self, key: Hashable) -> Layer:
+        return Layer(self._root / os.urandom(6).hex(), key=key)  # tools cache by interpreter path
+
+    def _remove(self, layer: Layer) -> None:
+        task = asyncio.create_task(
+            asyncio.to_thread(remove_tree, layer.root), name=f"remove layer {layer.root.name}"
+        )
+        self._removals.add(task)
+        task.add_done_callback(self._removals.discard)
+
+
+def _hard_link(target: str, path: str) -> None:
+    try:
+        os.link(target, path)
+    except OSError:  # another file system, or one without hard links
+        shutil.copy2(target, path)
+
+
+def _times(path: str) -> tuple[int, int]:
+    seen = os.lstat(path)
+    return seen.st_mtime_ns, seen.st_ctime_ns
+
+
+def _signature(path: str) -> tuple[int, int, int]:
+    """Without the ctime, which changes with every new hard link."""
+    seen = os.lstat(path)
+    return seen.st_mtime_ns, seen.st_size, seen.st_mode
+
+
+def _holds(path: Path, content: bytes) -> bool:
+    return path.stat().st_size == len(content) and path.read_bytes() == content
+
+
+def _are_unchanged(folders: dict[str, tuple[int, int]]) -> bool:
+    try:
+        return all(_times(path) == was for path, was in folders.items())
+    except OSError:
+        return False
