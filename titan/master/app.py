@@ -505,6 +505,7 @@ class Master:
             )
         welcome = Welcome(
             has_namespaces=True,
+            cluster_version=self._replica.state.version,
             cluster_id=ours,
             id=self._identity.member_id,
             leader=self._raft.status.leader,
@@ -517,7 +518,9 @@ class Master:
             principal = self._security.admit(connection, hello)
             if principal.is_person:
                 authorities = self._security.authorities
-                welcome = msgspec.structs.replace(welcome, authorities=authorities)
+                welcome = msgspec.structs.replace(
+                    welcome, authorities=authorities, namespace=principal.home
+                )
             return welcome, self._handler_for(connection, hello, principal)
         return welcome, self._handler_for(connection, hello, EVERYBODY)
 

@@ -14,10 +14,11 @@ import random
 import ssl
 from collections.abc import Callable, Sequence
 
-from titan.errors import ProtocolError, TitanError, Unavailable
+from titan.errors import AccessDenied, ProtocolError, TitanError, Unavailable, UserError
 from titan.security import certificates
 from titan.security.credentials import Credentials, trusting
 from titan.security.tokens import JOIN, Token
+from titan.wire.dial_errors import dial_error
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots, dial
 from titan.wire.handler import Refusing
@@ -58,7 +59,7 @@ async def enroll(
         raise distrust("token_for_programs", role=role)
     if parsed.role != role:
         raise distrust("token_for_other_role", given=parsed.role, role=role)
-    last: TitanError = Unavailable("no master was named")
+    failures: list[TitanError] = []
     for address in masters:
         try:
             root = await _root_of(address, digest=parsed.authority)
@@ -67,15 +68,15 @@ async def enroll(
                 token=token, id=name, request=certificates.request_for(key), hosts=tuple(hosts)
             )
             answer = await _ask(address, request, tls=trusting(root))
-        except (Unavailable, ProtocolError) as error:
-            last = error
+        except (Unavailable, ProtocolError, AccessDenied) as error:
+            failures.append(error)
             continue
         assert isinstance(answer, Enrolled)
         credentials.keep(
             certificate=answer.certificate, key=certificates.key_pem(key), roots=answer.roots
         )
         return answer.keys
-    raise last
+    raise dial_error(failures)
 
 
 async def renew(credentials: Credentials, address: str, *, hosts: Sequence[str]) -> None:
@@ -103,6 +104,14 @@ async def enroll_if_needed(
     A token of another authority may be from before or after ours, so it is only tried.
     """
     works = credentials.exist and not credentials.has_ended(now=datetime.datetime.now(datetime.UTC))
+    if works and role == "worker":
+        holder = certificates.holder_in(credentials.certificate).id
+        works = holder == name  # otherwise the data directory is a copy with a new id
+        if not works and not token:
+            raise UserError(
+                f"{credentials.folder} holds the certificate of another worker, {holder}",
+                hint="start this one with --token; `titan tokens create worker` creates one",
+            )
     if works and (not token or credentials.is_of(Token.parse(token).authority)):
         return b""
     try:

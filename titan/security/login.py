@@ -30,15 +30,14 @@ def home(environment: Mapping[str, str] = os.environ) -> Path:
 def find(
     masters: Iterable[str], *, environment: Mapping[str, str] = os.environ
 ) -> Credentials | None:
-    """The credentials for a cluster with one of these masters; None where nobody has signed in."""
+    """The credentials for the cluster with most of these masters; None where nobody has signed in."""
     if named := environment.get(VARIABLE):
         found = Credentials(Path(named))
         return found if found.exist else None
     wanted = set(masters)
-    for note in sorted(home(environment).glob(f"*/{_MASTERS}")):
-        if wanted & set(note.read_text().split()):
-            return Credentials(note.parent)
-    return None
+    notes = sorted(home(environment).glob(f"*/{_MASTERS}"))
+    matches = {note.parent: len(wanted.intersection(_noted(note.parent))) for note in notes}
+    return Credentials(max(matches, key=matches.__getitem__)) if any(matches.values()) else None
 
 
 def folder_for(authority: str, *, environment: Mapping[str, str] = os.environ) -> Path:

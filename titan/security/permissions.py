@@ -86,6 +86,12 @@ class Principal(NamedTuple):
         return self._replace(rights=self.rights.union(*self.namespaces.values()))
 
     @property
+    def home(self) -> str:
+        """The caller's only namespace; "" if it has several, or a role in the default one."""
+        own = [name for name, rights in self.namespaces.items() if rights]
+        return own[0] if len(own) == 1 and not self.rights else ""
+
+    @property
     def narrowed(self) -> tuple[tuple[str, ...], ...]:
         """The scopes, as people write them."""
         return tuple(tuple(map(str, each)) for each in self.scopes)

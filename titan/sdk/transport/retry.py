@@ -44,6 +44,7 @@ from titan.limits import (
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
 from titan.wire.connection import Connection
+from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import ROLE_CLIENT, ClusterInfo, Hello, Message, Welcome
@@ -133,6 +134,8 @@ class Transport:
         if not namespace:
             self._namespace = namespace_of_process()
         self._masters = list(masters)  # in the order in which they are tried
+        self._warned: set[str] = set()  # addresses that were skipped
+        self._home = ""  # the user's only namespace, as the first master reported it
         self._leader = ""
         self._cluster_id = ""
         self._token = ""
@@ -147,7 +150,7 @@ class Transport:
     @property
     def namespace(self) -> str:
         """Where requests are served; "" when nobody has said it."""
-        return namespace_of_process() if self._follows_job else self._namespace
+        return (namespace_of_process() if self._follows_job else self._namespace) or self._home
 
     def scoped(self, message: Message, connection: Connection) -> Message:
         """The request in the client's namespace. Raises `Conflict` for a master that would ignore that."""
@@ -294,18 +297,31 @@ class Transport:
             raise TimedOut(f"no master answered: {', '.join(self._masters)}") from None
 
     async def _dial_any(self) -> Connection:
-        last: TitanError = Unavailable("no master is known")
-        for address in self._candidates():
+        """Connect to the first master that serves. A refusal is final only if no address serves."""
+        failures: dict[str, TitanError] = {}
+        connection = await self._dial_first(self._candidates(), failures)
+        for address, error in list(failures.items()):
+            is_strange = isinstance(error, AccessDenied) and error.reason in _STRANGE
+            if connection is None and is_strange and await self._recognise(address):
+                connection = await self._dial_first([address], failures)
+        if connection is None:
+            raise dial_error(list(failures.values()))
+        for address, error in failures.items():
+            if isinstance(error, AccessDenied) and address not in self._warned:
+                self._warned.add(address)
+                log.warning("warning: using %s instead of %s: %s", self._address, address, error)
+        return await self._prefer_leader(connection)
+
+    async def _dial_first(
+        self, addresses: Sequence[str], failures: dict[str, TitanError]
+    ) -> Connection | None:
+        for address in addresses:
+            failures.pop(address, None)
             try:
-                connection = await self._dial(address)
-            except (Unavailable, ProtocolError) as error:
-                last = error
-                continue
-            return await self._prefer_leader(connection)
-        hint = "is the cluster up, and are TITAN_MASTERS the right addresses?"
-        if isinstance(last, ProtocolError):
-            raise last
-        raise Unavailable(f"no master could be reached; the last one: {last}", hint=hint)
+                return await self._dial(address)
+            except (Unavailable, ProtocolError, AccessDenied) as error:
+                failures[address] = error
+        return None
 
     def _become(self) -> None:
         """This process is another job now: a function's process is one after the other."""
@@ -352,12 +368,13 @@ class Transport:
             cluster_id=self._cluster_id,
             token=self._token,
         )
+        connection = await self._greet(address, hello)
         try:
-            connection = await self._greet(address, hello)
-        except AccessDenied as error:
-            if error.reason not in _STRANGE or not await self._recognise(address):
-                raise
-            connection = await self._greet(address, hello)
+            await self._refuse_stray(address, connection.welcome, hello)
+        except BaseException:
+            connection.close()
+            raise
+        self._home = self._home or connection.welcome.namespace
         self._address = address
         self.learn(connection.welcome)
         if self._credentials is not None and "TITAN_CREDENTIALS" not in os.environ:
@@ -365,6 +382,21 @@ class Transport:
             self._note_masters(self._credentials, [address, *named])
             await self._keep_up(self._credentials, connection.welcome.authorities, address)
         return connection
+
+    async def _refuse_stray(self, address: str, welcome: Welcome, hello: Hello) -> None:
+        """Detect a master that lost its disk and founded an empty cluster, which needs no login."""
+        if self._cluster_id or len(welcome.masters) != 1:
+            return
+        for other in [one for one in self._masters if one not in (address, welcome.address)]:
+            try:
+                connection = await self._greet(other, hello)
+            except TitanError:
+                continue
+            connection.close()
+            theirs = connection.welcome
+            is_member = welcome.masters[0].address in {one.address for one in theirs.masters}
+            if is_member and len(theirs.masters) > 1 and theirs.cluster_id != welcome.cluster_id:
+                raise AccessDenied(f"{address} has lost its data and founded a new cluster")
 
     async def _greet(self, address: str, hello: Hello) -> Connection:
         return await dial(address, hello, Refusing(), timeout_s=_DIAL_TIMEOUT_S, tls=self._tls)

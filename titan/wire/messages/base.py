@@ -80,6 +80,8 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     address: str = ""  # of the master that answers, as it calls itself; older ones do not say
     authorities: tuple[str, ...] = ()  # to people in a safe cluster: digests; the first one signs
     has_namespaces: bool = False  # an older master would serve everything in the default one
+    namespace: str = ""  # the caller's only namespace, if that is not the default one
+    cluster_version: int = 0  # 0 from masters before version 7
 
 
 class Ok(Message, frozen=True, kw_only=True, tag="ok"):
