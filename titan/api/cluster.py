@@ -9,6 +9,7 @@ import msgspec
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, RUN, Audit, Can, Rules
 from titan.limits import BLOB_LEASE_MS, FINISHED_JOBS_MAX, FINISHED_KEEP_MS, FINISHED_RUNS_MAX
+from titan.spec.versions import Since7
 
 
 class OpenEpoch(Command, frozen=True, kw_only=True, tag="epoch.open"):
@@ -79,6 +80,7 @@ class Retention(msgspec.Struct, frozen=True, kw_only=True):
     jobs_max: int = FINISHED_JOBS_MAX  # of all of them together
     keep_ms: int = FINISHED_KEEP_MS  # since the end of a run
     lease_ms: int = BLOB_LEASE_MS  # since the upload of a blob, or since somebody was told of it
+    grace_until_ms: Since7[int] = 0  # after downtime, no run expires by age before this time
 
 
 class GetRetention(Query, frozen=True, kw_only=True, tag="retention"):

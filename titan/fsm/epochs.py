@@ -10,6 +10,7 @@ from titan.fsm.files import blob_refs
 from titan.fsm.kernel.events import EpochOpened, SpansSent
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.runs import retention
 from titan.fsm.state.model import State
 
 
@@ -21,6 +22,7 @@ def open_epoch(state: State, cmd: OpenEpoch, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     state.epoch = cmd.epoch
     state.cluster_id = state.cluster_id or cmd.cluster_id
+    retention.resume(state)
     turn.events.append(EpochOpened(cmd.epoch))
     return turn.done(state.cluster_id)
 

@@ -73,3 +73,4 @@ class Since:
     FREE_RESUMPTION: Final = 7  # a suspended task does not pay its rates again
     KEY_LINEAGE: Final = 7  # reruns and backfills queue for keys; sub-runs share their parent's
     PAUSE_HOLDS_GATES: Final = 7  # a pause also holds gates, key claims and `cancel_oldest`
+    DOWNTIME_GRACE: Final = 7  # runs that expired while the cluster was down get a grace period

@@ -28,11 +28,14 @@ from titan.fsm.state.model import Run, State
 from titan.ids import RunId
 from titan.limits import (
     BLOB_LEASE_MS_MIN,
+    DOWNTIME_GRACE_MS_MAX,
+    DOWNTIME_MS_MIN,
     DURATION_MS_MAX,
     FINISHED_JOBS_MAX,
     FINISHED_RUNS_CAP,
     FORGET_JOBS_PER_ENTRY,
 )
+from titan.spec.version_gates import Since
 
 _BOUNDS = {
     "runs_max": (0, FINISHED_RUNS_CAP),
@@ -51,9 +54,17 @@ def set_retention(state: State, cmd: SetRetention, at: Stamp) -> Outcome:
         if not least <= value <= most:
             return Rejected("invalid", f"retention: {name} is {value}, not in {least}..{most}")
     turn = Turn(state, at)
-    state.retention = msgspec.structs.replace(state.retention, **changes)
+    state.retention = msgspec.structs.replace(state.retention, **changes, grace_until_ms=0)
     _look_again(turn)
     return turn.done("changed")
+
+
+def resume(state: State) -> None:
+    """A leader takes over. Keep runs that expired during downtime, so that people can still see them."""
+    late_ms = state.now_ms - state.forget_due_ms if state.forget_due_ms and state.over else 0
+    if state.version >= Since.DOWNTIME_GRACE and late_ms >= DOWNTIME_MS_MIN:
+        until_ms = state.now_ms + min(late_ms, state.retention.keep_ms, DOWNTIME_GRACE_MS_MAX)
+        state.retention = msgspec.structs.replace(state.retention, grace_until_ms=until_ms)
 
 
 def run_is_over(turn: Turn, run: Run) -> None:
@@ -186,4 +197,4 @@ def _due_ms(state: State) -> int:
     policy = state.retention
     if len(state.over) > policy.runs_max or state.over_jobs > policy.jobs_max:
         return 0
-    return state.runs[next(iter(state.over))].ended_ms + policy.keep_ms
+    return max(state.runs[next(iter(state.over))].ended_ms + policy.keep_ms, policy.grace_until_ms)
