@@ -9,7 +9,8 @@ import msgspec
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
 from titan.ids import AttemptId, WorkerId
-from titan.spec.versions import Since2, Since4
+from titan.spec.versions import Since2, Since4, Since7
+from titan.spec.worker_policy import WorkerPolicy
 
 
 class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
@@ -28,6 +29,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     ephemeral: Since2[bool] = False  # leaves when it has been idle for long
     idle_ms: Since2[int] = 0  # for how long; 0: its pool says, or the default
     launch: Since2[str] = ""  # the launch that it comes of; refused when that is not awaited
+    policy: Since7[WorkerPolicy | None] = None
 
 
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
@@ -159,6 +161,7 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     used: dict[str, int] = {}  # of its resources
     host: str = ""  # where its services are reached
     waiting: int = 0  # tasks that have lent their slots; not among `running`
+    policy: WorkerPolicy | None = None  # None: it accepts any job
 
 
 class ListPools(Query, frozen=True, kw_only=True, tag="pools"):

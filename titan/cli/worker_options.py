@@ -14,6 +14,10 @@ from titan.limits import ENVIRONMENTS_MAX, LOGS_KEPT
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 _ISOLATION: Final[tuple[Decorator, ...]] = (
+    click.option("--namespace", "namespaces", multiple=True, metavar="NAME",
+                 help="Accept only jobs of this namespace; may be repeated.  [default: all]"),
+    click.option("--require-isolation", "requires_isolation", is_flag=True,
+                 help="Accept only jobs that run in a sandbox or container."),
     click.option("--run-as", default="", metavar="USER",
                  help="Run jobs as another user of this machine; needs root."),
     click.option("--sandbox-bind", "sandbox_binds", multiple=True, metavar="PATH",

@@ -84,6 +84,9 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
         ],
         empty="no workers; start one with: titan worker --data DIR",
     )
+    for worker in found:
+        if worker.policy is not None:
+            output.say(f"{worker.id} ({worker.name}) accepts only {worker.policy}")
     if fleet is not None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
 

@@ -109,6 +109,7 @@ class Worker:
 
     def __init__(self, config: WorkerConfig) -> None:
         self._config = config
+        self._policy = config.policy
         self._incarnation = new_incarnation()
         self._events: deque[Event] = deque()
         self._is_feeding = False
@@ -463,6 +464,7 @@ class Worker:
             worker=self._data.worker,
             incarnation=self._incarnation,
             name=self._config.name or socket.gethostname(),
+            policy=self._policy,
             capabilities=self._offered,
             slots=self._config.slots,
             resources=self._resources,

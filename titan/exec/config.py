@@ -26,6 +26,7 @@ from titan.limits import (
 )
 from titan.spec.model import DEFAULT_CAPABILITY
 from titan.spec.secrets import why_not_name
+from titan.spec.worker_policy import WorkerPolicy, worker_policy
 
 if TYPE_CHECKING:
     from titan.security.own_files import OwnFiles
@@ -73,6 +74,8 @@ class WorkerConfig:
         time.time_ns
     )  # only stamps logs: people may have set it wrong
     advertise: str = "127.0.0.1"  # where others reach its services
+    namespaces: tuple[str, ...] = ()  # whose jobs it accepts; (): all
+    requires_isolation: bool = False  # it accepts only sandboxed and container jobs
     run_as: str = ""  # the system user of its jobs; "": its own
     env: tuple[str, ...] = ()  # variables of its own that its jobs get as well
     shared: Path | None = None  # a folder for all its jobs
@@ -105,6 +108,11 @@ class WorkerConfig:
         for tag in self.capabilities:
             if not tag or "," in tag or tag != tag.strip():
                 raise UserError(f"{tag!r} is not a capability tag")
+
+    @property
+    def policy(self) -> WorkerPolicy | None:
+        """Which jobs it accepts. Raises `UserError`."""
+        return worker_policy(self.namespaces, requires_isolation=self.requires_isolation)
 
     @property
     def offered(self) -> tuple[str, ...]:

@@ -177,6 +177,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         jobs=[f"{attempt.run}/{attempt.job}" for attempt in held],
         ephemeral=worker.ephemeral,
         pool=worker.pool,
+        policy=worker.policy,
         used=dict(sorted(worker.used.items())),
         host=worker.host,
     )

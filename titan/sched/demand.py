@@ -7,8 +7,10 @@ import enum
 import msgspec
 
 from titan.fsm.state.model import Demand
+from titan.spec.worker_policy import JobTraits
 
-Shape = tuple[tuple[str, ...], tuple[str, ...]]  # requirement, names of resources besides slots
+# Requirement, names of resources besides slots, and traits (None until a worker has a policy).
+Shape = tuple[tuple[str, ...], tuple[str, ...], JobTraits | None]
 
 
 class Borrows(enum.IntEnum):
@@ -33,13 +35,20 @@ class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
         """The capability tags, all of which a worker must offer."""
         return self.shape[0]
 
+    @property
+    def traits(self) -> JobTraits | None:
+        """What worker policies check."""
+        return self.shape[2]
 
-def need_of(demand: Demand, *, borrows: Borrows = Borrows.UNUSED) -> Need:
+
+def need_of(
+    demand: Demand, *, borrows: Borrows = Borrows.UNUSED, traits: JobTraits | None = None
+) -> Need:
     """Take a demand apart."""
     others = tuple((name, n) for name, n in demand.resources if name != "slots" and n > 0)
     slots = 1
     for name, amount in demand.resources:
         if name == "slots":
             slots = amount
-    shape = (demand.requirement, tuple(name for name, _ in others))
+    shape = (demand.requirement, tuple(name for name, _ in others), traits)
     return Need(demand=demand, shape=shape, slots=slots, others=others, borrows=borrows)

@@ -42,7 +42,7 @@ from titan.spec.durations import in_words
 from titan.spec.foreign_words import own_resource
 
 _NOTHING = Remedy(kind="nothing")
-_FILTERS = ("", "slots", "room", "closed", "size", "tags")  # the closest to taking the job first
+_FILTERS = ("", "slots", "room", "closed", "size", "policy", "tags")  # closest match first
 
 
 class _Binding(msgspec.Struct, frozen=True):
@@ -357,7 +357,7 @@ def _service(planner: Planner, lane: Lane, ports: filters.Ports) -> _Binding | N
         load
         for load in _loads(planner)
         if not filters.closed(load)
-        and not filters.lacks_tags(load.capabilities, lane.need.requirement)
+        and not filters.is_unfit(load, lane.need)
         and not filters.too_small(load, lane.need)
     ]
     lacks = [filters.lacks_port(load, lane.port, ports) for load in fit]
@@ -391,6 +391,10 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
     capable = [s for s in loads if not filters.lacks_tags(s.capabilities, need.requirement)]
     if not capable:
         return _Binding("capability", f"no worker offers {', '.join(need.requirement)}")
+    refusals = {filters.policy_refuses(load, need) for load in capable}
+    if "" not in refusals:
+        return _excluded(need, by_isolation="isolation" in refusals)
+    capable = [load for load in capable if not filters.policy_refuses(load, need)]
     large = [load for load in capable if not filters.too_small(load, need)]
     if not large:
         return _too_small(capable, need)
@@ -403,6 +407,17 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
     if any(not filters.lacks_slots(load, need) for load in roomy):
         return _behind(ahead)
     return _Binding("slots", f"all slots of {len(roomy)} capable worker(s) are taken")
+
+
+def _excluded(need: Need, *, by_isolation: bool) -> _Binding:
+    if by_isolation:
+        text = "the capable workers require isolation: set `isolation` to sandbox or container"
+        return _Binding("isolation", text)
+    return _Binding("namespace", f"no capable worker serves {_namespace(need)}")
+
+
+def _namespace(need: Need) -> str:
+    return "its namespace" if need.traits is None else f"namespace {need.traits.namespace}"
 
 
 def _behind(ahead: int) -> _Binding:
@@ -463,6 +478,8 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
         return _is_closed(load)
     if refusal.filter == "tags":
         return f"does not offer {code}"
+    if refusal.filter == "policy":
+        return "requires isolation" if code == "isolation" else f"does not serve {_namespace(need)}"
     if code == filters.LENT:
         return _lenders_text(load, need)
     if code == "attempts":

@@ -53,7 +53,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Why a job does not run. `code` names the binding reason, `change` what would start it.
 
     Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
-    no_workers, capability, size, port, no_services, offline, no_session, cordoned, draining, resting,
+    no_workers, capability, namespace, isolation,
+    size, port, no_services, offline, no_session, cordoned, draining, resting,
     affinity, lent, returning, suspended, lenders, circle,
     attempts, resources, slots, behind, unread, concurrency, quota, rate.
     """

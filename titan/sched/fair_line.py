@@ -66,6 +66,10 @@ class FairLine:
         ranks = (part for one in leaf.account.path for part in (one.rank, one.number))
         return leaf.urgency, *ranks
 
+    def has_team(self, team: str) -> bool:
+        """Whether the team has entries here, including stale ones."""
+        return self._turns.root.children.get(team) in self._root.branches
+
     def keep(self, is_wanted: Callable[[ReadyJob], bool]) -> None:
         """Remove the entries that are not wanted."""
         for leaf, line in list(self._lines.items()):

@@ -38,6 +38,18 @@ def lacks_tags(capabilities: tuple[str, ...], requirement: tuple[str, ...]) -> s
     return ""
 
 
+def policy_refuses(load: WorkerLoad, need: Need) -> str:
+    """`namespace` or `isolation` if the worker's policy excludes the job."""
+    return "" if load.policy is None else load.policy.refuses(need.traits)
+
+
+def is_unfit(load: WorkerLoad, need: Need) -> bool:
+    """Whether the worker lacks a capability, or its policy excludes the job."""
+    if load.policy is not None and policy_refuses(load, need):
+        return True
+    return bool(lacks_tags(load.capabilities, need.requirement))
+
+
 def too_small(load: WorkerLoad, need: Need) -> str:
     """The first resource of which even the idle worker has too little."""
     if need.slots > load.slots:
@@ -102,7 +114,7 @@ def lacks_slots(load: WorkerLoad, need: Need) -> str:
 class Refusal(NamedTuple):
     """The first filter that refuses a worker, and what it says."""
 
-    filter: str  # closed, tags, size, room or slots
+    filter: str  # closed, tags, policy, size, room or slots
     code: str
 
 
@@ -111,6 +123,7 @@ def trace(load: WorkerLoad, need: Need) -> Refusal | None:
     for name, code in (
         ("closed", closed(load)),
         ("tags", lacks_tags(load.capabilities, need.requirement)),
+        ("policy", policy_refuses(load, need)),
         ("size", too_small(load, need)),
         ("room", lacks_room(load, need)),
         ("slots", lacks_slots(load, need)),

@@ -33,8 +33,10 @@ class Pool:
         self._aside: list[tuple[int, WorkerId, WorkerLoad]] = []
 
     def admits(self, load: WorkerLoad) -> bool:
-        """Whether the worker offers the tags and has any of each resource."""
-        requirement, names = self.shape
+        """Whether the worker accepts such jobs, offers the tags and has any of each resource."""
+        requirement, names, traits = self.shape
+        if load.policy is not None and load.policy.refuses(traits):
+            return False
         if filters.lacks_tags(load.capabilities, requirement):
             return False
         return all(load.totals.get(name, 0) > 0 for name in names)

@@ -104,7 +104,7 @@ def _fits(planner: Planner, load: WorkerLoad, need: Need, leaving: Reservation) 
     """Whether the worker has room for the job once `leaving` has gone."""
     if _is_awaited(load) or filters.closed(load):
         return False
-    if filters.lacks_tags(load.capabilities, need.requirement):
+    if filters.is_unfit(load, need):
         return False
     planner.fleet.take_off(load, leaving)
     has_room = not filters.lacks_room(load, need) and not filters.lacks_slots(load, need)

@@ -33,14 +33,14 @@ def pinned_load(fleet: Fleet, lane: Lane) -> WorkerLoad | None:
     load = fleet.loads.get(lane.prefers)
     if load is None or filters.closed(load):
         return None
-    if filters.lacks_tags(load.capabilities, lane.need.requirement):
+    if filters.is_unfit(load, lane.need):
         return None
     return None if filters.too_small(load, lane.need) else load
 
 
 def _is_free(load: WorkerLoad, lane: Lane) -> bool:
     """Whether the worker can start the lane's jobs at once."""
-    if filters.closed(load) or filters.lacks_tags(load.capabilities, lane.need.requirement):
+    if filters.closed(load) or filters.is_unfit(load, lane.need):
         return False
     return not filters.lacks_room(load, lane.need) and not filters.lacks_slots(load, lane.need)
 
@@ -94,7 +94,7 @@ class Placement:
         if (
             liked is not None
             and not filters.closed(liked)
-            and not filters.lacks_tags(liked.capabilities, lane.need.requirement)
+            and not filters.is_unfit(liked, lane.need)
             and not filters.too_small(liked, lane.need)
             and self.has_place(liked, lane, head, typical_us=None)
         ):

@@ -39,6 +39,7 @@ from titan.fsm.services.lifecycle import gives_up_on_port
 from titan.fsm.sharing import claims, rates
 from titan.fsm.sharing.quotas import has_quota
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Job, Run, State, is_ready
+from titan.fsm.workers.policies import traits_of
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, PREFILL_COVER_US, REFUSED_REST_MS, TURNS_KEPT_MS
 from titan.sched.demand import Need, need_of
@@ -80,6 +81,8 @@ class Planner:
         self._last_run = RunId("")  # whose flow was looked at
         self._set_aside: dict[RunId, list[JobId]] = {}  # jobs of runs that have to be settled first
         self._has_more = False
+        # Only then are lanes split by namespace and isolation.
+        self._has_policies = any(one.policy is not None for one in state.workers.values())
         self._now_ms = 0
         self._reactions: dict[type[Event], Callable[[Any], None]] = {
             JobReady: self._on_job,
@@ -106,9 +109,7 @@ class Planner:
             if attempt.lent is not None and attempt.lent.recalled:  # as `_on_loan` does
                 run = state.runs[attempt.run]
                 self._throttle.reserve(run, run.jobs[attempt.job], [])
-        for run in state.runs.values():
-            if not run.ended_ms:
-                self._intake.add(run.id, list(run.jobs))
+        self._requeue_all()
         self._take_in()
 
     @classmethod
@@ -489,6 +490,9 @@ class Planner:
 
     def _on_pauses(self, _: PausesChanged) -> None:
         """Jobs leave the queue, or come back: what is paused asks for no worker."""
+        self._requeue_all()
+
+    def _requeue_all(self) -> None:
         for run in self._state.runs.values():
             if not run.ended_ms:
                 self._intake.add(run.id, list(run.jobs))
@@ -516,16 +520,19 @@ class Planner:
         self._deep.note(entry)
         if run.id != self._last_run and self.queue.turns is None:
             self._note_flow(run)
+        traits = traits_of(run, job) if self._has_policies else None
         service = run.services.get(job.id) if run.services else None
         if service is not None:
-            self.queue.add(entry, demand=job.demand, prefers=job.worker, port=service.port)
+            self.queue.add(
+                entry, demand=job.demand, prefers=job.worker, port=service.port, traits=traits
+            )
             return
         prefers = parents_worker(run, job) if job.affinity else WorkerId("")
         is_limited = self._state.teams or rates.RATED in job.spec
         limit = self._throttle.limit_of(run, job) if is_limited else None
         if limit and self.queue.turns is None:
             self._start_turns()
-        lane = self.queue.add(entry, demand=job.demand, prefers=prefers, limit=limit)
+        lane = self.queue.add(entry, demand=job.demand, prefers=prefers, limit=limit, traits=traits)
         self._look_again(lane)
 
     def _withdraw(self, job: Job) -> None:
@@ -631,7 +638,7 @@ class Planner:
         )
         return Reservation(
             job=(run.id, job.id),
-            need=need_of(job.demand),
+            need=need_of(job.demand, traits=traits_of(run, job) if self._has_policies else None),
             is_short=short,
             is_pinned=job.affinity and parents_worker(run, job) == attempt.worker,
             is_lent=attempt.lent is not None and not is_recalled,
@@ -646,6 +653,9 @@ class Planner:
             for lane in [] if load is None else list(load.waiting.values()):
                 self.queue.wake(lane)
             return
+        if record.policy is not None and not self._has_policies:
+            self._has_policies = True
+            self._requeue_all()
         known = self.fleet.loads.get(worker)
         holds: dict[AttemptId, Reservation] = {}
         for attempt in record.live:

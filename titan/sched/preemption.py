@@ -77,7 +77,7 @@ class Preemptions:
         """The least urgent attempts of one worker whose end makes room; none when that is not enough."""
         best: tuple[int, int, list[AttemptId]] | None = None
         for load, attempts in self._victims(urgency).items():
-            if filters.closed(load) or filters.lacks_tags(load.capabilities, need.requirement):
+            if filters.closed(load) or filters.is_unfit(load, need):
                 continue
             if filters.too_small(load, need):
                 continue

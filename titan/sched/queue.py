@@ -24,8 +24,9 @@ from titan.sched.fair_line import FairLine
 from titan.sched.fair_race import FairRace
 from titan.sched.priority_line import PriorityLine, ReadyJob
 from titan.sched.turns import Flow, Turns
+from titan.spec.worker_policy import JobTraits
 
-LaneKey = tuple[Demand, WorkerId, int, Borrows]
+LaneKey = tuple[Demand, WorkerId, int, Borrows, JobTraits | None]
 Limit = str | tuple[WindowId, ...]  # the quota of a team, or all rates of a job
 Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
 NO_SERVICE: Final = -1  # in place of a port
@@ -127,10 +128,11 @@ class ReadyQueue:
         prefers: WorkerId,
         port: int = NO_SERVICE,
         limit: Limit | None = None,
+        traits: JobTraits | None = None,
     ) -> Lane:
         """Queue a job; one that is queued already moves when its place has changed. Answers its lane."""
         borrows = Borrows.ALL if entry.height else Borrows.UNUSED
-        key = (demand, prefers, port, borrows if port == NO_SERVICE else Borrows.NOTHING)
+        key = (demand, prefers, port, borrows if port == NO_SERVICE else Borrows.NOTHING, traits)
         known = self._where.get(entry.seq)
         if known is not None:
             if known[0] == entry and known[1].key == key:
@@ -294,6 +296,10 @@ class ReadyQueue:
                 front = lane if lane.passed is None else self.lane_of(lane.passed)
                 yield lane, front.limit if front.passed is None else None
 
+    def has_team(self, lane: Lane, team: str) -> bool:
+        """Whether jobs of the namespace wait in the lane, or did so recently."""
+        return lane.line.has_team(team) if isinstance(lane.line, FairLine) else self.flow[0] == team
+
     def for_workers(self) -> list[Lane]:
         """The lanes that no limit keeps back."""
         return [*self.lanes.values(), *(one for one, limit in self.throttled_lanes() if not limit)]
@@ -303,7 +309,9 @@ class ReadyQueue:
         lanes = self.throttled.setdefault(limit, {})
         lane = lanes.get(key)
         if lane is None:
-            lane = lanes[key] = Lane(key, need=need_of(key[0], borrows=key[3]), number=0)
+            lane = lanes[key] = Lane(
+                key, need=need_of(key[0], borrows=key[3], traits=key[4]), number=0
+            )
             lane.limit, lane.line = limit, self._fair_line(lane)
         if lane.passed is not None and entry.urgency < lane.passed.urgency:
             lane.passed = None  # it need not wait until that one is placed
@@ -337,7 +345,7 @@ class ReadyQueue:
     def _open(self, key: LaneKey) -> Lane:
         self._lane_count += 1
         lane = self.lanes[key] = Lane(
-            key, need=need_of(key[0], borrows=key[3]), number=self._lane_count
+            key, need=need_of(key[0], borrows=key[3], traits=key[4]), number=self._lane_count
         )
         if self.turns is not None:
             lane.line = self._fair_line(lane)

@@ -9,24 +9,27 @@ from __future__ import annotations
 from titan.api.fleet import Depth, Queues
 from titan.api.states import JobState
 from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import QUEUES_TOLD_MAX
 from titan.sched.explain import binding_of_lane
 from titan.sched.planner import Planner
 from titan.sched.queue import Lane
 
 
-def queues(state: State, planner: Planner) -> Queues:
-    """The depths of this moment."""
+def queues(state: State, planner: Planner, *, namespace: str = DEFAULT_NAMESPACE) -> Queues:
+    """The current depths. Queues without jobs of the namespace are counted but not named."""
+    ready = 0  # throttled jobs want no worker yet
     grouped: dict[tuple[str, ...], list[Lane]] = {}
     for lane in planner.queue.for_workers():
-        grouped.setdefault(lane.need.requirement, []).append(lane)
+        ready += lane.size
+        if not state.namespaces or planner.queue.has_team(lane, namespace):
+            grouped.setdefault(lane.need.requirement, []).append(lane)
     counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
     counted.sort(key=lambda pair: (-pair[0], pair[1]))
     told = tuple(
         _depth(state, planner, tags, jobs, grouped[tags])
         for jobs, tags in counted[:QUEUES_TOLD_MAX]
     )
-    ready = sum(jobs for jobs, _ in counted)  # throttled ones want no worker yet
     pending, waiting, unpaid = _not_running(state)
     return Queues(
         ready=ready,

@@ -47,8 +47,7 @@ def candidates(
     able = [
         load
         for load in loads
-        if not filters.lacks_tags(load.capabilities, need.requirement)
-        and not filters.too_small(load, need)
+        if not filters.is_unfit(load, need) and not filters.too_small(load, need)
     ]
     yield from _rests(able, now_ms=now_ms)
     yield from _launches(need, pools, standings)

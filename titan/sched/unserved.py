@@ -24,7 +24,7 @@ def unserved(planner: Planner) -> dict[str, ReadyJob]:
 def _has_worker(planner: Planner, need: Need) -> bool:
     return any(
         filters.closed(load) in ("", "resting")
-        and not filters.lacks_tags(load.capabilities, need.requirement)
+        and not filters.is_unfit(load, need)
         and not filters.too_small(load, need)
         for load in planner.fleet.loads.values()
     )
@@ -35,6 +35,8 @@ def _words(need: Need) -> str:
 
 
 def _amounts(need: Need) -> Iterator[str]:
+    if need.traits is not None:
+        yield f"namespace {need.traits.namespace}"
     if need.slots > 1:
         yield f"{need.slots} slots"
     for name, amount in need.others:

@@ -59,8 +59,8 @@ class WhatIf:
             entry = replace(entry, urgency=-change.priority)
         elif self._planner.queue.turns is not None:  # later jobs may have their turn first
             twin.plan(now_ms=now_ms, limit=len(self.ahead))
-        demand, prefers, port, _ = self._key
-        twin.queue.add(entry, demand=demand, prefers=prefers, port=port)
+        demand, prefers, port, _, traits = self._key
+        twin.queue.add(entry, demand=demand, prefers=prefers, port=port, traits=traits)
         found = twin.plan(now_ms=now_ms, limit=len(self.ahead) + 1)
         return any((one.run, one.job) == (entry.run, entry.job) for one in found)
 
@@ -74,8 +74,8 @@ class WhatIf:
                 twin.fleet.reserve(copy, hold)
             if load.rests_until_ms:
                 twin.fleet.rest(load.id, until_ms=load.rests_until_ms)
-        for entry, (demand, prefers, port, _) in self.ahead:
-            twin.queue.add(entry, demand=demand, prefers=prefers, port=port)
+        for entry, (demand, prefers, port, _, traits) in self.ahead:
+            twin.queue.add(entry, demand=demand, prefers=prefers, port=port, traits=traits)
         return twin
 
 

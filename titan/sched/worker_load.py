@@ -51,6 +51,7 @@ class WorkerLoad:
         "mode",
         "offers_services",
         "online",
+        "policy",
         "pools",
         "recalls",
         "reserved",
@@ -70,6 +71,7 @@ class WorkerLoad:
         self.id: WorkerId = worker.id
         self.serial = serial
         self.capabilities: tuple[str, ...] = worker.capabilities
+        self.policy = worker.policy
         self.slots = worker.slots
         self.totals: dict[str, int] = worker.resources
         self.free: dict[str, int] = dict(worker.resources)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from titan.errors import UserError
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.capabilities import IsolationCapabilities
 from titan.exec.isolation.cgroups import open_cgroups
@@ -34,6 +35,11 @@ def detect(config: WorkerConfig, *, worker: str, data_dir: Path) -> IsolationCap
         )
     else:
         missing["container"] = why
+    if config.requires_isolation and sandbox is None and engine is None:
+        raise UserError(
+            "--require-isolation needs a sandbox or a container engine",
+            hint="; ".join(missing.values()),
+        )
     return IsolationCapabilities(open_cgroups(worker), sandbox, engine, missing)
 
 

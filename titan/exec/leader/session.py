@@ -171,9 +171,9 @@ class LeaderSession:
         link.connection = await dial(address, hello, link, timeout_s=_DIAL_TIMEOUT_S, tls=self._tls)
         self._link = link
         try:
-            reply = await link.connection.call(
-                self._owner.registration(), timeout_s=_REGISTER_TIMEOUT_S
-            )
+            registration = self._owner.registration()
+            _check_policy_support(registration, link.connection)
+            reply = await link.connection.call(registration, timeout_s=_REGISTER_TIMEOUT_S)
             if not isinstance(reply, Registered):
                 raise ProtocolError(f"{address} answered {type(reply).__name__}")
             log.info("registered with %s, epoch %d", address, reply.epoch)
@@ -246,6 +246,16 @@ class _Link(Refusing):
     ) -> Message:
         """Serve a channel."""
         return await self._owner.on_channel(message, channel)
+
+
+def _check_policy_support(registration: Register, connection: Connection) -> None:
+    """An older master would ignore the policy and send any job."""
+    policy = registration.policy
+    if policy is not None and connection.welcome.cluster_version < policy.since:
+        raise AccessDenied(
+            f"--namespace and --require-isolation need cluster version {policy.since}",
+            hint="this worker waits until all masters are upgraded",
+        )
 
 
 def _tell(address: str, error: TitanError, *, is_known: bool) -> None:

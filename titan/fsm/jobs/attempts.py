@@ -31,6 +31,7 @@ from titan.fsm.sharing import claims, quotas, rates
 from titan.fsm.state.model import PREEMPTIBLE, Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.propagation import CancellingRun
 from titan.fsm.waits.loans import needs_lent_cards
+from titan.fsm.workers.policies import accepts
 from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId
 from titan.limits import (
@@ -78,6 +79,8 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     if job.id in run.services:
         return _assign_service(turn, run, job, worker)
+    if worker.policy is not None and not accepts(worker, run, job):
+        return Rejected("not_capable", f"worker {worker.id} accepts only {worker.policy}")
     refusal = _why_not(worker, job.demand, version=state.version)
     if refusal is not None:
         return refusal

@@ -21,8 +21,10 @@ from titan.fsm.sharing.waiting import key_wait
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
 from titan.fsm.waits.awaited import listed, suspension_of
+from titan.fsm.workers.policies import traits_of
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
+from titan.spec.worker_policy import JobTraits
 
 _NAMES_SHOWN = 5
 
@@ -32,7 +34,7 @@ class Reasons:
 
     def __init__(self, state: State) -> None:
         self.state = state
-        self._by_demand: dict[Demand, str] = {}
+        self._by_demand: dict[tuple[Demand, JobTraits], str] = {}
 
     def of(self, run: Run, job: Job) -> str:
         """Why this one waits or how it ended; "" when it needs no words."""
@@ -74,9 +76,10 @@ class Reasons:
         costs = rates.costs_of(state, run, job)
         if costs and (why := rates.why_not(state, costs, now_ms=state.now_ms)):
             return f"waits: {why}"
-        if job.demand not in self._by_demand:
-            self._by_demand[job.demand] = _missing(self.state, job.demand)
-        return self._by_demand[job.demand]
+        key = job.demand, traits_of(run, job)
+        if key not in self._by_demand:
+            self._by_demand[key] = _missing(self.state, *key)
+        return self._by_demand[key]
 
 
 def wait_reason(state: State, run: Run, job: Job) -> str:
@@ -125,7 +128,7 @@ def _held(job: Job, *, now_ms: int) -> str:
     return f"retry {job.retries_used} of {policy_of(job).retries} at {until}, after: {job.reason}"
 
 
-def _missing(state: State, demand: Demand) -> str:
+def _missing(state: State, demand: Demand, traits: JobTraits) -> str:
     """What keeps every worker from taking a job that asks for this."""
     tags = " and ".join(demand.requirement)
     capable = [
@@ -137,6 +140,10 @@ def _missing(state: State, demand: Demand) -> str:
     ]
     if not capable:
         return f"waits for a worker with {tags}"
+    capable = [one for one in capable if one.policy is None or not one.policy.refuses(traits)]
+    if not capable:
+        how = "" if traits.is_isolated else " without isolation"
+        return f"waits for a worker that accepts jobs of namespace {traits.namespace}{how}"
     amounts = [f"{amount} {name}" for name, amount in demand.resources if amount]
     if not any(_could_ever_fit(worker, demand) for worker in capable):
         return f"waits for a worker with {tags} and {', '.join(amounts)}"

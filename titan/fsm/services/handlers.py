@@ -257,7 +257,7 @@ def _make_room(turn: Turn, known: Deployment, *, for_name: JobId) -> None:
     old, new = run.services[known.name], new_run.services[for_name]
     if not new.port or new.port not in (old.port, old.bound):
         return
-    if ports.others_free(state, new_job, port=new.port, machine=old.machine):
+    if ports.others_free(state, new_run, new_job, port=new.port, machine=old.machine):
         return
     delay_ms = deployments.held_until_ms(known) - turn.at.now_ms
     if job.live:

@@ -33,9 +33,7 @@ def gives_up_on_port(state: State, run: Run, job: Job) -> str:
     service = service_of(run, job)
     if service is None or not service.port or service.released:
         return ""
-    return ports.refusal_everywhere(
-        state, service, job.demand, name=job.id, namespace=run.namespace
-    )
+    return ports.refusal_everywhere(state, service, run, job)
 
 
 def fail_unplaced(turn: Turn, run: Run, job: Job, *, reason: str) -> None:

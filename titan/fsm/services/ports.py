@@ -10,9 +10,10 @@ from collections.abc import Mapping
 
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.propagation import pending
-from titan.fsm.state.model import Attempt, Demand, Job, State, Worker
+from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import Service
-from titan.ids import AttemptId, JobId
+from titan.fsm.workers.policies import accepts
+from titan.ids import AttemptId
 
 
 def holder(state: State, machine: str, port: int) -> Attempt | None:
@@ -66,22 +67,20 @@ def _held(state: State, worker: Worker, port: int) -> str:
     return f"port {port} of worker {worker.id} is held by {who} (attempt {attempt.id})"
 
 
-def refusal_everywhere(
-    state: State, service: Service, demand: Demand, *, name: JobId, namespace: str
-) -> str:
+def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
     """Why a fixed port is to be had nowhere, naming a holder; "" when some worker may have it, or when
     the holder is another version of the service itself, which will go."""
     why = ""
     for worker in state.workers.values():
-        if not _may_take(worker, demand):
+        if not _may_take(worker, run, job):
             continue
         if service.port not in state.ports.get(worker.machine, ()):
             return ""
         attempt = holder(state, worker.machine, service.port)
-        if attempt is None or state.runs[attempt.run].namespace != namespace:
+        if attempt is None or state.runs[attempt.run].namespace != run.namespace:
             why = why or f"port {service.port} of worker {worker.id} is held in another namespace"
             continue
-        if attempt.job == name:
+        if attempt.job == job.id:
             return ""
         if pending.operation_at(state, state.runs[attempt.run]) is not None:
             return ""  # it may be about to end
@@ -89,22 +88,23 @@ def refusal_everywhere(
     return why
 
 
-def others_free(state: State, job: Job, *, port: int, machine: str) -> bool:
+def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) -> bool:
     """Whether a worker of another machine could take the job and has the port."""
     return any(
         worker.machine != machine
-        and _may_take(worker, job.demand)
+        and _may_take(worker, run, job)
         and port not in state.ports.get(worker.machine, {})
         for worker in state.workers.values()
     )
 
 
-def _may_take(worker: Worker, demand: Demand) -> bool:
+def _may_take(worker: Worker, run: Run, job: Job) -> bool:
+    demand = job.demand
     if not worker.online or worker.mode != "open" or not worker.ports[1]:
         return False
     if any(tag not in worker.capabilities for tag in demand.requirement):
         return False
-    return all(
+    return accepts(worker, run, job) and all(
         amount <= (worker.slots if name == "slots" else worker.resources.get(name, 0))
         for name, amount in demand.resources
     )

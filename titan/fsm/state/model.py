@@ -64,6 +64,7 @@ from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
+from titan.spec.worker_policy import WorkerPolicy
 
 PREEMPTIBLE: Final = (
     b"\xabpreemptible\xc3"  # in `Job.spec`: `preemptible: true`, as msgpack spells it
@@ -234,6 +235,7 @@ class Worker(msgspec.Struct, kw_only=True):
     host: str = ""  # where others reach its services
     machine: str = ""  # workers of one machine share its ports
     ports: tuple[int, int] = (0, 0)  # first and last that Titan may pick; (0, 0): no services
+    policy: Since7[WorkerPolicy | None] = None  # None: it accepts any job
     # index
     live: dict[AttemptId, None] = msgspec.field(default_factory=dict)  # in order of assignment
     used: dict[str, int] = msgspec.field(default_factory=dict)  # resources but slots; no zeroes

@@ -63,6 +63,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
         _begin_new_life(turn, worker, cmd)
     worker.name = cmd.name
     worker.capabilities = cmd.capabilities
+    worker.policy = cmd.policy
     worker.slots = cmd.slots
     if worker.resources != cmd.resources:
         worker.resources = cmd.resources
@@ -85,6 +86,8 @@ def _why_not(state: State, cmd: JoinWorker) -> Rejected | None:
         return Rejected("barred", "this worker was shut out of the cluster")
     if not 1 <= cmd.slots <= SLOTS_PER_WORKER_MAX:
         return Rejected("invalid", f"a worker has 1 to {SLOTS_PER_WORKER_MAX} slots")
+    if cmd.policy is not None and not cmd.policy.is_valid:
+        return Rejected("invalid", "the worker's policy has invalid namespaces")
     if any(amount < 0 for amount in cmd.resources.values()):
         return Rejected("invalid", "a worker cannot offer less than nothing")
     if cmd.worker not in state.workers and len(state.workers) >= WORKERS_MAX:

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from titan.api.fleet import CardView, FleetStatus, Overview, WorkerHealth
+from titan.api.fleet import CardView, FleetStatus, Overview, Queues, WorkerHealth
 from titan.fsm import overview, views
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
@@ -34,6 +34,7 @@ class FleetWatch:
         self._heard: dict[WorkerId, WorkerHealth] = {}
         self._cards: dict[WorkerId, tuple[CardUse, ...]] = {}  # of those that have some
         self._last: FleetStatus | None = None
+        self._queues: dict[str, Queues] = {}  # by namespace, as old as `_last`
         self._last_overview: tuple[int, Overview, str] | None = None  # when, and for whom
 
     def heard(self, worker: WorkerId, message: Heartbeat) -> None:
@@ -67,7 +68,14 @@ class FleetWatch:
     def look(self, state: State, planner: Planner, *, namespace: str = "") -> FleetStatus:
         """The fleet now, or as it was a moment ago. It names jobs of the namespace alone."""
         found, seen = self._look(state, planner), seen_from(state, namespace)
-        return found if seen is state else msgspec.structs.replace(found, workers=self._told(seen))
+        if seen is state:
+            return found
+        # Unused names share one entry, so that callers cannot grow the cache.
+        is_used = seen.namespace in state.namespaces or seen.namespace == state.namespace
+        key = seen.namespace if is_used else ""
+        if key not in self._queues:
+            self._queues[key] = queues(state, planner, namespace=seen.namespace)
+        return msgspec.structs.replace(found, workers=self._told(seen), queues=self._queues[key])
 
     def _told(self, state: State) -> tuple[WorkerHealth, ...]:
         return tuple(
@@ -79,6 +87,7 @@ class FleetWatch:
         last = self._last
         if last is not None and 0 <= now_ms - last.now_ms < FRESH_MS:
             return last
+        self._queues = {}
         self._last = FleetStatus(
             leader=self._address,
             now_ms=now_ms,

@@ -225,6 +225,7 @@ class WorkerSessions:
             incarnation=message.incarnation,
             name=message.name,
             capabilities=message.capabilities,
+            policy=message.policy,
             slots=message.slots,
             resources=self._offered(message),
             holds=message.holds,

@@ -7,6 +7,7 @@ import msgspec
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef, JobSpec
+from titan.spec.worker_policy import WorkerPolicy
 from titan.wire.messages.base import Message, OwnTrouble
 
 # --- worker → leader ----------------------------------------------------------------------------
@@ -34,6 +35,7 @@ class Register(Message, frozen=True, kw_only=True, tag="worker.register"):
     host: str = ""  # where others reach its services
     machine: str = ""  # workers of one machine share its ports
     ports: tuple[int, int] = (0, 0)  # that Titan may pick for services; (0, 0): it runs none
+    policy: WorkerPolicy | None = None
     reads: int = 2  # the version of declarations that it can read
 
 

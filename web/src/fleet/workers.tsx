@@ -93,6 +93,8 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
           </span>
         ))}
         {worker.pool !== "" && <span className="tag">pool {worker.pool}</span>}
+        {worker.policy && worker.policy.namespaces.length > 0 && <span className="tag">only {worker.policy.namespaces.join(", ")}</span>}
+        {worker.policy?.requires_isolation && <span className="tag">isolation required</span>}
       </p>
       {isKnown && health.cards.length > 0 && (
         <ul className="now" aria-label={`GPUs of ${name}`}>
