@@ -15,6 +15,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag
     rules: ClassVar[Rules]
     client_may: ClassVar[bool] = False
     since: ClassVar[int] = 1  # the `VERSION` that brought it
+    message_at: ClassVar[int | None] = None  # of a message in its result list, which is not hashed
 
 
 class ClientCommand(Command, frozen=True, kw_only=True, omit_defaults=True):

@@ -55,6 +55,7 @@ class TriggerSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.tr
 
     _audit = Audit("schedule", "{cmd.name}", "{result[0]} {result[1]}")
     rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit, caller="owner")
+    message_at = 2
     since: ClassVar[int] = 2
 
     name: str

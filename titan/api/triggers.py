@@ -59,6 +59,7 @@ class TakeEvent(ClientCommand, frozen=True, kw_only=True, tag="trigger.take"):
 
     _audit = Audit("trigger", "{cmd.name}", "{result[0]} {result[1]}", when=_started_a_run)
     rules = Rules(Can.INTERNAL, named("name"), _audit)
+    message_at = 2
     since: ClassVar[int] = Since.TRIGGERS
     name: str
     revision: int

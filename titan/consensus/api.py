@@ -59,7 +59,7 @@ class ReplicatedMachine(Protocol):
 
     @property
     def digest(self) -> bytes:
-        """32 bytes that are equal on every member at the same applied index."""
+        """32 bytes that are equal on every member at the same applied index; empty: do not compare."""
 
 
 class Raft(Protocol):

@@ -486,6 +486,8 @@ def _validate_versions(state: State) -> None:
     if state.version < commands.VERSION:
         for block in Frozen(state):
             section, rows = decode_rows(block)
+            if section == "header":
+                rows = msgspec.structs.replace(rows, digest_varies=False)  # they do not need it
             need = newest_part(rows)
             assert need.version <= state.version, (
                 f"{section} {need.part} is of version {need.version}, the cluster at {state.version}"

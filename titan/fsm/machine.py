@@ -8,7 +8,6 @@ differ from the others) and a fault in a handler (consensus then stops the proce
 
 from __future__ import annotations
 
-import hashlib
 import weakref
 from collections.abc import Iterable
 from typing import Final
@@ -19,7 +18,7 @@ from titan import limits
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, decode_entry
 from titan.errors import Fatal
-from titan.fsm import audit, due_timers, effects, epochs
+from titan.fsm import audit, digest, due_timers, effects, epochs
 from titan.fsm.backups import handlers as backups
 from titan.fsm.budgets import handlers as spending
 from titan.fsm.channels import handlers as channels
@@ -55,6 +54,7 @@ from titan.fsm.triggers import handlers as triggers
 from titan.fsm.waits import handlers as waits
 from titan.fsm.workers import handlers as workers
 from titan.fsm.workers import pools
+from titan.spec import portable
 from titan.spec.version_gates import Since
 
 HANDLER_FILES: Final = (
@@ -141,8 +141,10 @@ class Machine:
         outcomes: list[Outcome] = []
         answers: list[bytes] = []
         events: list[AnyEvent] = []
+        is_legacy = state.version < Since.PORTABLE_APPLY
+        take = _take_legacy if is_legacy else _take
         for proposal in entry.proposals:
-            outcome, answer = _take(state, proposal, at)
+            outcome, answer = take(state, proposal, at)
             outcomes.append(outcome)
             answers.append(answer)
             if isinstance(outcome, Applied):
@@ -151,7 +153,9 @@ class Machine:
         if next_due_ms is not None and next_due_ms != due_ms:
             events.append(TimerSet(next_due_ms))
         state.index = index
-        state.digest = _digest(state.digest, index, payload, answers)
+        state.digest = digest.chained(state.digest, index, payload, answers)
+        if is_legacy and state.version >= Since.PORTABLE_APPLY:
+            state.digest, state.digest_varies = digest.restarted(state), False
         return Result(tuple(outcomes), tuple(events), budget - at.budget.left)
 
     def freeze(self) -> Frozen:
@@ -185,17 +189,17 @@ def _too_old(index: int, why: str) -> Fatal:
 
 
 def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
-    """One proposal: fences, memory, handler. Answers the outcome, also encoded."""
+    """One proposal: fences, memory, handler. Returns the outcome and what the digest covers of it."""
     command = proposal.command
     if at.epoch < state.epoch and not isinstance(command, OpenEpoch):
         # Not remembered: the client repeats it to the leader of today, and then it must take effect.
         why = f"entry of epoch {at.epoch}, epoch {state.epoch} is open"
         outcome: Outcome = Rejected("stale_epoch", why)
-        return outcome, encode_outcome(outcome)
+        return outcome, digest.without_message(command, outcome)
     if proposal.client:
         known = recall(state, proposal, now_ms=at.now_ms)
         if known is not None:
-            return known, encode_outcome(known)
+            return known, digest.REPEATED
     if command.since > state.version:
         outcome = Rejected("not_yet", f"needs version {command.since} on every master")
     else:
@@ -209,7 +213,22 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
         audit.note(state, proposal, outcome, index=at.index, now_ms=at.now_ms)
     if proposal.client and not (isinstance(outcome, Rejected) and outcome.is_for_now):
         remember(state, proposal, answer)
+    if type(outcome) is Rejected or command.message_at is not None:
+        return outcome, digest.without_message(command, outcome)
     return outcome, answer
+
+
+def _take_legacy(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
+    """The same up to version 6, which uses the interpreter's Unicode database and hashes messages."""
+    if state.version >= Since.PORTABLE_APPLY:  # raised earlier in this entry
+        return _take(state, proposal, at)
+    with portable.legacy():
+        outcome, _ = _take(state, proposal, at)
+    if isinstance(outcome, Rejected):
+        state.digest_varies |= portable.varies(outcome.why)
+    elif proposal.command.message_at is not None and isinstance(outcome.value, list):
+        state.digest_varies |= any(portable.varies(str(part)) for part in outcome.value)
+    return outcome, encode_outcome(outcome)
 
 
 def _signed(at: Stamp, proposal: Proposal) -> Stamp:
@@ -227,15 +246,3 @@ def _signed(at: Stamp, proposal: Proposal) -> Stamp:
         proposal.token,
         proposal.trace,
     )
-
-
-def _digest(before: bytes, index: int, payload: bytes, answers: list[bytes]) -> bytes:
-    """Chain the entry to the digest before it. Lengths are hashed too, so that no two chains look alike."""
-    digest = hashlib.blake2b(before, digest_size=32)
-    digest.update(index.to_bytes(8, "big"))
-    digest.update(len(payload).to_bytes(8, "big"))
-    digest.update(payload)
-    for answer in answers:
-        digest.update(len(answer).to_bytes(4, "big"))
-        digest.update(answer)
-    return digest.digest()

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from typing import Final
-from urllib.parse import urlsplit
 
 from titan.limits import (
     BACKUP_EVERY_MS_MIN,
@@ -18,7 +17,7 @@ from titan.limits import (
     NAME_CHARS_MAX,
     URL_CHARS_MAX,
 )
-from titan.spec import secrets
+from titan.spec import portable, secrets
 from titan.spec.cron import Calendar
 
 _CONFIDENTIAL: Final = ("secret", "password", "token", "key_file", "credential")
@@ -65,7 +64,7 @@ def _why_not_place(to: str) -> str:
     if "://" not in to:
         return "" if to.startswith("/") else f"{to} is no whole path: it is a folder of the masters"
     try:
-        has_password = urlsplit(to).password is not None
+        has_password = portable.split_url(to).password is not None
     except ValueError as error:
         return f"{to} is no address: {error}"
     return "a password belongs into an option, which can refer to a secret" if has_password else ""

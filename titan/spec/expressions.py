@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from typing import Any, Final
 
 from titan.limits import EXPRESSION_CHARS_MAX, EXPRESSION_DEPTH_MAX
+from titan.spec import portable, portable_syntax
 from titan.spec.operations import (
     ARITHMETIC,
     COMPARISONS,
@@ -65,7 +65,8 @@ class Expression:
     """A checked expression. `outputs` and `states` are the ids of the jobs that it asks about by name;
     `is_closed` says that it asks about no others, whose names it would come to by itself."""
 
-    def __init__(self, text: str, tree: ast.expr) -> None:
+    def __init__(self, text: str, tree: ast.expr, *, problem: str = "") -> None:
+        self._problem = problem
         self.text = text
         asked = list(dict.fromkeys(_jobs_named(tree)))
         self.outputs = tuple([name for what, name in asked if what == "outputs"])
@@ -96,6 +97,8 @@ class Expression:
 
     def value(self, data: Mapping[str, Any]) -> Any:
         """What it comes to over `data`, which has some of the names. Raises `ExpressionError`."""
+        if self._problem:
+            raise ExpressionError(self._problem)
         return bounded(_value(self._tree, data))
 
     def holds(self, data: Mapping[str, Any]) -> bool:
@@ -103,19 +106,19 @@ class Expression:
         return bool(self.value(data))
 
 
-@lru_cache(maxsize=1024)
+@portable.lru_cache(maxsize=1024)
 def parse(text: str, names: tuple[str, ...] = OF_JOBS) -> Expression:
     """The expression in `text`, which may ask for `names`. Raises `ExpressionError` that says what is not
     allowed, and where."""
     if len(text) > EXPRESSION_CHARS_MAX:
         raise ExpressionError(f"longer than {EXPRESSION_CHARS_MAX} characters")
     try:
-        tree = ast.parse(text.strip(), mode="eval").body
+        tree, problem = portable_syntax.parse(text.strip())
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
         at = f" at column {error.offset}" if isinstance(error, SyntaxError) and error.offset else ""
         raise NotAnExpression(f"not an expression{at}") from None
     _check(tree, names, depth=0)
-    return Expression(text, tree)
+    return Expression(text, tree, problem=problem)
 
 
 # --- what is allowed ------------------------------------------------------------------------------

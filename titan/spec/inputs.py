@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from titan.limits import INPUTS_MAX, NAME_CHARS_MAX
+from titan.spec import portable
 from titan.spec.model import Input, Scalar
 from titan.spec.problems import did_you_mean
 from titan.spec.scalars import meaning, truth
@@ -306,13 +307,13 @@ def _int(value: str | float) -> int:
         raise ValueError(value)
     if isinstance(value, str) and len(value) > 32:  # int() of a long text is slow
         raise ValueError(value)
-    return int(value)
+    return portable.to_int(value)
 
 
 def _float(value: str | float) -> float:
     if isinstance(value, bool):
         raise ValueError(value)
-    return float(value)
+    return portable.to_float(value)
 
 
 _READ: Final[Mapping[str, Any]] = {

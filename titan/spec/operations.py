@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from titan.limits import OUTPUT_BYTES_MAX
+from titan.spec import portable
 from titan.spec.scalars import has_64_bits
 from titan.spec.typed_values import Typed, TypedText
 
@@ -156,14 +157,14 @@ def _to_int(value: Any) -> int:
     if isinstance(value, TypedText) and value.fraction is not None:
         value = value.fraction
     try:
-        return int(value) if isinstance(value, str | bool) else int(number(value))
+        return portable.to_int(value) if isinstance(value, str | bool) else int(number(value))
     except (ValueError, OverflowError):
         raise ExpressionError(f"{_kind(value)} that is not a whole number") from None
 
 
 def _to_float(value: Any) -> float:
     try:
-        return float(value) if isinstance(value, str | bool) else float(number(value))
+        return portable.to_float(value) if isinstance(value, str | bool) else float(number(value))
     except (ValueError, OverflowError):
         raise ExpressionError(f"{_kind(value)} that is not a number") from None
 
@@ -185,8 +186,8 @@ FUNCTIONS: Final[Mapping[str, tuple[range, Callable[..., Any]]]] = {  # with how
     "int": (range(1, 2), _to_int),
     "float": (range(1, 2), _to_float),
     "str": (range(1, 2), _to_text),
-    "lower": (range(1, 2), lambda value: _text(value).lower()),
-    "upper": (range(1, 2), lambda value: _text(value).upper()),
+    "lower": (range(1, 2), lambda value: portable.lower(_text(value))),
+    "upper": (range(1, 2), lambda value: portable.upper(_text(value))),
     "startswith": (range(2, 3), lambda value, start: _text(value).startswith(_text(start))),
     "endswith": (range(2, 3), lambda value, end: _text(value).endswith(_text(end))),
     "get": (range(2, 4), _get),

@@ -10,6 +10,8 @@ from __future__ import annotations
 import unicodedata
 from typing import Final
 
+from titan.spec import portable
+
 _UNICODE: Final = unicodedata.ucd_3_2_0
 _UNSEEN: Final = frozenset("\u034f\u115f\u1160\u180e\u200b\u3164\uffa0") | {
     chr(code) for code in range(0xFE00, 0xFE10)
@@ -18,7 +20,9 @@ _UNSEEN: Final = frozenset("\u034f\u115f\u1160\u180e\u200b\u3164\uffa0") | {
 
 def person(name: str) -> str:
     """The name as it is compared: without case, doubled or outer blanks, and what nobody sees."""
-    return " ".join("".join(map(_folded, _UNICODE.normalize("NFKC", name))).split())
+    # Even this database orders combining marks by the interpreter's own.
+    normal = portable.mapped(lambda part: _UNICODE.normalize("NFKC", part), name)
+    return " ".join("".join(map(_folded, normal)).split())
 
 
 def _folded(char: str) -> str:

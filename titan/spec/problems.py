@@ -15,6 +15,7 @@ from unicodedata import normalize
 
 from titan.errors import InvalidSpec
 from titan.limits import NAME_CHARS_MAX, NOTES_MAX, PROBLEMS_MAX, SUGGESTION_NAMES_MAX
+from titan.spec import portable
 
 _LOOKED_AT_CLOSELY: Final = 200  # names; among more, only those that differ by a slip of the hand
 _SLIP_CHARS: Final = 2
@@ -129,12 +130,16 @@ def _shared(one: str, other: str) -> int:
     return next((at for at, (a, b) in pairs if a != b), min(len(one), len(other)))
 
 
+def _composed(name: str) -> str:
+    return portable.mapped(lambda part: normalize("NFC", part), name)
+
+
 def did_you_mean(name: str, names: Iterable[str]) -> str:
     """`; did you mean 'x'?`, or nothing."""
     found = nearest(name, names)
     if found is None:
         return ""
-    if found != name and normalize("NFC", found) == normalize("NFC", name):
+    if found != name and _composed(found) == _composed(name):
         return (
             f"; {found!r} only looks the same, its accents are stored in another way: copy its name"
         )

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from functools import lru_cache
 from typing import Any, Final
 
+from titan.spec import portable
 from titan.spec.expressions import OF_JOBS, Expression, NotAnExpression, parse
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar
@@ -31,7 +31,7 @@ def is_template(value: object) -> bool:
     return isinstance(value, str) and BEGIN in value
 
 
-@lru_cache(maxsize=1024)
+@portable.lru_cache(maxsize=1024)
 def parts(text: str, names: tuple[str, ...] = OF_JOBS) -> tuple[str | Expression, ...]:
     """A template of `with`, or of a trigger, as texts and expressions, which may ask for `names`. Raises
     `ExpressionError`."""

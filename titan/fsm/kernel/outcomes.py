@@ -20,7 +20,7 @@ class Applied(msgspec.Struct, frozen=True):
 
 
 class Rejected(msgspec.Struct, frozen=True):
-    """The command had no effect. `code` is stable; `why` is for people and equal on every master.
+    """The command had no effect. `code` is stable; `why` is for people, and no code may parse it.
 
     `settling` is no answer for anybody but the leader: it proposes the command again once `run` is
     settled (`pending.py`). So it is not remembered either.

@@ -24,7 +24,7 @@ _decoder: msgspec.msgpack.Decoder[list[Any]] = msgspec.msgpack.Decoder(list[Any]
 
 
 def encode_outcome(outcome: Outcome) -> bytes:
-    """What is remembered of an outcome, and what the digest of the state covers: all but its events."""
+    """What is remembered of an outcome: all but its events."""
     if isinstance(outcome, Applied):
         return _encoder.encode((outcome.value,))
     return _encoder.encode((outcome.code, outcome.why))

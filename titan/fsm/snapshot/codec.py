@@ -22,6 +22,7 @@ from titan.fsm.state.records import AuditEntry, PipelineVersion, SavedPipeline
 from titan.fsm.state.security import Trust
 from titan.fsm.state.tables import DERIVED
 from titan.ids import JobId, RunId
+from titan.spec.versions import Since7
 
 SNAPSHOT_FORMAT: Final = 1
 
@@ -45,6 +46,7 @@ class Header(msgspec.Struct, frozen=True):
     next_signal: int = 1
     next_log_pack: int = 1
     retention: Retention = Retention()
+    digest_varies: Since7[bool] = False  # set before version 7; older masters safely ignore it
 
 
 class JobsBlock(msgspec.Struct, frozen=True, array_like=True):

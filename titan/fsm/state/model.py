@@ -314,6 +314,7 @@ class State(msgspec.Struct, kw_only=True):
 
     index: int = 0  # of the last entry applied
     digest: bytes = b"\0" * 32  # rolling over every entry and its outcomes
+    digest_varies: bool = False  # up to version 6: it covers text that Pythons quote differently
     cluster_id: str = ""
     version: int = 1  # of the commands that every master can read
     epoch: int = 0

@@ -7,7 +7,6 @@ pool is checked here, and a worker that comes of a launch is let in once, while 
 from __future__ import annotations
 
 from typing import Final
-from urllib.parse import urlsplit
 
 from titan.api.workers import RecordLaunch, RemovePool, SetPool, SettleLaunch
 from titan.fsm.kernel import timers
@@ -30,6 +29,7 @@ from titan.limits import (
     SLOTS_PER_WORKER_MAX,
     URL_CHARS_MAX,
 )
+from titan.spec import portable
 
 PROVIDERS: Final = ("local", "webhook")
 _OUTCOMES: Final = ("started", "failed", "ended")
@@ -93,8 +93,8 @@ def _wrong_webhook(cmd: SetPool, known: Pool | None) -> str:
     if len(cmd.url) > URL_CHARS_MAX or len(cmd.secret) > SECRET_CHARS_MAX:
         return f"a URL has at most {URL_CHARS_MAX} characters, a secret {SECRET_CHARS_MAX}"
     try:
-        parts = urlsplit(cmd.url)
-        is_whole = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        parts = portable.split_url(cmd.url)
+        is_whole = parts.scheme in ("http", "https") and portable.has_host(parts)
     except ValueError:
         return "the URL of a webhook cannot be read"
     if not is_whole or parts.username or parts.password:

@@ -42,8 +42,8 @@ class Replica:
 
     @property
     def digest(self) -> bytes:
-        """Equal on every master at the same index."""
-        return self._machine.digest
+        """Equal on every master at the same index; empty while it depends on the Python version."""
+        return b"" if self.state.digest_varies else self._machine.digest
 
     def listen(self, listener: Listener) -> Callable[[], None]:
         """Call `listener(index, events)` after each apply; the answer is how to stop it."""
