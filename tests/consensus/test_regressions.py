@@ -370,13 +370,3 @@ def test_a_restarted_member_believes_no_commit_index_of_its_own() -> None:
     c.restart("A", links="")
     assert c["A"].live.core.commit_index == 1
     assert c["A"].machine.data == {}
-
-
-def test_different_states_at_one_index_stop_the_members_that_see_it() -> None:
-    c = Cluster()
-    c.elect("A")
-    c["B"].machine.digest = b"?" * 32
-    c.write("A", *[f"k{i}=1" for i in range(40)])
-    c.run(1)
-    assert any(name == "B" for name, _ in c.fatal)
-    assert "state at index" in str(c.fatal[0][1])

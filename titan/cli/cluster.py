@@ -13,6 +13,7 @@ from titan.api.masters import masters_of, version_of
 from titan.api.printed import as_printed
 from titan.api.workers import WorkerView
 from titan.cli import ask, backup, backups, output
+from titan.cli.cluster_inspect import inspect
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.config import split_address
@@ -200,6 +201,7 @@ def retention(
 
 for _command in (backup.snapshot, backup.snapshots, backup.restore, backups.backups):
     cluster.add_command(_command)
+cluster.add_command(inspect)
 
 
 def tell(masters: ask.Masters, message: Message, *, timeout_s: float = ask.DEADLINE_S) -> Message:

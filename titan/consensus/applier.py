@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from titan.consensus import codec
 from titan.consensus.api import ReplicatedMachine
 from titan.consensus.codec import Message
-from titan.consensus.digests import Digests
+from titan.consensus.digests import Digests, Diverged
 from titan.consensus.journal import CHANGE
 from titan.consensus.library import NO_OP, REGULAR
 from titan.consensus.membership import Membership, Roster, removed
+from titan.consensus.snapshots import Place, SnapshotFiles
 from titan.errors import Fatal
 
 
@@ -25,12 +27,15 @@ class Applier:
         members: Membership,
         member_id: str,
         send: Callable[[str, Message], None],
+        clock: Callable[[], float],
+        files: SnapshotFiles,
     ) -> None:
         self._machine = machine
         self._members = members
         self._member_id = member_id
         self._send = send
-        self.digests = Digests()
+        self._files = files
+        self.digests = Digests(members, clock=clock)
 
     def apply(self, index: int, command: bytes) -> Any:
         """One committed entry. The machine is total, so an exception here stops the member."""
@@ -59,9 +64,38 @@ class Applier:
 
     def compare_digests(self, index: int) -> None:
         """At agreed indexes, tell the others what the state is here."""
-        if not self.digests.is_due(index):
+        if not self.digests.is_due(index) or not (digest := self._machine.digest):
             return
-        digest = self._machine.digest
-        self.digests.ours(index, digest)
+        with self._saving_state(index):
+            self.digests.ours(index, digest)
         for peer in self._members.peers:
-            self._send(peer, {"type": codec.DIGEST, "index": index, "digest": digest})
+            self._send_digest(peer, index, digest)
+
+    def receive_digest(self, peer: str, message: Message, *, applied: int) -> None:
+        """Compare a peer's digest, and reply if it needs ours."""
+        with self._saving_state(applied):
+            if ours := self.digests.theirs(peer, index=message["index"], digest=message["digest"]):
+                self._send_digest(peer, message["index"], ours)
+
+    def check_dispute(self, *, applied: int) -> None:
+        """While digests differ and no majority has decided: ask again, or give up."""
+        with self._saving_state(applied):
+            for repeat in self.digests.check_dispute():
+                self._send_digest(*repeat)
+
+    def _send_digest(self, peer: str, index: int, digest: bytes) -> None:
+        self._send(peer, {"type": codec.DIGEST, "index": index, "digest": digest})
+
+    @contextmanager
+    def _saving_state(self, applied: int) -> Iterator[None]:
+        """Save the state if it has diverged: replaying the log elsewhere may not reproduce it."""
+        try:
+            yield
+        except Diverged:
+            frozen = self._machine.freeze()
+            while not frozen.step():
+                pass
+            place = Place((NO_OP, applied - 1, 0), (NO_OP, applied, 0))
+            with suppress(OSError):
+                self._files.write_diverged(place, blocks=frozen)
+            raise

@@ -10,6 +10,7 @@ Any error while writing is fatal: after a failed sync nobody knows what the disk
 
 from __future__ import annotations
 
+import logging
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, overload
 
@@ -18,6 +19,8 @@ from titan.consensus import segment, segment_files
 from titan.consensus.disk import Disk, File, read_whole
 from titan.consensus.hardstate import HardStateFile
 from titan.errors import Fatal
+
+_log = logging.getLogger(__name__)
 
 Entry: TypeAlias = tuple[bytes, int, int]  # command, index, term: the library's order
 
@@ -81,6 +84,12 @@ class Journal:
         self.bytes_in_view = sum(len(command) for command, _, _ in self._entries)
         for entry in self._entries:
             self._watch(entry)
+
+    def read_only(self) -> None:
+        """Instead of `open`, for inspection: read the entries and change nothing. Raises `Fatal`."""
+        paths = segment_files.paths_in(self._disk, self._directory)
+        for path in paths:
+            self._read_segment(path, is_last=path == paths[-1], resume=False)
 
     def _adopt(self) -> None:
         """Make durable what was read before relying on it.
@@ -184,7 +193,7 @@ class Journal:
         self._file = None
         self._sealed.append(_Sealed(self._path, self._segment_last))
 
-    def _read_segment(self, path: Path, *, is_last: bool) -> None:
+    def _read_segment(self, path: Path, *, is_last: bool, resume: bool = True) -> None:
         number, first_frame = segment_files.numbers_of(path)
         if self._number and (number, first_frame) != (self._number + 1, self._frame):
             raise segment.damage(str(path), offset=0, what="a gap between segments")
@@ -195,7 +204,7 @@ class Journal:
         self._number, self._frame, self._segment_last = number, scan.next_frame, 0
         for record in scan.records:
             self._replay(record, path=path)
-        if not is_last:
+        if not (is_last and resume):
             self._sealed.append(_Sealed(path, self._segment_last))
             return
         self._path, self._end, self._allocated = path, scan.end, len(data)
@@ -256,6 +265,8 @@ class Journal:
 
     def restart(self, *, previous: Entry, last: Entry) -> None:
         """Forget the log and begin anew at a snapshot."""
+        if self.term_at(last[1]) not in (None, last[2]):
+            self._warn_of_discarded(last[1])
         self.clear()
         self.add(*previous)
         self.add(*last)
@@ -317,6 +328,13 @@ class Journal:
             segment.encode_record(segment.Record(segment.ENTRY, term, idx, command))
         )
 
+    def _warn_of_discarded(self, first: int) -> None:
+        _log.warning(
+            "discarding log entries %d to %d, which the leader does not have. This is normal after a "
+            "failover, unless a master's disk was rolled back: then they may hold acknowledged writes",
+            first, self.last_index,
+        )  # fmt: skip
+
     def _watch(self, entry: Entry) -> None:
         if entry[0][:1] == CHANGE:
             self._watcher.appended(entry[1], entry[0][1:])
@@ -334,6 +352,7 @@ class Journal:
         if entryFrom >= len(self._entries):
             return
         index = self._entries[entryFrom][1]
+        self._warn_of_discarded(index)
         self.bytes_in_view -= sum(len(entry[0]) for entry in self._entries[entryFrom:])
         del self._entries[entryFrom:]
         self._watcher.truncated(index)

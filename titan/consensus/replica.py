@@ -82,7 +82,12 @@ class Replica:
         )  # fmt: skip
         self._replication = Replication(log=self._journal, snapshots=self._files, send=link.send)
         self._applier = Applier(
-            machine, members=self.members, member_id=config.member_id, send=self._post
+            machine,
+            members=self.members,
+            member_id=config.member_id,
+            send=self._post,
+            clock=clock,
+            files=self._files,
         )
         self._roster: Roster | None = None  # the one that everything here was told of
         self._outbox: list[tuple[str, Message]] = []
@@ -153,7 +158,7 @@ class Replica:
             return  # nothing is judged before the snapshot is loaded
         message = codec.decode(payload)
         if message["type"] == codec.DIGEST and peer in self.members.peers:
-            self._applier.digests.theirs(peer, index=message["index"], digest=message["digest"])
+            self._applier.receive_digest(peer, message, applied=self.core.applied_index)
         self.guard.incoming(peer, message)
         self._follow_roster()
         if message["type"] == codec.ACK:
@@ -273,6 +278,8 @@ class Replica:
 
     def _settle(self) -> None:
         self._leading.settle()
+        if self._applier.digests.dispute is not None:
+            self._applier.check_dispute(applied=self.core.applied_index)
         # The library remembers a request: one made while a snapshot is written would mean another one.
         if self._snapshotter.is_idle and self.installer.is_due:
             self.core.request_compaction()

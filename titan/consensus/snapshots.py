@@ -64,6 +64,23 @@ class SnapshotFiles:
         """Where a snapshot from the leader gathers."""
         return self._directory / "incoming.tmp"
 
+    def diverged_path(self) -> Path:
+        """Where a member saves its state when it stops as diverged. Only inspection reads it."""
+        return self._directory / f"diverged{_SUFFIX}"
+
+    def write_diverged(self, place: Place, *, blocks: Iterable[bytes]) -> None:
+        """Write that file. Raises `OSError`, and then leaves no partial file."""
+        path = self.diverged_path()
+        self._disk.unlink(path)
+        file = self._disk.open(path, create=True)
+        try:
+            _write_blocks(file, place=place, blocks=blocks)
+        except OSError:
+            self._disk.unlink(path)
+            raise
+        finally:
+            file.close()
+
     def indexes(self) -> list[int]:
         """The indexes of the complete files, ascending."""
         names = self._disk.names(self._directory)

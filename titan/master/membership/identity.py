@@ -6,6 +6,7 @@ A directory made by another member is refused: a log that changed hands could vo
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 from typing import Final
 
@@ -54,8 +55,10 @@ def load_identity(data_dir: Path, *, address: str) -> Identity:
     if identity.address != address:
         raise UserError(
             f"{data_dir} belongs to the master {identity.address}, not to {address}",
-            hint=f"start it with --listen {identity.address}, or give every master a data directory of "
-            "its own",
+            hint=f"start it with --listen {identity.address}. If its address has changed: `titan cluster "
+            f"remove {identity.address}`, then start it with an empty directory and --join. If it is the "
+            f"only master, or most masters moved: `titan cluster restore {shlex.quote(str(data_dir))} "
+            f"--data NEW_DIR --listen {address}`",
         )
     return identity
 
