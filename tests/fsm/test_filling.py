@@ -217,7 +217,7 @@ def test_what_an_older_client_has_sent_is_text(machine: MachineDriver) -> None:
         ({"args": (b"${{ outputs.b }}",)}, "its condition: there is no job 'b'"),
         ({"args": (b"${{ item }}",)}, "args: there is an 'item' in a job with foreach only"),
         ({"args": (b"${{ 1 +",)}, "args: ${{ without }}"),
-        ({"shell": b"eval ${{ 1 }}", "argv": ()}, "command: eval would take it for code"),
+        ({"shell": b"echo \\${{ 1 }}", "argv": ()}, "command: a backslash stands before it"),
         ({"when": "run.idd == 1"}, "when: there is no run.idd; did you mean 'id'?"),
     ],
 )
@@ -301,3 +301,13 @@ def test_an_output_is_the_same_value_behind_foreach_and_a_sub_run(
     machine.wait(0)
     machine.run_job(run, "use")
     assert machine.run_view(run).state == "COMPLETED"
+
+
+def test_a_cluster_at_version_6_quotes_as_it_did() -> None:
+    machine = MachineDriver(version=6)
+    jobs = jobs_of('  - {id: a, command: [sh, -c, "echo ${{ params.day }}"]}\n')
+    run = machine.submit(jobs, parameters={"day": "a b"})
+    machine.wait(0)
+    assert order(machine, run, "a").argv[2] == b"echo a b"
+    jobs = jobs_of('  - {id: a, command: "eval echo ${{ params.day }}"}\n')
+    assert machine.refuse(SubmitRun(run=RunId("r"), name="r", jobs=jobs)) == "invalid_job"

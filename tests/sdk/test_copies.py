@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 
 import pytest
@@ -37,7 +38,9 @@ def made(item: bytes, **how: object) -> JobSpec:
 def printed(spec: JobSpec) -> bytes:
     """What the job prints, started as a worker does it."""
     argv = [b"bash", b"-c", spec.shell, b"titan"] if spec.shell else list(spec.argv)
-    return subprocess.run([*argv, *spec.args], capture_output=True, check=True).stdout
+    return subprocess.run(
+        [*argv, *spec.args], env=os.environ | spec.env, capture_output=True, check=True
+    ).stdout
 
 
 @pytest.mark.parametrize(
@@ -52,6 +55,11 @@ def printed(spec: JobSpec) -> bytes:
         "printf %s {} # don't\n",
         "true \\' && printf %s {}",
         "(printf %s {})",
+        "f() { printf %s {}; }; f",
+        "cd . && printf %s # the item comes last\n",
+        ": '$1'; printf %s 2>/dev/null",
+        'printf %s "$1"',
+        'f() { printf %s "$2"; }; f -v {}',
     ],
 )
 def test_in_a_line_for_bash_an_item_is_one_argument(line: str) -> None:
@@ -78,13 +86,25 @@ def test_an_item_comes_last_unless_it_has_a_place() -> None:
 
 def test_what_bash_evaluates_has_to_be_a_number() -> None:
     assert printed(made(b"4", command="echo $(( {} * 2 ))")) == b"8\n"
-    with pytest.raises(InvalidSpec, match="only numbers"):
+    with pytest.raises(InvalidSpec, match="has to be a number"):
         made(b"a[$(id)]", command="echo $(( {} * 2 ))")
     with pytest.raises(InvalidSpec, match="code"):
-        made(b"x", command="ssh host rm {}")
+        made(b"x", command="python3 -c 'print({})'")
 
 
 def test_an_item_is_no_expression() -> None:
     made_of = made(b"${{ run.name }}", command=["echo", "${{ run.id }}", "{}"])
     assert made_of.argv == (b"echo", b"${{ run.id }}", b"$${{ run.name }}")
     assert made(b"${{ run.id }}", command=["echo"]).args == (b"${{ run.id }}",)
+
+
+def test_a_script_without_a_place_for_the_item_is_refused() -> None:
+    with pytest.raises(InvalidSpec, match="does not use the item"):
+        made(b"i", command="if true; then wc -l; fi")
+
+
+def test_parts_of_a_path_have_placeholders() -> None:
+    line = "printf '%s|' {.} {/} {//} {/.}"
+    copy = made(b"in.d/a b.png", command=line, artifacts={"out": ["{/.}.jpg"]})
+    assert printed(copy) == b"in.d/a b|a b.png|in.d|a b|"
+    assert copy.artifacts_out == ("a b.jpg",)

@@ -54,7 +54,7 @@ jobs:
       echo ${{ output.count.rows }} ${{ params.dya }}
       echo ${{ outputs.cuont }} ${{ run.nmae }}
     args: ["${{ item }}", "${{ 1 + }}"]
-  - {id: other, command: "bash -c 'ls ${{ params.day }}'", env: {A: "${{ outputs.use }}"}}
+  - {id: other, command: 'echo hello \\${{ params.day }}!', env: {A: "${{ outputs.use }}"}}
 """
         )
     assert [one.removeprefix("/tmp/p.yaml:") for one in raised.value.problems] == [
@@ -64,8 +64,8 @@ jobs:
         "10:37: jobs[1].command: there is no run.nmae; did you mean 'name'?",
         "11:17: jobs[1].args: there is an 'item' in a job with foreach only; $${{ writes the text itself",
         "11:32: jobs[1].args: not an expression; $${{ writes the text itself",
-        "12:43: jobs[2].command: ${{ params.day }}: bash would take it for code: hand it on as an "
-        "argument or in env",
+        "12:43: jobs[2].command: ${{ params.day }}: a backslash stands before it; $${{ writes "
+        "the text itself",
         "12:74: jobs[2].env.A: does not depend on 'use': add it to depends_on",
     ]
 

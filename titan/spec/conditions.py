@@ -29,6 +29,7 @@ from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.problems import did_you_mean, nearest
 from titan.spec.values import kind_of
+from titan.spec.version_gates import Since
 
 STATE_WORDS: Final = (
     "PENDING",
@@ -160,7 +161,7 @@ def asked_by(spec: JobSpec) -> tuple[str, ...]:
     return tuple(dict.fromkeys(named))
 
 
-def why_not(spec: JobSpec) -> str:
+def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
     """What is wrong with the expressions of this job, taken by itself; "" when nothing is."""
     names = OF_JOBS if spec.expressions else OF_FIRST
     for field, text in (("when", spec.when), ("foreach", spec.foreach)):
@@ -179,7 +180,9 @@ def why_not(spec: JobSpec) -> str:
         if problem:
             return f"with: {name[:100]}: {problem}"
     if spec.expressions or spec.numbers:
-        problem = job_texts.why_not(spec, problem_of=problem_of, has_item=_has_item(spec))
+        problem = job_texts.why_not(
+            spec, problem_of=problem_of, has_item=_has_item(spec), version=version
+        )
         if problem:
             return problem
     if (spec.concurrency or spec.rates) and (problem := _why_not_limited(spec)):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -19,10 +19,11 @@ from titan.spec import globs, sharing, values
 from titan.spec.expressions import OF_FIRST, OF_JOBS, Expression, NotAnExpression, parse
 from titan.spec.model import Concurrency, JobSpec, Rate
 from titan.spec.operations import ExpressionError, bounded
-from titan.spec.shell_quoting import MARK, VARIABLE, CannotQuote, Place, places, variable
-from titan.spec.shell_quoting import written_out as quoted
+from titan.spec.quoting import job_command, version6
+from titan.spec.quoting.slots import CannotQuote
 from titan.spec.templates import BEGIN, ESCAPED, Source, escaped, expressions_in, split
 from titan.spec.typed_values import settled, to_json
+from titan.spec.version_gates import Since
 
 FIELDS: Final[Mapping[str, str]] = {  # attribute of the model → field that people write
     "shell": "command",
@@ -194,7 +195,7 @@ def faults(attrs: Mapping[str, Any], *, problem_of: Callable[[Expression], str])
                 yield Fault(field, _COLUMN.sub("", why_not) + hint, source)
         if is_shell and ours:
             try:
-                _line(_normal(text))
+                job_command.check(_normal(text))
             except CannotQuote as why:
                 yield Fault(field, f"{BEGIN} {ours[why.number]} }}}}: {why}", ours[why.number])
 
@@ -257,7 +258,9 @@ def of_spec(spec: JobSpec) -> Iterator[tuple[str, Expression]]:
         yield from expressions_of({name: getattr(spec, name) for name in (*FIELDS, "numbers")})
 
 
-def why_not(spec: JobSpec, *, problem_of: Callable[[Expression], str], has_item: bool) -> str:
+def why_not(
+    spec: JobSpec, *, problem_of: Callable[[Expression], str], has_item: bool, version: int
+) -> str:
     """What is wrong with the expressions in the texts of a job; "" when nothing is."""
     if not spec.expressions:
         return "numbers belong to a job with expressions" if spec.numbers else ""
@@ -268,8 +271,10 @@ def why_not(spec: JobSpec, *, problem_of: Callable[[Expression], str], has_item:
     for field, text, is_shell in texts:
         try:
             sources = [part for part in split(text) if isinstance(part, Source)]
-            if is_shell:
-                _line(text)
+            if is_shell and version >= Since.NESTED_QUOTING:
+                job_command.check(text)
+            elif is_shell:
+                version6.parsed(text)
         except ValueError as why:
             return f"{field}: {why}"
         for source in sources:
@@ -310,11 +315,12 @@ def written(spec: JobSpec) -> JobSpec:
 
 
 def filled(
-    spec: JobSpec, value_of: Callable[[Expression], Any], *, for_people: bool = False
+    spec: JobSpec, value_of: Callable[[Expression], Any], *, version: int, for_people: bool = False
 ) -> JobSpec:
     """The job with what its expressions come to, and none of its own. Raises `ExpressionError` that names
     the field and the expression.
 
+    `version`: of the cluster.
     `for_people`: the line for the shell has the values written out, instead of in variables.
     """
     if not spec.expressions:
@@ -334,11 +340,16 @@ def filled(
         raise
     except ValueError as why:
         raise ExpressionError(str(why)) from None
-    if BEGIN.encode() in spec.shell:
-        line, variables = _shell(spec.shell, value_of, for_people=for_people)
-        found["shell"] = line
-        if variables:
-            found["env"] = {**found.get("env", spec.env), **variables}
+    text_of = partial(_as_text, value_of=value_of, field="command")
+    variables: dict[str, str] = {}
+    if version >= Since.NESTED_QUOTING:
+        command = job_command.filled(spec, text_of, for_people=for_people)
+        variables = command.pop("env", {})
+        found |= command
+    elif _BEGIN_BYTES in spec.shell:
+        found["shell"], variables = version6.filled(spec.shell, text_of, for_people=for_people)
+    if variables:
+        found["env"] = {**found.get("env", spec.env), **variables}
     return msgspec.structs.replace(spec, **found)
 
 
@@ -454,41 +465,6 @@ def _parts(text: str, *, of_secrets: bool) -> list[str | Source]:
     for at, part in enumerate(_SECRET.split(text)):
         found += [part] if at % 2 else split(part)
     return found
-
-
-def _shell(
-    shell: bytes, value_of: Callable[[Expression], Any], *, for_people: bool
-) -> tuple[bytes, dict[str, str]]:
-    """The line, and the variables with its values."""
-    parts, known = _line(shell.decode("utf-8", "surrogateescape"))
-    where = iter(known)
-    written: list[str] = []
-    numbers: dict[str, int] = {}
-    variables: dict[str, str] = {}
-    for part in parts:
-        if not isinstance(part, Source):
-            written.append(part)
-            continue
-        place = next(where)
-        text = _as_text(part, value_of, field="command")
-        if place is Place.NUMBER and values.number(text.strip()) is None:
-            why = "bash evaluates what stands there, so it has to be a number"
-            raise ExpressionError(f"command: {BEGIN} {part} }}}}: {why}, not {text[:50]!r}")
-        if for_people:
-            written.append(quoted(place, text))
-            continue
-        number = numbers.setdefault(part, len(numbers) + 1)
-        variables[f"{VARIABLE}{number}"] = text
-        written.append(variable(place, number))
-    return "".join(written).encode("utf-8", "surrogateescape"), variables
-
-
-@lru_cache(maxsize=256)
-def _line(text: str) -> tuple[tuple[str | Source, ...], tuple[Place, ...]]:
-    """The parts of a line for the shell, and where its expressions stand. Raises `CannotQuote`."""
-    parts = tuple(split(text))
-    marked = (MARK if isinstance(one, Source) else one.replace(MARK, " ") for one in parts)
-    return parts, tuple(places("".join(marked)))
 
 
 # --- texts of fields -------------------------------------------------------------------------------

@@ -98,7 +98,7 @@ def _put_gate(turn: Turn, run: Run, budget: RunBudget, *, why: str) -> None:
         f"{run.id} wait; how many more?",
         form={field: Input("int", required=True, help="how many more")},
     )
-    made = make_job(spec)
+    made = make_job(spec, version=turn.state.version)
     assert not isinstance(made, Rejected), made
     revision = Revision(
         number=revisions.next_number(turn.state, run, turn.at),

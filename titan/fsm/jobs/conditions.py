@@ -82,7 +82,7 @@ def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
     """See that the texts of the job have values, and ask of workers what those say. Answers the declaration
     with them."""
     try:
-        known = filled(spec, lambda one: look_up(turn, run, spec, one))
+        known = filled(spec, lambda one: look_up(turn, run, spec, one), version=turn.state.version)
     except ExpressionError:
         for field, expression in of_spec(spec):
             refuse_untaken(run, expression, field=field)

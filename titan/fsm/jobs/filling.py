@@ -163,6 +163,7 @@ def filled_spec(state: State, run: Run, spec: JobSpec, *, for_people: bool = Fal
     return filled(
         spec,
         lambda one: one.value(data_for(state, run, spec, one)),
+        version=state.version,
         for_people=for_people,
     )
 

@@ -192,7 +192,7 @@ def _make_some(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) 
         )
         for place, element in enumerate(known.elements[:many], start=first)
     ]
-    made = make_jobs(specs)
+    made = make_jobs(specs, version=turn.state.version)
     if isinstance(made, Rejected):  # their ids and sizes are known to be right
         raise ExpressionError(f"foreach: {made.why}")
     run.foreach[job.id] = Expansion(known.count, known.elements[many:])

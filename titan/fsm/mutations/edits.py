@@ -204,7 +204,7 @@ class Draft:
     def _make_changed(self) -> Rejected | None:
         for name, spec in self._specs.items():
             job = self.run.jobs[name]
-            made = make_job(spec)
+            made = make_job(spec, version=self.state.version)
             if isinstance(made, Rejected):
                 return made
             made.parents = tuple(dict.fromkeys(made.parents))
@@ -227,7 +227,7 @@ class Draft:
         has_ended = is_over(run) and (run.cancelled or run.state is RunState.CANCELLED)
         if has_ended and not self.having("rerun") and not self.failed:
             return Rejected("run_over", f"run {run.id} was cancelled")
-        made = make_jobs(gates.behind_known_gates(run, self._added))
+        made = make_jobs(gates.behind_known_gates(run, self._added), version=self.state.version)
         if isinstance(made, Rejected):
             return made
         self.new = made

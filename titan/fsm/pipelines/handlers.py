@@ -49,7 +49,7 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     refusal = _why_not(cmd) or runs.why_not_concurrency(cmd.concurrency)
     if refusal is not None:
         return refusal
-    made = make_jobs(cmd.jobs)
+    made = make_jobs(cmd.jobs, version=state.version)
     if isinstance(made, Rejected):
         return made
     refusal = why_not_graph(made, known={}) or why_not_notify(
@@ -222,7 +222,7 @@ def prepare(
     refusal = runs.why_not_parameters(values)
     if refusal is not None:
         return refusal
-    made = make_jobs(jobs_of(version))
+    made = make_jobs(jobs_of(version), version=state.version)
     if isinstance(made, Rejected):
         return made  # it was saved by masters that allowed more
     refusal = why_not_jobs(state.secrets, made, run=name, namespace=namespace)

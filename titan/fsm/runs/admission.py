@@ -47,12 +47,12 @@ def demand_of(spec: JobSpec) -> Demand:
     return Demand(tuple(sorted(tags)), tuple(sorted(resources.items())))
 
 
-def make_job(spec: JobSpec) -> Job | Rejected:
+def make_job(spec: JobSpec, *, version: int) -> Job | Rejected:
     """The job that a declaration asks for, or why there cannot be one, whatever its graph.
 
     It is not part of a run yet: `seq` is 0, `parents` are as declared, nobody waits for anybody.
     """
-    refusal = _why_not(spec)
+    refusal = _why_not(spec, version=version)
     if refusal is not None:
         return refusal
     data = encode_spec(spec)
@@ -71,7 +71,7 @@ def make_job(spec: JobSpec) -> Job | Rejected:
     )
 
 
-def make_jobs(specs: Sequence[JobSpec]) -> list[Job] | Rejected:
+def make_jobs(specs: Sequence[JobSpec], *, version: int) -> list[Job] | Rejected:
     """All the jobs, or the first refusal. Equal demands are one object."""
     if len(specs) > limits.JOBS_PER_COMMAND_MAX:
         why = (
@@ -81,7 +81,7 @@ def make_jobs(specs: Sequence[JobSpec]) -> list[Job] | Rejected:
     made: list[Job] = []
     shared: dict[Demand, Demand] = {}
     for spec in specs:
-        job = make_job(spec)
+        job = make_job(spec, version=version)
         if isinstance(job, Rejected):
             return job
         if job.demand is not PLAIN:
@@ -90,13 +90,13 @@ def make_jobs(specs: Sequence[JobSpec]) -> list[Job] | Rejected:
     return made
 
 
-def _why_not(spec: JobSpec) -> Rejected | None:
+def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
     if not is_job_id(spec.id):
         return Rejected("invalid_job", f"'{spec.id[:200]}' is no job id: [A-Za-z0-9._-]{{1,128}}")
     if spec.type not in JOB_TYPES:
         return Rejected("invalid_job", f"job '{spec.id}': there is no type '{spec.type[:100]}'")
     problem = problem_of(spec) if spec.type in UNATTENDED else _problem(spec)
-    problem = problem or conditions.why_not(spec)
+    problem = problem or conditions.why_not(spec, version=version)
     return Rejected("invalid_job", f"job '{spec.id}': {problem}") if problem else None
 
 

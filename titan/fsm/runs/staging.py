@@ -37,7 +37,7 @@ def stage_jobs(state: State, cmd: StageJobs, at: Stamp) -> Outcome:
     stage = state.stages.get(cmd.run) or new_stage(cmd.run, at.namespace)
     if cmd.run in state.runs or 0 <= cmd.part < stage.next_part or cmd.part in stage.ahead:
         return Applied()
-    made = _why_not(stage, cmd) or make_jobs(cmd.jobs)
+    made = _why_not(stage, cmd) or make_jobs(cmd.jobs, version=state.version)
     if isinstance(made, Rejected):
         return made
     size = _PART_BYTES + sum(_size(job) for job in made)

@@ -64,7 +64,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     )
     if isinstance(stage, Rejected):
         return stage
-    made = make_jobs(cmd.jobs)
+    made = make_jobs(cmd.jobs, version=state.version)
     if isinstance(made, Rejected):
         return made
     if not made and not stage.run.jobs:
@@ -270,7 +270,7 @@ def _check_addition(
     specs, again = asked
     if not specs:
         return _Addition([], again)
-    new = make_jobs(gates.behind_known_gates(run, specs))
+    new = make_jobs(gates.behind_known_gates(run, specs), version=state.version)
     if isinstance(new, Rejected):
         return new
     added.sign(state, run, new, specs, at, detached=cmd.detached)

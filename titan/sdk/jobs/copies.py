@@ -1,116 +1,131 @@
-"""Many jobs of a kind from one: `{}` in what it runs, or in its environment, stands for an item.
+"""One copy of a job per item: `{}` in its command, environment or output files stands for the item.
 
-An item is an argument, never a part of a program: within a line for a shell `{}` becomes a quoted `"${1}"`,
-whatever quotes stand around it.
+`{.}`, `{/}`, `{//}` and `{/.}` are parts of a path, as in GNU Parallel. An item is data, by the same rules
+as the value of an expression (`titan/spec/quoting`).
 """
 
 from __future__ import annotations
 
 import glob
 import os
+import posixpath
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from titan.errors import InvalidSpec
 from titan.ids import JobId
-from titan.spec import globs, shell_quoting, templates
+from titan.spec import globs, templates
 from titan.spec.file_names import readable, to_text
 from titan.spec.model import JobSpec
+from titan.spec.quoting import shell_syntax, template
+from titan.spec.quoting.interpreters import SHELL, code_in, language_of
+from titan.spec.quoting.slots import MARK, CannotQuote, Word
 
-PLACE: Final = b"{}"
-_BEGIN: Final = templates.BEGIN.encode()
-_ESCAPED: Final = templates.ESCAPED.encode()
-_SHELLS: Final = (b"sh", b"bash", b"dash", b"ash", b"zsh", b"ksh")
-_NUMBER: Final = re.compile(rb"-?[0-9]+")
-
-
-def _left_of(spec: JobSpec, item: bytes) -> JobSpec:
-    """What the job leaves for others, when that depends on the item."""
-    if not any("{}" in pattern for pattern in spec.artifacts_out):
-        return spec
-    name = glob.escape(to_text(os.fsdecode(item)))
-    try:
-        left = tuple(globs.clean(one.replace("{}", name)) for one in spec.artifacts_out)
-    except ValueError as why:
-        raise InvalidSpec(str(why)) from None
-    return replace(spec, artifacts_out=left)
+_VARIABLE: Final = "TITAN_EACH_"
+_PARTS: Final[Mapping[str, Callable[[str], str]]] = {
+    "{}": str,
+    "{.}": lambda path: posixpath.splitext(path)[0],
+    "{/}": lambda path: posixpath.basename(path.rstrip("/")),
+    "{//}": lambda path: posixpath.dirname(path.rstrip("/")) or ".",
+    "{/.}": lambda path: posixpath.splitext(posixpath.basename(path.rstrip("/")))[0],
+}
+_PLACEHOLDER: Final = re.compile("|".join(map(re.escape, _PARTS)))
 
 
 def copies(spec: JobSpec, items: Iterable[tuple[str, bytes]]) -> Iterator[JobSpec]:
-    """A job for each name and item, `ID.NAME`. Without a `{}` anywhere the item is the last argument."""
-    fill = _filled(spec)
-    for name, item in items:
-        # Expressions are the template's alone.
-        text = item.replace(_BEGIN, _ESCAPED) if spec.expressions else item
-        yield _left_of(replace(fill(text), id=JobId(f"{spec.id}.{name}")), item)
+    """A job for each name and item, `ID.NAME`. Without a `{}` anywhere the item is the last argument.
 
-
-def _filled(spec: JobSpec) -> Callable[[bytes], JobSpec]:
-    """What makes the job of one item."""
-    env_places = [name for name, value in spec.env.items() if "{}" in value]
-    if PLACE in spec.shell:
-        line, counts = _in_shell(spec.shell, argument=len(spec.args) + 1)
-        return lambda item: replace(
-            _with_env(spec, env_places, item),
-            shell=line,
-            args=(*spec.args, _checked(item, is_number=counts)),
-        )
-    argv, more, counts = _for_shells(spec.argv)
-    has_place = bool(more or env_places) or any(PLACE in word for word in (*argv, *spec.args))
-
-    def fill(item: bytes) -> JobSpec:
-        words = tuple(word.replace(PLACE, item) for word in argv)
-        args = tuple(word.replace(PLACE, item) for word in spec.args)
-        last = (_checked(item, is_number=counts),) if more or not has_place else ()
-        return replace(_with_env(spec, env_places, item), argv=words, args=(*args, *last))
-
-    return fill
-
-
-def _with_env(spec: JobSpec, places: list[str], item: bytes) -> JobSpec:
-    if not places:
-        return spec
-    text = readable(os.fsdecode(item))
-    return replace(
-        spec, env=spec.env | {name: spec.env[name].replace("{}", text) for name in places}
-    )
-
-
-def _for_shells(argv: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], bool, bool]:
-    """The same words; `{}` in the line of `bash -c LINE` is an argument, which has to follow; whether it
-    does, and whether it has to be a number."""
-    if len(argv) < 3 or os.path.basename(argv[0]) not in _SHELLS or argv[1] != b"-c":  # noqa: PTH119
-        return argv, False, False
-    if PLACE not in argv[2]:
-        return argv, False, False
-    after = argv[3:] or (argv[0],)  # the first of them is $0
-    line, counts = _in_shell(argv[2], argument=len(after))
-    return (*argv[:2], line, *after), True, counts
-
-
-def _in_shell(line: bytes, *, argument: int) -> tuple[bytes, bool]:
-    """The line with the shell's `argument`-th argument for each `{}`, also within quotes of any kind.
-
-    And whether bash evaluates it somewhere, so that it has to be a number. Raises `InvalidSpec`.
+    Raises `InvalidSpec`.
     """
-    text = os.fsdecode(line)
-    parts = text.split(PLACE.decode())
     try:
-        found = shell_quoting.places(shell_quoting.MARK.join(parts))
-    except shell_quoting.CannotQuote as why:
-        raise InvalidSpec(f"{{}} in {text[:200]!r}: {why}") from None
-    told = parts[0]
-    for place, after in zip(found, parts[1:], strict=True):
-        by_name = shell_quoting.variable(place, argument)
-        told += by_name.replace(f"{shell_quoting.VARIABLE}{argument}", str(argument)) + after
-    return os.fsencode(told), shell_quoting.Place.NUMBER in found
+        copier = _Copier(spec)
+        for name, item in items:
+            yield copier.copy(name, os.fsdecode(item))
+    except CannotQuote as why:
+        raise InvalidSpec(readable(f"{{}} in the command: {why}")) from None
 
 
-def _checked(item: bytes, *, is_number: bool) -> bytes:
-    if is_number and not _NUMBER.fullmatch(item):
-        shown = readable(os.fsdecode(item))
-        raise InvalidSpec(f"bash would evaluate {shown!r}: only numbers may stand there")
-    return item
+class _Copier:
+    """A job whose command is parsed once for all items."""
+
+    def __init__(self, spec: JobSpec) -> None:
+        self._spec = spec
+        self._env = {name: text for name, text in spec.env.items() if _PLACEHOLDER.search(text)}
+        line, words = os.fsdecode(spec.shell), [os.fsdecode(one) for one in spec.argv + spec.args]
+        has_place = bool(self._env) or any(map(_PLACEHOLDER.search, (line, *words)))
+        is_sh_c = bool(spec.argv) and _is_sh_c(words)
+        if is_sh_c and len(words) == 3:
+            words.append(words[0])  # $0
+        if not has_place or is_sh_c or _PLACEHOLDER.search(line):
+            words.append("{}")  # a script also finds the item in its last positional parameter
+        if line and not has_place:
+            line = _with_last_argument(line)
+        self._words = words
+        texts = words if spec.argv else [line]
+        pieces = tuple(tuple(_PLACEHOLDER.split(text)) for text in texts)
+        self._parts = [_PARTS[one] for text in texts for one in _PLACEHOLDER.findall(text)]
+        self._template = (
+            template.of_arguments(pieces, may_be_program=not is_sh_c)
+            if spec.argv
+            else template.of_script(pieces[0])
+        )
+
+    def copy(self, name: str, item: str) -> JobSpec:
+        """The job for one item."""
+        spec = self._spec
+        # Expressions are the template's alone.
+        escape = templates.escaped if spec.expressions else str
+        prefix = _VARIABLE if readable(item) == item else None  # a job's environment is UTF-8
+        values = [part(item) for part in self._parts]
+        words, variables = self._template.fill(values, prefix=prefix, escape=escape)
+        if not spec.argv:
+            words += [_substituted(word, item, escape) for word in self._words]
+        for key, text in self._env.items():
+            variables[key] = _substituted(text, readable(item), escape)
+        encoded = tuple(map(os.fsencode, words))
+        return replace(
+            spec,
+            id=JobId(f"{spec.id}.{name}"),
+            shell=b"" if spec.argv else encoded[0],
+            argv=encoded[: len(spec.argv)],
+            args=encoded[len(spec.argv) or 1 :],
+            env=spec.env | variables if variables else spec.env,
+            artifacts_out=tuple(_output(pattern, item) for pattern in spec.artifacts_out),
+        )
+
+
+def _substituted(text: str, item: str, escape: Callable[[str], str]) -> str:
+    return _PLACEHOLDER.sub(lambda found: escape(_PARTS[found[0]](item)), text)
+
+
+def _output(pattern: str, item: str) -> str:
+    if not _PLACEHOLDER.search(pattern):
+        return pattern
+    try:
+        return globs.clean(_substituted(pattern, to_text(item), glob.escape))
+    except ValueError as why:
+        raise InvalidSpec(str(why)) from None
+
+
+def _is_sh_c(words: list[str]) -> bool:
+    """Whether the command is `sh -c SCRIPT` with a placeholder in the script."""
+    if len(words) < 3 or words[1] != "-c" or not _PLACEHOLDER.search(words[2]):
+        return False
+    code = code_in([Word(one) for one in words[:3]])
+    return code is not None and code.language == SHELL
+
+
+def _with_last_argument(line: str) -> str:
+    """The script with `{}` after its last command, unless it reads its positional parameters."""
+    if language_of(line) != SHELL:
+        return line
+    script = shell_syntax.parse(Word(line.replace(MARK, " ")))
+    commands = [[word.text for word in one.words] for one in script.commands]
+    if script.reads_arguments or any(one[:1] == ["for"] and "in" not in one for one in commands):
+        return line
+    if script.end is None:
+        raise InvalidSpec("the command does not use the item", hint="write {} where it belongs")
+    return f"{line[: script.end]} {{}}{line[script.end :]}"

@@ -1,17 +1,18 @@
-"""Values inside of lines for bash: each is one word there, whatever it holds, and never code.
-
-A value reaches the shell in a variable, and the line has `"${TITAN_VALUE_1}"` in its place, with the
-quotes that the place needs: outside of quotes, between them, in a here-document. So a mistake about the
-place costs quotes at worst. Where bash evaluates what a variable holds only numbers are let in; where
-another program would take the value for its code the line is refused.
-"""
+"""Shell quoting as cluster versions 5 and 6 apply it. Frozen: their logs must replay unchanged."""
 
 from __future__ import annotations
 
 import enum
 import re
 import shlex
+from collections.abc import Callable
+from functools import lru_cache
 from typing import Final
+
+from titan.spec import values
+from titan.spec.operations import ExpressionError
+from titan.spec.quoting.slots import CannotQuote
+from titan.spec.templates import BEGIN, Source, split
 
 VARIABLE: Final = "TITAN_VALUE_"  # with the number of the value behind it
 
@@ -49,14 +50,6 @@ class Place(enum.Enum):
     TICKS = "ticks"  # between backticks
     COMMENT = "comment"
     NUMBER = "number"  # bash evaluates it
-
-
-class CannotQuote(ValueError):
-    """No quotes make a value safe there. The text says what to do instead."""
-
-    def __init__(self, number: int, why: str) -> None:
-        super().__init__(why)
-        self.number = number  # which of the values
 
 
 def program_of(line: str) -> str:
@@ -300,3 +293,38 @@ class _Reader:
     def _condition(self, frame: _Frame) -> str:
         end = self._text.find("]]", frame.begin)
         return self._text[frame.begin : end if end > 0 else len(self._text)]
+
+
+def filled(
+    shell: bytes, text_of: Callable[[str], str], *, for_people: bool
+) -> tuple[bytes, dict[str, str]]:
+    """The line, and the variables with its values."""
+    parts, known = parsed(shell.decode("utf-8", "surrogateescape"))
+    where = iter(known)
+    written: list[str] = []
+    numbers: dict[str, int] = {}
+    variables: dict[str, str] = {}
+    for part in parts:
+        if not isinstance(part, Source):
+            written.append(part)
+            continue
+        place = next(where)
+        text = text_of(part)
+        if place is Place.NUMBER and values.number(text.strip()) is None:
+            why = "bash evaluates what stands there, so it has to be a number"
+            raise ExpressionError(f"command: {BEGIN} {part} }}}}: {why}, not {text[:50]!r}")
+        if for_people:
+            written.append(written_out(place, text))
+            continue
+        number = numbers.setdefault(part, len(numbers) + 1)
+        variables[f"{VARIABLE}{number}"] = text
+        written.append(variable(place, number))
+    return "".join(written).encode("utf-8", "surrogateescape"), variables
+
+
+@lru_cache(maxsize=256)
+def parsed(text: str) -> tuple[tuple[str | Source, ...], tuple[Place, ...]]:
+    """The parts of a line for the shell, and where its expressions stand. Raises `CannotQuote`."""
+    parts = tuple(split(text))
+    marked = (MARK if isinstance(one, Source) else one.replace(MARK, " ") for one in parts)
+    return parts, tuple(places("".join(marked)))

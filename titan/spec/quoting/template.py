@@ -1,0 +1,194 @@
+"""A command with places for values: a shell script, or a list of arguments.
+
+Both forms, and the `{}` of `--each`, go through one check over words: `interpreters.py` finds the words
+that are code, and those are parsed in turn. What the check cannot see is listed in docs/expressions.md.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from titan.limits import COMMAND_VALUE_CHARS_MAX
+from titan.spec.quoting import languages
+from titan.spec.quoting.interpreters import (
+    SHELL,
+    Code,
+    code_in,
+    language_of,
+    program_name,
+    unwrapped,
+)
+from titan.spec.quoting.shell_syntax import DECLARATIONS, Command, Script, evaluate, flags_of, parse
+from titan.spec.quoting.slots import MARK, NO_SUBSTITUTION, WORD, Slot, Word, joined, restrict
+
+Pieces = tuple[str, ...]  # the texts around the values of one word: one more than there are values
+
+_COMPARISONS: Final = ("-eq", "-ne", "-lt", "-le", "-gt", "-ge")
+_COPY_STDIN: Final = ("cat", "tee")
+_EDIT_STDIN: Final = ("sed", "envsubst", "tr", "grep", "head", "tail", "sort", "uniq", "awk", "cut")
+
+
+class Template(NamedTuple):
+    """A parsed command, which can be filled in many times."""
+
+    words: tuple[Pieces, ...]
+    slots: tuple[Slot, ...]
+
+    def fill(
+        self, values: Sequence[str], *, prefix: str | None, escape: Callable[[str], str] = str
+    ) -> tuple[list[str], dict[str, str]]:
+        """Return the words with one value per slot, and the environment variables that they refer to.
+
+        The variables are named `prefix` and a number; with None there are none. `escape` is applied to
+        everything that is inserted. Raises `CannotQuote`.
+        """
+        names: dict[str, str] = {}
+        room = COMMAND_VALUE_CHARS_MAX
+
+        def export(text: str) -> str:
+            nonlocal room
+            room -= 0 if text in names else len(text)
+            return names.setdefault(text, f"{prefix}{len(names) + 1}")
+
+        written = []
+        for slot, value in zip(self.slots, values, strict=True):
+            written.append(escape(slot.write(value, export=export if prefix else None, room=room)))
+            room -= len(written[-1])
+        texts = iter(written)
+        words = [
+            first + "".join([next(texts) + one for one in rest]) for first, *rest in self.words
+        ]
+        return words, {name: escape(text) for text, name in names.items()}
+
+
+@lru_cache(maxsize=256)
+def of_script(pieces: Pieces) -> Template:
+    """Parse a command that is written as text. Raises `CannotQuote`."""
+    (word,) = _words((pieces,))
+    _read(word, language=language_of(word.text), depth=0)
+    return Template((pieces,), tuple(word.slots))
+
+
+@lru_cache(maxsize=256)
+def of_arguments(arguments: tuple[Pieces, ...], *, may_be_program: bool = True) -> Template:
+    """Parse a command that is written as a list. Raises `CannotQuote`.
+
+    `may_be_program`: a value that is an interpreter's entire program, as in `[sh, -c, VALUE]`, is run.
+    """
+    words = _words(arguments)
+    code = code_in(words)
+    if code and code.word and not (may_be_program and code.word.text.strip(" \n") == MARK):
+        _enter(code, code.word, depth=0)
+    return Template(arguments, tuple(joined(words).slots))
+
+
+def _words(arguments: tuple[Pieces, ...]) -> list[Word]:
+    words, count = [], 0
+    for pieces in arguments:
+        slots = [Slot(count + index) for index in range(len(pieces) - 1)]
+        words.append(Word(MARK.join(one.replace(MARK, " ") for one in pieces), slots))
+        count += len(slots)
+    return words
+
+
+def _enter(code: Code, word: Word, *, depth: int) -> None:
+    """Parse a word that another interpreter runs."""
+    restrict(word.indirect, WORD)
+    for slot in word.slots:
+        slot.is_nested = True
+        slot.has_environment &= code.has_environment
+    _read(word, language=code.language, depth=depth + 1)
+
+
+def _read(word: Word, *, language: str, depth: int) -> None:
+    if not word.slots:
+        return
+    if language != SHELL:
+        languages.place_values(word, language=language)
+        return
+    script = parse(word, depth=depth)
+    for command in script.commands:
+        _check_builtin(script, unwrapped(command.words))
+        code = code_in(command.words)
+        if code and code.word:
+            _enter(code, code.word, depth=depth)
+            code = _stdin_reader(code.word) if code.language == SHELL else None
+        if code:
+            _follow_stdin(script, command, code, depth=depth)
+    for name, assignment in script.assignments:
+        if name in script.evaluated:
+            restrict(assignment.all_slots, NO_SUBSTITUTION)
+
+
+def _stdin_reader(script: Word) -> Code | None:
+    """The interpreter that gets the standard input of a script, as in `ssh host 'cd x && bash -s'`."""
+    for command in re.split(r"&&|[;\n]", script.text):
+        code = code_in([Word(one) for one in re.findall(r"[^ \t]+", command.partition("|")[0])])
+        if code and code.word is None:
+            return code._replace(has_environment=False)
+    return None
+
+
+def _follow_stdin(script: Script, command: Command, code: Code, *, depth: int) -> None:
+    """Parse what an interpreter reads from standard input, following its pipeline backwards."""
+    is_verbatim = True
+    while not command.stdin and command.piped_from:
+        command = command.piped_from
+        name, arguments = _name_and_arguments(command)
+        # Some `echo`s interpret backslashes, so only a reference to a variable survives for sure.
+        if name == "echo" and is_verbatim and code.language == SHELL and code.has_environment:
+            text = joined(arguments)
+            if "\\" not in text.text and not text.text.startswith("-"):
+                _enter(code, text, depth=depth)
+                return
+        if name not in _COPY_STDIN + _EDIT_STDIN:
+            for one in (command, *(script.commands[index] for index in command.body)):
+                restrict(_printed(one), WORD)
+            return
+        is_verbatim &= name in _COPY_STDIN
+    for word in command.stdin:
+        if is_verbatim:
+            _enter(code, word, depth=depth)
+        else:
+            restrict(word.all_slots, WORD)
+
+
+def _name_and_arguments(command: Command) -> tuple[str, list[Word]]:
+    words = unwrapped(command.words)
+    return (program_name(words[0]) if words else ""), words[1:]
+
+
+def _printed(command: Command) -> list[Slot]:
+    """The values that the command is known to write to standard output unquoted."""
+    name, arguments = _name_and_arguments(command)
+    if name == "printf" and arguments and not re.search("%[^q]", arguments[0].text):
+        return arguments[0].all_slots
+    if name in ("echo", "printf"):
+        return joined(arguments).all_slots
+    return joined(command.stdin).all_slots if name in _COPY_STDIN else []
+
+
+def _check_builtin(script: Script, words: list[Word]) -> None:
+    """Restrict the arguments that bash evaluates as arithmetic or as the name of a variable."""
+    name, arguments = (words[0].text if words else ""), words[1:]
+    flags = flags_of(arguments) if name in DECLARATIONS else ""
+    for before, word in pairwise(words):
+        if name == "let" or "i" in flags or (name == "[[" and before.text in _COMPARISONS):
+            evaluate(script, word)
+        elif name == "[[" and word.text in _COMPARISONS:
+            evaluate(script, before)
+        elif _names_variable(name, before.text):
+            restrict(word.all_slots, NO_SUBSTITUTION)
+        elif name in DECLARATIONS:
+            in_name = word.slots[: word.text.partition("=")[0].count(MARK)]
+            restrict(word.slots if re.search("[aAn]", flags) else in_name, NO_SUBSTITUTION)
+
+
+def _names_variable(builtin: str, previous: str) -> bool:
+    if builtin in ("[[", "[", "test", "printf"):
+        return previous == "-v"
+    return builtin in ("unset", "read", "mapfile", "readarray") and previous not in ("-p", "-d")
