@@ -169,7 +169,7 @@ async def test_a_program_that_cannot_be_seen_inside_is_named_with_the_way_to_sho
 async def test_without_bubblewrap_a_job_fails_before_it_starts_and_may_try_elsewhere(
     master: FakeMaster, start: StartWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.exec.isolation.sandbox.shutil.which", lambda _name: None)
+    monkeypatch.setattr("titan.exec.isolation.sandbox.shutil.which", lambda _name, **_options: None)
     await start()
     assert "sandbox" not in master.registers[0].capabilities
     master.say(order(1, isolation="sandbox"))
