@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from titan.api.base import Command
-from titan.api.commands import decode_client_command
+from titan.api.commands import VERSION, decode_client_command
 from titan.errors import NotFound, NotLeader, TitanError
 from titan.ids import AttemptId
 from titan.wire.channel import Channel
@@ -34,6 +34,7 @@ from titan.wire.messages import (
     PutBlob,
     Register,
     Registered,
+    Restarting,
     ServiceHealth,
     Welcome,
     Write,
@@ -63,6 +64,7 @@ class FakeMaster(Refusing):
         self.released: list[AttemptId] = []
         self.beats: list[Heartbeat] = []
         self.health: list[ServiceHealth] = []
+        self.restarts: list[Restarting] = []
         self.goodbyes = 0
         self.leavings = 0
         self.hellos = 0
@@ -120,6 +122,7 @@ class FakeMaster(Refusing):
             heartbeat_ms=50,
             masters=(),  # type: ignore[arg-type]
             may_stay=self.may_stay,
+            reads=VERSION,
         )
 
     def on_note(self, connection: Connection, message: Message) -> None:
@@ -136,6 +139,8 @@ class FakeMaster(Refusing):
                 self.leavings += 1
             case ServiceHealth():
                 self.health.append(message)
+            case Restarting():
+                self.restarts.append(message)
             case Goodbye():
                 self.goodbyes += 1
 

@@ -30,6 +30,10 @@ class Running:
         await asyncio.wait_for(self.worker.stop(drain=drain), 20)
         await self.task
 
+    async def hand_over(self) -> None:
+        assert await asyncio.wait_for(self.worker.hand_over(), 20)
+        await self.task
+
     async def cancel(self) -> None:
         self.task.cancel()
         with suppress(asyncio.CancelledError):

@@ -289,3 +289,22 @@ async def test_a_service_in_a_container_is_reached_and_asked_from_inside(
         timeout_s=60,
         last=lambda: (master.health, master.results, log_text(running, 1)),
     )
+
+
+async def test_containers_survive_a_restart_and_an_old_warden_removes_only_its_own(
+    master: FakeMaster, start: StartWorker, config: dict[str, Any], engine: TestEngine
+) -> None:
+    line = b"echo up; touch wait$TITAN_ATTEMPT; while [ -e wait? ]; do sleep 0.1; done; exit 6"
+    for attempt in (1, 2):
+        running = await start(**config)
+        master.say(contained(attempt, shell=line))
+        await until(lambda: len(list(running.data.glob("work/*/cwd/wait?"))) == attempt)  # noqa: B023
+        await running.hand_over()
+    running = await start(**config)
+    wardens = sorted((running.data / "wardens").iterdir(), key=lambda path: path.stat().st_ctime)
+    for attempt, warden in enumerate(wardens, 1):
+        next(running.data.glob(f"work/*/cwd/wait{attempt}")).unlink()
+        ended = await result(master, attempt)
+        assert (ended.exit_code, ended.log) == (6, b"up\n")
+        await until(lambda: not is_alive(int(warden.name)))  # noqa: B023
+    assert len(master.results) == 2

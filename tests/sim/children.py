@@ -168,5 +168,8 @@ class SimWarden:
     def kill(self, attempt: AttemptId) -> None:
         self.loop.later(0.01, self._exit, attempt, KILLED)
 
+    def linger(self, wait_ms: int) -> None:
+        self._wait_s = wait_ms / 1000
+
     async def close(self) -> None:
         self._running.clear()

@@ -71,7 +71,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     SimWarden.executions = executions
     titan.consensus.raft.ThreadPoolExecutor = _Threads  # type: ignore[assignment, misc]
     titan.exec.runner.WardenClient = SimWarden  # type: ignore[assignment, misc]
-    titan.exec.app.kill_leftovers = lambda _folder: 0
+    titan.exec.app.kill_leftovers = lambda _folder, **_kept: 0
     titan.exec.host.resources.detect_resources = lambda declared, **_: {
         "cpu_milli": 4000,
         **declared,

@@ -14,7 +14,8 @@ from titan.cli.log_output import FORMATS, LogOutput
 from titan.cli.paths import EXISTING_FILE
 from titan.config import split_addresses
 from titan.errors import UserError
-from titan.limits import SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
+from titan.limits import DURATION_MS_MAX, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
+from titan.spec.durations import in_words, seconds_in
 from titan.spec.labels import read_pairs
 from titan.spec.namespaces import VARIABLE, checked_namespace
 from titan.spec.values import resources
@@ -119,6 +120,22 @@ def seconds_option(
         metavar="SECONDS",
         help=about,
     )
+
+
+def duration_ms(*, max_ms: int = DURATION_MS_MAX) -> Callable[..., int | None]:
+    """An option callback that converts a duration such as `90` or `10m` to milliseconds."""
+
+    def convert(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
+        if text is None:
+            return None
+        seconds = seconds_in(text)
+        if seconds is None or not 0 <= seconds * 1000 <= max_ms:
+            raise click.BadParameter(
+                f"expected a duration such as 90s or 10m, at most {in_words(max_ms)}; got {text!r}"
+            )
+        return round(seconds * 1000)
+
+    return convert
 
 
 def own_files_options() -> Decorator:

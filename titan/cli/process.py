@@ -42,31 +42,36 @@ def die_with_parent(parent: int) -> None:
         os.kill(os.getpid(), signal.SIGINT)
 
 
-def serve(service: Service, *, use_uvloop: bool = True) -> None:
-    """Run `service(stop)` until it ends; SIGTERM and SIGINT set `stop`, and a second one ends at once."""
+def serve(service: Service, *, use_uvloop: bool = True, restart_signal: int = 0) -> None:
+    """Run `service(stop)` until it ends; SIGTERM and SIGINT set `stop`, and a second one ends at once.
+
+    `restart_signal` also sets `stop`, and is ignored when it is already set.
+    """
     gc.freeze()  # the modules, which stay
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
     if use_uvloop:
         import uvloop
 
-        uvloop.run(_until_stopped(service))
+        uvloop.run(_until_stopped(service, restart_signal))
     else:
-        asyncio.run(_until_stopped(service))
+        asyncio.run(_until_stopped(service, restart_signal))
 
 
-async def _until_stopped(service: Service) -> None:
+async def _until_stopped(service: Service, restart_signal: int) -> None:
     stop = Stop()
     loop = asyncio.get_running_loop()
 
     def on_signal(number: int) -> None:
         if stop.is_set():
+            if number == restart_signal:
+                return
             logging.shutdown()
             os._exit(128 + number)
         stop.number = number
         stop.set()
         supervision.tell(STOPPING="1")
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in filter(None, (signal.SIGTERM, signal.SIGINT, restart_signal)):
         loop.add_signal_handler(number, on_signal, number)
     supervision.tell(STATUS="starts")
     await service(stop)

@@ -22,7 +22,7 @@ from titan.cli.options import (
     seconds_option,
     service_ports_option,
 )
-from titan.cli.worker_options import isolation_options, keeping_options
+from titan.cli.worker_options import isolation_options, keeping_options, restart_options
 from titan.config import DEFAULT_LISTEN
 from titan.limits import CHECKPOINT_PERIOD_S, MIB, SLOTS_PER_WORKER_MAX
 from titan.spec.model import DEFAULT_CAPABILITY
@@ -67,6 +67,7 @@ if TYPE_CHECKING:
                 about="After SIGTERM, how long jobs may take to end.")  # fmt: skip
 @seconds_option("--stop-timeout", "stop_s", default=5.0, least=0.1,
                 about="How long a job may take to end when it is told to; then it is killed.")  # fmt: skip
+@restart_options()
 @click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
               help="By which it joins a safe cluster, once.  [default: $TITAN_TOKEN]")  # fmt: skip
 @own_files_options()
@@ -111,6 +112,9 @@ def worker(
 
     SIGTERM drains it: it takes nothing more and leaves when its jobs have ended, or have been killed
     after --drain-timeout; those run elsewhere. Ctrl-C kills its jobs at once.
+
+    SIGUSR2 is for restarts and upgrades: the worker exits, its jobs and services keep running, and the
+    next worker with the same --data adopts them.
 
     \b
     titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --capability GPU --slots 4 \\
@@ -184,11 +188,14 @@ def _work(config: WorkerConfig, *, drain_s: float) -> None:
         asked = asyncio.create_task(stop.wait(), name="stop")
         await asyncio.wait((running, asked), return_when=asyncio.FIRST_COMPLETED)
         if not running.done():
-            await _leave(agent, drain_s=drain_s if stop.number == signal.SIGTERM else 0)
+            is_terminated = stop.number == signal.SIGTERM
+            keeps_jobs = stop.number == signal.SIGUSR2 or (is_terminated and config.keep_jobs)
+            if not (keeps_jobs and await agent.hand_over(is_terminated=is_terminated)):
+                await _leave(agent, drain_s=0 if stop.number == signal.SIGINT else drain_s)
         asked.cancel()
         await running
 
-    process.serve(service)
+    process.serve(service, restart_signal=signal.SIGUSR2)
 
 
 async def _leave(agent: Worker, *, drain_s: float) -> None:

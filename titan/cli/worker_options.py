@@ -9,7 +9,8 @@ from typing import Any, Final
 
 import click
 
-from titan.limits import ENVIRONMENTS_MAX, LOGS_KEPT
+from titan.cli.options import duration_ms
+from titan.limits import ENVIRONMENTS_MAX, LOGS_KEPT, RESTART_TIMEOUT_S, RESTART_TIMEOUT_S_MAX
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -68,4 +69,20 @@ def keeping_options() -> Decorator:
         )
         for option, name, default, text in _KEEPING
     ]
+    return lambda command: functools.reduce(lambda to, option: option(to), reversed(made), command)
+
+
+def restart_options() -> Decorator:
+    """What happens to running jobs while the worker is disconnected or restarting."""
+    made = (
+        click.option("--lost-after", "lost_after_ms", metavar="DURATION", callback=duration_ms(),
+                     help="How long its jobs wait for it when it is disconnected, unless they set "
+                          "lost_after.  [default: half their run time, up to 10m]"),
+        click.option("--restart-timeout", "restart_ms", metavar="DURATION", show_default=True,
+                     default=f"{RESTART_TIMEOUT_S}s",
+                     callback=duration_ms(max_ms=RESTART_TIMEOUT_S_MAX * 1000),
+                     help="How long jobs keep running between two worker processes."),
+        click.option("--keep-jobs", is_flag=True,
+                     help="Keep jobs running after SIGTERM or a crash too, as after SIGUSR2."),
+    )  # fmt: skip
     return lambda command: functools.reduce(lambda to, option: option(to), reversed(made), command)

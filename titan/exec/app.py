@@ -2,7 +2,7 @@
 
 Owns the event loop's side of things: events go to the core one at a time, and its instructions are
 carried out in order before the next event is looked at. `core.py` decides, `runner.py` runs, `session.py`
-talks to the leader. Whichever way `run` ends, nothing that the worker started is left running.
+talks to the leader. Unless it ends by `hand_over`, `run` leaves no process running.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ from titan.exec.datadir import DataDir
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.cache import FileCache
 from titan.exec.files.master_links import MasterLinks
+from titan.exec.handover.inheritance import Inheritance, inherit
+from titan.exec.handover.restart import Handover
 from titan.exec.host import resources as host
 from titan.exec.host.fitness import Fitness
 from titan.exec.host.gpu_cards import GpuCards
@@ -71,6 +73,7 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.shared_folder import open_shared
 from titan.ids import AttemptId, new_incarnation
 from titan.spec.data_folders import CREDENTIALS
+from titan.spec.version_gates import Since
 from titan.wire.channel import Channel
 from titan.wire.messages import (
     PROTOCOL,
@@ -86,6 +89,7 @@ from titan.wire.messages import (
     ReadLog,
     Register,
     Registered,
+    Restarting,
     Retract,
     RunAttempt,
     ServiceHealth,
@@ -119,6 +123,7 @@ class Worker:
         self._busy = asyncio.Event()
         self._fatal: Exception | None = None
         self._is_open = False
+        self._leader_reads = 0
         self._user = JobUser.find(config.run_as) if config.run_as else None
         self._credentials: Credentials | None = None
         self._renewal: Renewal | None = None
@@ -158,6 +163,8 @@ class Worker:
                 leave=lambda: self._feed(LeaveNow(drain=True)),
             )
             tasks.append(asyncio.create_task(watch, name="orphan watch"))
+        if self._config.keep_jobs:
+            tasks.append(asyncio.create_task(self._handover.keep_recording(), name="job records"))
         try:
             for event in self._asked_to_stop:
                 self._feed(event)
@@ -182,6 +189,27 @@ class Worker:
             for event in self._asked_to_stop:
                 self._feed(event)
             await self._finished.wait()
+
+    async def hand_over(self, *, is_terminated: bool = False) -> bool:
+        """Exit, and leave running jobs to the next worker on this data directory.
+
+        Returns False if that is impossible; the caller should then `stop`. `is_terminated`: the cause is
+        SIGTERM, which may have reached the jobs too.
+        """
+        if not self._is_open or not self._handover.listen():
+            return False
+        if is_terminated:
+            self._feed(Terminated())
+        await self._handover.settle()
+        if not self._over.is_set():
+            self._is_open = False
+            holds = (*self._handover.detach(), *self._outbox.attempts)
+            self._reports.send_now()
+            if self._leader_reads >= Since.LOST_AFTER:
+                self._session.send(Restarting(holds=holds, within_ms=self._config.restart_ms))
+            self._over.set()
+        await self._finished.wait()
+        return True
 
     async def _join(self) -> None:
         """Have a certificate when the cluster is a safe one: by the token, or from the life before."""
@@ -235,7 +263,9 @@ class Worker:
 
     def _open(self) -> None:
         config, data = self._config, self._data
-        if left := kill_leftovers(data.root):
+        found = inherit(data.wardens)
+        kept, wardens = found.attempts, [warden.pid for warden in found.wardens]
+        if left := kill_leftovers(data.root, wardens=wardens, attempts=kept):
             log.warning("killed %d processes that an earlier life of this worker left", left)
         has_gpus = config.resources.get("gpus") != 0
         cards = find_gpus(os.environ) if has_gpus else Cards()
@@ -244,23 +274,34 @@ class Worker:
         self._fitness = Fitness(data.root)
         self._troubles = OwnTroubles(data.root, certificates=self._certificates)
         self._outbox = Outbox(data.outbox)
-        self._logs = LogStore(data.logs, bytes_max=config.logs_bytes_max, files_max=config.logs_max)
+        self._logs = LogStore(
+            data.logs, bytes_max=config.logs_bytes_max, files_max=config.logs_max, kept=kept
+        )
         self._core = WorkerCore(
             slots=config.slots,
             kill_grace_ms=config.kill_grace_ms,
             outbox=self._outbox.attempts,
         )
         self._open_links()
-        techniques = detect(config, worker=data.worker, data_dir=data.root)
+        techniques = detect(config, worker=data.worker, data_dir=data.root, kept=kept)
         self._offered = (*config.offered, *techniques.offered())
         self._open_files()
-        self._open_runner(techniques)
+        self._open_runner(techniques, found)
         self._standby = Standby(self._core, self._runner)
         if self._user is not None:
             self._user.open_folder(data.root)
             os.umask(0o077)  # of what this process writes from now on; jobs have their own
         self._skeleton = Skeleton(data.root)
+        self._handover = Handover(
+            core=self._core,
+            runner=self._runner,
+            cards=self._cards,
+            config=config,
+            folder=data.wardens,
+            feed=self._feed,
+        )
         self._is_open = True
+        self._handover.adopt(found.records, check_output=self._check_output)
 
     def _open_links(self) -> None:
         """The session with the leader, and the ways to masters for data."""
@@ -293,10 +334,10 @@ class Worker:
         )
         self._shipper = LogShipper(self._links, logs=data.logs, scratch=data.scratch)
 
-    def _open_runner(self, techniques: IsolationCapabilities) -> None:
+    def _open_runner(self, techniques: IsolationCapabilities, found: Inheritance) -> None:
         """What starts jobs, with all that is around them."""
         config, data = self._config, self._data
-        self._workspaces = WorkspacePool(data.work, bundles=self._bundles)
+        self._workspaces = WorkspacePool(data.work, bundles=self._bundles, kept=found.workspaces)
         self._runner = Runner(
             feed=self._feed,
             workspaces=self._workspaces,
@@ -318,6 +359,7 @@ class Worker:
                 masters=lambda: self._session.masters,
                 roots=self._roots,
                 advertise=config.advertise,
+                leader=self._session.presence,
                 cards=self._cards,
                 wall_clock_ns=config.wall_clock_ns,
             ),
@@ -333,9 +375,12 @@ class Worker:
                 environments_max=config.environments_max,
                 build_timeout_s=config.build_timeout_s,
                 has_left=data.root / "containers",
+                kept=found.attempts,
+                kept_layers=found.layers,
                 handed=config.env,
                 cards=self._cards,
             ),
+            inheritance=found,
             on_warden_lost=self._on_warden_lost,
             on_passing_stopped=self._on_passing_stopped,
             on_health=self._on_health,
@@ -353,7 +398,9 @@ class Worker:
             task.cancel()
         try:
             await self._runner.close()
-            if is_sent_away:
+            if self._fatal is not None:  # the orphans of an inherited warden are not our children
+                kill_leftovers(self._data.root)
+            if is_sent_away and not self._runner.wardens.is_detached:
                 await asyncio.gather(*tasks, return_exceptions=True)
                 await self._shipper.send_last(timeout_s=_LAST_LOGS_S)
         finally:
@@ -442,18 +489,23 @@ class Worker:
         """Look at the clock and at the logs while there is anything to look after."""
         while True:
             await asyncio.sleep(_TICK_S)
-            limit_bytes = self._config.output_bytes_max
-            sizes = list(self._logs.sample(now_ms=self._config.wall_clock_ns() // 1_000_000))
-            for attempt, size_bytes in sizes:
-                own_bytes = self._runner.output_bytes_max(attempt)
-                if size_bytes > min(limit_bytes, own_bytes or limit_bytes):
-                    self._feed(OutputTooLarge(attempt=attempt))
+            has_logs = self._check_output()
             due_ms = self._core.due_ms()
             if due_ms is not None and due_ms <= _now_ms():
                 self._feed(TimePassed())
-            if due_ms is None and not sizes:
+            if due_ms is None and not has_logs:
                 self._busy.clear()
                 await self._busy.wait()
+
+    def _check_output(self) -> bool:
+        """Enforce the output limits. Returns whether any log is being written."""
+        limit_bytes = self._config.output_bytes_max
+        sizes = list(self._logs.sample(now_ms=self._config.wall_clock_ns() // 1_000_000))
+        for attempt, size_bytes in sizes:
+            own_bytes = self._runner.output_bytes_max(attempt)
+            if size_bytes > min(limit_bytes, own_bytes or limit_bytes):
+                self._feed(OutputTooLarge(attempt=attempt))
+        return bool(sizes)
 
     # --- the session's questions --------------------------------------------------------------
 
@@ -477,6 +529,7 @@ class Worker:
             host=self._config.advertise,
             machine=host.machine_id(),
             ports=self._config.service_ports,
+            lost_after_ms=self._config.lost_after_ms,
         )
 
     def heartbeat(self) -> Heartbeat:
@@ -498,6 +551,7 @@ class Worker:
     def on_registered(self, registered: Registered) -> None:
         """Settle what is held against what the leader knows, then repeat what it may have missed."""
         self._reports.forget()
+        self._leader_reads = registered.reads
         if registered.may_stay:
             self._stay()
         self._feed(registered)

@@ -7,6 +7,7 @@ from collections import deque
 from typing import Final
 
 from titan.errors import TitanError
+from titan.exec.core_events import AttemptStatus
 from titan.ids import AttemptId
 from titan.spec.durations import in_words
 from titan.spec.model import slots_of
@@ -99,6 +100,27 @@ class Attempt:
                 own = f"its limit of {limit_mb} MiB" if limit_mb else "this worker keeps"
                 return f"it printed more than {own}"
         return ""
+
+    def status(self, *, epoch_seen: int, grace_ms: int) -> AttemptStatus:
+        """Its state for the next worker process."""
+        return AttemptStatus(
+            epoch_seen=epoch_seen,
+            grace_ms=grace_ms,
+            deadline_ms=self.deadline_ms,
+            escalate_ms=self.escalate_ms,
+            kill_cause=self.kill_cause,
+            has_result=self.has_result,
+            is_interrupted=self.is_interrupted,
+        )
+
+    def resume(self, status: AttemptStatus, *, now_ms: int) -> None:
+        """Continue from the state that the previous worker process left."""
+        self.phase = Phase.RUNNING
+        self.deadline_ms, self.kill_cause = status.deadline_ms, status.kill_cause
+        self.has_result, self.is_interrupted = status.has_result, status.is_interrupted
+        if status.kill_cause:
+            self.escalate_ms = status.escalate_ms or now_ms + status.grace_ms
+        self.note("adopted", now_ms=now_ms)
 
     def fault(self, what: str) -> CoreFault:
         """An error about this attempt, with everything that happened to it."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import secret_env
 from titan.exec.launch.python_exceptions import exception_in
 from titan.exec.launch.script_remarks import remark_on
+from titan.exec.leader.presence import LeaderPresence
 from titan.exec.warden.helpers import last_of
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
@@ -44,11 +46,13 @@ class Completion:
         *,
         isolation: IsolationLauncher,
         files: AttemptFiles,
+        leader: LeaderPresence,
         is_signalled: Callable[[AttemptId], bool],
         over: Callable[[ProcessEnded], None],
     ) -> None:
         self._isolation = isolation
         self._files = files
+        self._leader = leader
         self._is_signalled = is_signalled
         self._over = over
         self._looks: set[asyncio.Task[None]] = set()
@@ -155,7 +159,8 @@ class Completion:
         """The attempt has not ended before its files are stored: then nothing of it is lost."""
         ending = Ending(cause=NOT_STORED, detail="it was killed before its files were stored")
         try:
-            ending = await self._files.finish(order, workspace, went_well=went_well)
+            upload = partial(self._files.finish, order, workspace, went_well=went_well)
+            ending = await self._leader.store(upload)
         except Exception as error:
             reason = reason_of(error, attempt=end.attempt, doing="storing the files")
             ending = Ending(cause=NOT_STORED, detail=reason)

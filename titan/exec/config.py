@@ -20,6 +20,7 @@ from titan.limits import (
     ENVIRONMENTS_MAX,
     LOGS_KEPT,
     MIB,
+    RESTART_TIMEOUT_S,
     SERVICE_PORTS_FIRST,
     SERVICE_PORTS_LAST,
     SLOTS_PER_WORKER_MAX,
@@ -55,6 +56,9 @@ class WorkerConfig:
         None  # of a certificate that it has already; else its data folder's
     )
     kill_grace_ms: int = 5_000  # between TERM and KILL
+    restart_ms: int = RESTART_TIMEOUT_S * 1000  # how long jobs wait for the next worker process
+    keep_jobs: bool = False  # they also do after SIGTERM or a crash
+    lost_after_ms: int | None = None  # default for its jobs; None: by their run time
     orphan_ms: int = 120_000  # an ephemeral, idle worker without a leader leaves after that
     logs_bytes_max: int = 16 * GIB  # logs of ended attempts
     logs_max: int = LOGS_KEPT  # how many: each costs an inode and a line in memory

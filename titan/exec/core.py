@@ -14,7 +14,11 @@ from typing import Any, Final
 
 from titan.exec.attempt import Attempt, CoreFault, Phase
 from titan.exec.core_events import (
+    DISCONNECTED,
+    INTERRUPTED,
     UNFIT_WORKER,
+    Adopted,
+    AttemptStatus,
     Escalate,
     Event,
     Forget,
@@ -48,6 +52,7 @@ from titan.wire.messages import (
     LeaveNow,
     Leaving,
     Registered,
+    Restarting,
     Retract,
     RunAttempt,
     SlotsLent,
@@ -59,7 +64,6 @@ CONFIRMATION_PATIENCE_MS: Final = 3_000  # a leaving worker waits so long; resul
 _UNWANTED: Final = "unwanted"  # killed for the leader or for leaving: nobody waits for the result
 # The signals of one stop reach a worker, its warden and its jobs within that, in whatever order.
 STOP_SPREAD_MS: Final = 1_000
-_INTERRUPTED: Final = "interrupted"  # told to end from outside, together with this worker
 _TERMINATED: Final = 128 + 15
 _FAILED: Final = 1  # of a job that ended with 0 and did not leave what it has declared
 _NEVER_STARTED: Final = -1
@@ -72,6 +76,7 @@ class WorkerCore:
         self.slots = slots
         self.epoch_seen = 0
         self.is_leaving = False
+        self.is_restarting = False
         self._kill_grace_ms = kill_grace_ms
         self._queue_max = (slots + 1) * DEEP_PREFILL_PER_SLOT_MAX
         self._queue: dict[AttemptId, Attempt] = {}  # waiting for slots, in order of arrival
@@ -96,6 +101,8 @@ class WorkerCore:
             Confirmed: self._on_confirmed,
             Registered: self._on_registered,
             LeaveNow: self._on_leave,
+            Restarting: self._on_restarting,
+            Adopted: self._on_adopted,
             ProcessStarted: self._on_started,
             StartFailed: self._on_start_failed,
             ProcessEnded: self._on_ended,
@@ -157,6 +164,19 @@ class WorkerCore:
         """Whether nothing is queued or live."""
         return not self._queue and not self._live
 
+    def statuses(self) -> dict[AttemptId, AttemptStatus]:
+        """The running attempts, as the next worker process needs them."""
+        return {
+            one.id: one.status(epoch_seen=self.epoch_seen, grace_ms=self._grace_ms(one))
+            for one in self._live.values()
+            if one.phase is Phase.RUNNING
+        }
+
+    def may_hand_over(self) -> bool:
+        """Whether every attempt is either running or has its result in the outbox."""
+        is_starting = any(one.phase is Phase.STARTING for one in self._live.values())
+        return self.is_restarting and not (is_starting or self._doubtful)
+
     def due_ms(self) -> int | None:
         """When to come back with `TimePassed`, None when only other events matter."""
         dues = [attempt.due_ms for attempt in self._live.values()]
@@ -166,7 +186,7 @@ class WorkerCore:
     # --- the leader's messages ----------------------------------------------------------------
 
     def _on_run(self, order: RunAttempt) -> None:
-        if not self._is_current(order.epoch):
+        if not self._is_current(order.epoch) or self.is_restarting:
             return
         if self._is_known(order.attempt):
             self._repeat_release(order.attempt)
@@ -201,7 +221,7 @@ class WorkerCore:
         elif message.is_displaced and (live := self._live.get(message.attempt)) is not None:
             live.is_interrupted = True
             if not live.kill_cause:
-                self._kill_because(live, _INTERRUPTED)
+                self._kill_because(live, INTERRUPTED)
         else:
             self._repeat_release(message.attempt)
 
@@ -232,6 +252,8 @@ class WorkerCore:
         for attempt in (*self._queue.values(), *self._live.values()):
             if attempt.id not in live:
                 self._discard(attempt, why="not live for the leader")
+            elif not attempt.has_result:  # the leader adopted it after it was killed here
+                attempt.has_result = attempt.is_interrupted = True
         for known in message.live:
             if known in self._remembered and self._remembered[known] is None:
                 # Its end is forgotten there: the cluster was restored from a backup. It runs once here.
@@ -261,6 +283,17 @@ class WorkerCore:
                 attempt.escalate_ms = max(soon_ms, self._leave_by_ms)
         self._interrupt_if_told()
 
+    def _on_restarting(self, _message: Restarting) -> None:
+        """Start nothing more. The leader reassigns what the hand-over does not list."""
+        self.is_restarting = True
+        self._queue.clear()
+        self._interrupt_if_told()
+
+    def _on_adopted(self, event: Adopted) -> None:
+        attempt = self._live[event.order.attempt] = Attempt(event.order, now_ms=self._now_ms)
+        attempt.resume(event.status, now_ms=self._now_ms)
+        self.epoch_seen = max(self.epoch_seen, event.status.epoch_seen)
+
     def _on_terminated(self, event: Terminated) -> None:
         self._terminated_ms = self._now_ms
         if event.is_below:
@@ -277,7 +310,7 @@ class WorkerCore:
         They run elsewhere, whatever their exit code will be. They have the time that they are given at
         any stop, and no second signal.
         """
-        if not (self.is_leaving and self._is_new(self._jobs_told_ms)):
+        if not ((self.is_leaving or self.is_restarting) and self._is_new(self._jobs_told_ms)):
             return
         for attempt in list(self._doubtful):
             self._take_back(attempt)
@@ -285,7 +318,7 @@ class WorkerCore:
             if not held.is_interrupted:
                 held.is_interrupted = True
                 if not held.kill_cause:
-                    self._kill_because(held, _INTERRUPTED, is_told=held.phase is Phase.RUNNING)
+                    self._kill_because(held, INTERRUPTED, is_told=held.phase is Phase.RUNNING)
 
     def _take_back(self, attempt: AttemptId) -> None:
         """Its result is not told, and the attempt is given back."""
@@ -319,6 +352,8 @@ class WorkerCore:
         if attempt.kill_cause == "timeout":
             detail = f"it was still being prepared after {in_words(attempt.order.spec.timeout_ms)}"
             self._refuse(attempt, detail, cause="timeout")
+        elif self.is_restarting or event.cause == DISCONNECTED:
+            self._give_back(attempt.id)
         elif event.cause == UNFIT_WORKER:
             self._give_up(attempt, why=event.detail)
         else:

@@ -20,12 +20,17 @@ from titan.wire.messages import (
     LeaveNow,
     Leaving,
     Registered,
+    Restarting,
     Retract,
     RunAttempt,
     SlotsLent,
 )
 
 UNFIT_WORKER: Final = "unfit_worker"  # why a start has failed, see `StartFailed`
+DISCONNECTED: Final = "disconnected"  # likewise
+INTERRUPTED: Final = (
+    "interrupted"  # a kill cause: the attempt is given back, whatever its exit code
+)
 
 # --- events --------------------------------------------------------------------------------------
 
@@ -44,6 +49,7 @@ class StartFailed:
     `cause`: start_failed when the declaration is at fault and trying again is pointless;
     not_prepared when the surroundings were (the bundle could not be had);
     unfit_worker when this worker could have started nothing (no folder, a full disk);
+    disconnected when it could not be prepared while the masters were unreachable;
     port_in_use when a stranger has the port of a service.
     """
 
@@ -108,6 +114,34 @@ class TimePassed:
     """It is `now_ms`; something may be due."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AttemptStatus:
+    """The core's state of a running attempt; part of the hand-over format. Times are monotonic."""
+
+    epoch_seen: int = 0
+    grace_ms: int = 0
+    deadline_ms: int | None = None
+    escalate_ms: int | None = None
+    kill_cause: str = ""
+    has_result: bool = True
+    is_interrupted: bool = False
+
+    @property
+    def signals_due_ms(self) -> tuple[int, int]:
+        """When TERM and KILL are due; 0 for never."""
+        if self.kill_cause or self.deadline_ms is None:
+            return 0, self.escalate_ms or 0
+        return self.deadline_ms, self.deadline_ms + self.grace_ms
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Adopted:
+    """An earlier worker process started this attempt."""
+
+    order: RunAttempt
+    status: AttemptStatus
+
+
 Event = (
     RunAttempt
     | KillAttempt
@@ -116,6 +150,8 @@ Event = (
     | Confirmed
     | Registered
     | LeaveNow
+    | Restarting
+    | Adopted
     | ProcessStarted
     | StartFailed
     | ProcessEnded

@@ -73,6 +73,11 @@ class DataDir:
         """What is on its way to the masters; emptied when the worker starts."""
         return self.root / "scratch"
 
+    @property
+    def wardens(self) -> Path:
+        """The sockets of wardens that keep jobs running across a restart."""
+        return self.root / "wardens"
+
     def close(self) -> None:
         """Let another worker have it."""
         os.close(self._lock_fd)

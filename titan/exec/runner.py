@@ -19,6 +19,7 @@ from typing import Final
 from titan.exec.attempt_errors import contained, reason_of
 from titan.exec.completion import Completion
 from titan.exec.core_events import (
+    DISCONNECTED,
     UNFIT_WORKER,
     Event,
     ProcessEnded,
@@ -32,6 +33,9 @@ from titan.exec.functions.launcher import KEYS_BELOW, FunctionLauncher
 from titan.exec.functions.orders import call_of, is_shared
 from titan.exec.functions.pool import FunctionPool
 from titan.exec.functions.protocol import encode
+from titan.exec.handover.inheritance import Inheritance
+from titan.exec.handover.records import ProcessRecord, Record, ResultRecord
+from titan.exec.handover.wardens import Wardens
 from titan.exec.host.fitness import is_own_trouble
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.job_user import JobUser
@@ -39,12 +43,14 @@ from titan.exec.host.resources import in_mb
 from titan.exec.isolation.launcher import Isolation
 from titan.exec.launch import env_vars, secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME, CannotStart
+from titan.exec.leader.presence import LeaderPresence
 from titan.exec.log_fields import about
 from titan.exec.logs.shipping import Finished, LogShipper
 from titan.exec.logs.store import LogStore
 from titan.exec.services import ports
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.warden.client import WardenClient
+from titan.exec.warden.custody import Exit
 from titan.exec.warden.helpers import HelperPrograms
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.workspace import Workspace
@@ -72,6 +78,7 @@ class RunnerContext:
     masters: Callable[[], tuple[str, ...]]
     advertise: str  # where services are reached
     cards: GpuCards
+    leader: LeaderPresence
     roots: Callable[[], str] = str  # whom jobs trust in a safe cluster, as PEM
     user: JobUser | None = None  # whom jobs run as, if not the worker's own
     wall_clock_ns: Callable[[], int] = time.time_ns
@@ -90,6 +97,7 @@ class Runner:
         shipper: LogShipper,
         context: RunnerContext,
         isolation: Isolation,
+        inheritance: Inheritance,
         on_warden_lost: Callable[[], None],
         on_passing_stopped: Callable[[], None],
         on_health: Callable[[ServiceHealth], None],
@@ -108,12 +116,14 @@ class Runner:
         self._held: dict[AttemptId, tuple[RunAttempt, Workspace]] = {}
         self._files: dict[AttemptId, Path] = {}  # where their output goes
         self._running: set[AttemptId] = set()
+        self._exits: dict[AttemptId, Exit] = {}  # of those whose files are being stored
         self._signalled: set[AttemptId] = set()
         self._in_background: set[AttemptId] = set()  # services that left processes behind
         self._preparing: dict[AttemptId, asyncio.Task[None]] = {}
         self._unprepared = AttemptId(0)  # the last that could not be prepared for standby
         self.started: list[AttemptId] = []  # since the last heartbeat took them
         self._warden = WardenClient(self)
+        self.wardens = Wardens(self._warden, reports=self, found=inheritance)
         self._tools = HelperPrograms(
             self._warden, folder=isolation.private / "tools", user=context.user
         )
@@ -121,6 +131,7 @@ class Runner:
         self._ends = Completion(
             isolation=self._isolation,
             files=files,
+            leader=context.leader,
             is_signalled=self._signalled.__contains__,
             over=self._ended,
         )
@@ -135,9 +146,10 @@ class Runner:
         )
         self._function_pool = FunctionPool(
             feed=feed,
-            warden=self._warden,
+            warden=self.wardens,
+            leader=context.leader,
             logs=logs,
-            starter=self._make_starter(isolation.private / "calls"),
+            starter=self._make_starter(isolation.private / "calls", kept=inheritance.records),
             ship=shipper.add,
             files=files,
             cause_of=self._cause,
@@ -145,7 +157,7 @@ class Runner:
             wall_clock_ns=context.wall_clock_ns,
         )
 
-    def _make_starter(self, folder: Path) -> FunctionLauncher:
+    def _make_starter(self, folder: Path, *, kept: list[Record]) -> FunctionLauncher:
         """What starts processes that serve calls one after the other."""
         return FunctionLauncher(
             warden=self._warden,
@@ -156,6 +168,7 @@ class Runner:
             fill=lambda order, workspace: self._workspaces.fill(workspace, order.bundle),
             folder=folder,
             remove=self._workspaces.give_back,
+            kept=kept,
         )
 
     @property
@@ -216,7 +229,7 @@ class Runner:
         elif attempt in self._running:
             self._signalled.add(attempt)
             if not is_told:
-                self._warden.terminate(attempt)
+                self.wardens.terminate(attempt)
         # else its process is being made: the core repeats the order once it exists
 
     def kill(self, attempt: AttemptId) -> None:
@@ -225,7 +238,7 @@ class Runner:
             self._function_pool.kill(attempt)
         elif attempt in self._running:
             self._signalled.add(attempt)
-            self._warden.kill(attempt)
+            self.wardens.kill(attempt)
         else:
             self._ends.give_up(attempt)
 
@@ -243,16 +256,63 @@ class Runner:
         await self._care.close()
         await self._function_pool.close()
         try:
-            await self._warden.close()
+            await self.wardens.close()
         finally:
             self._function_pool.hang_up()
-            await self._isolation.close()
-            await self._workspaces.close()
+            await self._isolation.close(is_handed_over=self.wardens.is_detached)
+            if not self.wardens.is_detached:
+                await self._workspaces.close()
 
     @property
     def health(self) -> tuple[ServiceHealth, ...]:
         """What has been told of the services that run."""
         return self._care.health
+
+    # --- across a restart ---------------------------------------------------------------------
+
+    def stop_preparing(self) -> None:
+        """Cancel the attempts that have no process yet."""
+        self._function_pool.stop_preparing()
+        for task in self._preparing.values():
+            task.cancel()
+
+    def record(self, attempt: AttemptId) -> tuple[ProcessRecord | None, ResultRecord | None]:
+        """What the next worker process needs to `adopt` a started attempt."""
+        if attempt in self._function_pool:
+            return self._function_pool.record(attempt), self._function_pool.results.get(attempt)
+        _, workspace = self._held[attempt]
+        process = ProcessRecord(
+            key=attempt,
+            workspace=workspace.root.name,
+            names=workspace.noted_names,
+            isolation=self._isolation.record(attempt),
+            health=next((one for one in self.health if one.attempt == attempt), None),
+            exit=self._exits.get(attempt),
+        )
+        return process, None
+
+    def detach(self) -> None:
+        """Leave the recorded attempts, with their files, to the next worker process."""
+        self.wardens.detach()
+        self._function_pool.hang_up()
+
+    def adopt(self, record: Record) -> None:
+        """Take over an attempt that an earlier worker process started."""
+        order, attempt, process = record.order, record.order.attempt, record.process
+        if process is None or process.call is not None:
+            self._function_pool.adopt(record)
+            return
+        workspace = self._workspaces.adopt(process.workspace, names=process.names)
+        self._held[attempt] = (order, workspace)
+        self._files[attempt] = self._logs.resume(order.run, order.spec.id, attempt)
+        self._isolation.adopt(attempt, order.spec, process.isolation)
+        self._transfers.starts(order, workspace)
+        self._running.add(attempt)
+        if record.status.kill_cause:
+            self._signalled.add(attempt)
+        if order.port:
+            self._care.expect(order, workspace)
+            self._care.began(attempt, health=process.health)
 
     # --- standby: see `StandbyOrders` ---------------------------------------------------------
 
@@ -402,7 +462,7 @@ class Runner:
         if isinstance(error, (CannotStart, ValueError)):
             return "start_failed"
         if not is_own_trouble(error):
-            return "not_prepared"
+            return "not_prepared" if self._around.leader.is_set() else DISCONNECTED
         self._on_unfit()
         return UNFIT_WORKER
 
@@ -414,6 +474,10 @@ class Runner:
         self._feed(StartFailed(attempt=attempt, detail=detail, cause=cause))
 
     def _clean_up(self, attempt: AttemptId, *, log_bytes: int | None = None) -> None:
+        if self.wardens.is_detached:
+            return
+        self.wardens.forget(attempt)
+        self._exits.pop(attempt, None)
         self._isolation.forget(attempt)
         self._around.cards.give_back(attempt)
         self._files.pop(attempt, None)
@@ -490,6 +554,7 @@ class Runner:
             self._tools.on_exited(attempt, exit_code=exit_code)
             return
         self._running.discard(attempt)
+        self._exits[attempt] = (exit_code, duration_us, log_bytes, cpu_us, memory_kb)
         cpu_us, memory_mb = self._isolation.used(attempt, cpu_us=cpu_us, memory_mb=in_mb(memory_kb))
         is_in_background = attempt in self._in_background
         self._in_background.discard(attempt)

@@ -24,6 +24,7 @@ from titan.wire.messages import (
     LeaveNow,
     Message,
     Registered,
+    Restarting,
     Retract,
     RunAttempt,
 )
@@ -67,7 +68,7 @@ class Standby:
         if not self._waiting:
             return instructions
         instructions = [one for one in instructions if not self._release(one)]
-        if isinstance(event, (KillAttempt, Retract, Registered, LeaveNow)):
+        if isinstance(event, (KillAttempt, Retract, Registered, LeaveNow, Restarting)):
             self._withdraw_unqueued()
         return instructions
 
@@ -89,7 +90,7 @@ class Standby:
             return False
         if isinstance(message, (KillAttempt, Retract)):
             return message.attempt in self._waiting
-        if isinstance(message, (Registered, LeaveNow)):
+        if isinstance(message, (Registered, LeaveNow, Restarting)):
             return bool(self._waiting)
         return not isinstance(message, (RunAttempt, Confirmed))  # slots are lent, or taken back
 

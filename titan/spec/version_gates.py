@@ -65,6 +65,9 @@ class Since:
     UNSTABLE_PICKLES: Final = 6  # pickled arguments may differ when a job is added again
 
     PORTABLE_APPLY: Final = 7  # the digest covers no message text
+    LOST_AFTER: Final = 7  # attempts wait for a disconnected or restarting worker
+    SPACED_LOSSES: Final = 7  # worker losses that are far apart are not consecutive
+    SERVICES_DRAIN_LAST: Final = 7  # a service that no other worker can run stops last
     SIGN_OUT_AUDIT: Final = 7
     APPROVED_ANSWERS: Final = 7  # an approval counts only for the answers that its approver saw
     SCHEDULED_TIME: Final = 7  # a firing's time overrides the default of `scheduled_time_ms`

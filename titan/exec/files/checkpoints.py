@@ -40,7 +40,7 @@ class _Watched:
 
     def __init__(self, folder: Path, *, attempt: AttemptId, user: JobUser | None) -> None:
         self.folder = folder
-        self._home = folder.resolve()  # the job has not begun
+        self._home = folder.parent.resolve() / folder.name  # the job cannot replace the parent
         self.published: Look = {}
         self._attempt = attempt
         self._user = user

@@ -26,6 +26,8 @@ from titan.exec.functions.protocol import (
     SOCKET_FD,
     CallEnd,
     CallOrder,
+    encode,
+    end_file,
     frame,
     order_decoder,
     output_file,
@@ -61,13 +63,20 @@ class Host:
     def serve(self) -> None:
         """Until the worker hangs up, or this process has grown old."""
         inbox = bytearray()
-        while data := self._link.recv(_READ_BYTES):
-            inbox += data
-            for body in take_frames(inbox):
-                end = self._perform(order_decoder.decode(body))
-                self._link.sendall(frame(end))
-                if end.is_last:
-                    return
+        end = None
+        try:
+            while data := self._link.recv(_READ_BYTES):
+                inbox += data
+                for body in take_frames(inbox):
+                    end = self._perform(order_decoder.decode(body))
+                    # A function may have restored the default action of SIGPIPE.
+                    self._link.sendall(frame(end), socket.MSG_NOSIGNAL)
+                    if end.is_last:
+                        return
+        finally:
+            if end is not None:
+                with open(end_file(self._logs), "wb") as file:
+                    file.write(encode(end))
 
     def _perform(self, order: CallOrder) -> CallEnd:
         started_ns = time.perf_counter_ns()

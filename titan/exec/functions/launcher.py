@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -12,7 +12,8 @@ import msgspec
 
 from titan.exec.functions.orders import process_env
 from titan.exec.functions.process import FunctionProcess
-from titan.exec.functions.protocol import CallEnd, output_file, value_file
+from titan.exec.functions.protocol import CallEnd, end_file, output_file, value_file
+from titan.exec.handover.records import ProcessRecord, Record
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import env_vars
@@ -75,6 +76,7 @@ class FunctionLauncher:
         fill: BundleCopier,
         folder: Path,
         remove: Callable[[Workspace], None],
+        kept: Sequence[Record] = (),
     ) -> None:
         self._warden = warden
         self._workspaces = workspaces
@@ -82,12 +84,15 @@ class FunctionLauncher:
         self._isolation = isolation
         self._around = around
         self._fill = fill
-        self._folder = folder
+        self.folder = folder
         self._remove = remove
-        self._last_key = KEYS_BELOW
+        numbers = {str(-one.process.key) for one in kept if one.process and one.process.call}
+        values = {one.result.file for one in kept if one.result}
+        self._last_key = min([KEYS_BELOW, *(-int(number) for number in numbers)])
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         for left in folder.iterdir():
-            left.unlink()
+            if left.name.partition(".")[0] not in numbers and left.name not in values:
+                left.unlink(missing_ok=True)
 
     @property
     def cluster(self) -> tuple[str, ...]:
@@ -115,11 +120,39 @@ class FunctionLauncher:
             self._remove(workspace)
             raise
 
+    def record(self, process: FunctionProcess) -> ProcessRecord | None:
+        """What `adopt` needs; None if the process cannot finish its call without this worker."""
+        call = process.record()
+        if call is None:
+            return None
+        return ProcessRecord(
+            key=process.key,
+            workspace=process.workspace.root.name,
+            isolation=self._isolation.record(process.key),
+            call=call,
+        )
+
+    def adopt(self, order: RunAttempt, record: ProcessRecord, *, on_end: OnEnd) -> FunctionProcess:
+        """The process in which an earlier worker process started the order's call."""
+        assert record.call is not None
+        self._isolation.adopt(record.key, order.spec, record.isolation)
+        process = FunctionProcess(
+            record.key,
+            None,
+            workspace=self._workspaces.adopt(record.workspace),
+            logs=str(self.folder / str(-record.key)),
+            on_end=on_end,
+            on_hang_up=lambda: None,
+        )
+        process.resume(order.attempt, record.call)
+        return process
+
     def clear(self, process: FunctionProcess) -> None:
         """It has ended: remove what was its own."""
         self._isolation.forget(process.key)
         process.output.unlink(missing_ok=True)
         Path(value_file(process.logs)).unlink(missing_ok=True)
+        Path(end_file(process.logs)).unlink(missing_ok=True)
         self._remove(process.workspace)
 
     def has_installs(self, process: FunctionProcess) -> bool:
@@ -135,7 +168,7 @@ class FunctionLauncher:
         ends: tuple[OnEnd, Callable[[], None]],
     ) -> FunctionProcess:
         key = stand_in.attempt
-        logs = str(self._folder / str(-key))
+        logs = str(self.folder / str(-key))
         env = env_vars.of_process(
             self._around.base_env,
             key=key,

@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,13 +28,15 @@ from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import call_of, is_shared, process_env
 from titan.exec.functions.process import FunctionProcess
 from titan.exec.functions.protocol import CallEnd, CallOrder
+from titan.exec.handover.records import ProcessRecord, Record, ResultRecord
+from titan.exec.handover.wardens import Wardens
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.resources import in_mb
 from titan.exec.launch.command_line import CannotStart
+from titan.exec.leader.presence import LeaderPresence
 from titan.exec.logs.shipping import Finished
 from titan.exec.logs.store import LogStore
-from titan.exec.warden.client import WardenClient
 from titan.ids import AttemptId
 from titan.limits import CALL_PROCESS_IDLE_S, CALL_PROCESSES_IDLE_MAX
 from titan.spec import namespaces
@@ -63,7 +66,8 @@ class FunctionPool:
         self,
         *,
         feed: Callable[[Event], None],
-        warden: WardenClient,
+        warden: Wardens,
+        leader: LeaderPresence,
         logs: LogStore,
         starter: FunctionLauncher,
         ship: Callable[[Finished], None],
@@ -74,6 +78,7 @@ class FunctionPool:
     ) -> None:
         self._feed = feed
         self._warden = warden
+        self._leader = leader
         self._logs = logs
         self._starter = starter
         self._ship = ship  # stores what is too long to travel with the result
@@ -87,6 +92,7 @@ class FunctionPool:
         self._busy: dict[AttemptId, FunctionProcess] = {}  # by attempt
         self._starting: dict[AttemptId, asyncio.Task[None]] = {}  # by attempt
         self._storing: dict[AttemptId, asyncio.Task[Ending]] = {}  # large results, by attempt
+        self.results: dict[AttemptId, ResultRecord] = {}  # the same, for a hand-over
         self._orders: dict[AttemptId, RunAttempt] = {}
         self._sweeping: asyncio.TimerHandle | None = None
         self._is_closing = False
@@ -158,9 +164,32 @@ class FunctionPool:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def hang_up(self) -> None:
-        """The warden is gone, and with it every process."""
+        """Disconnect from all processes: they are gone, or were handed over."""
         for process in self._processes.values():
             process.close()
+
+    # --- across a restart ---------------------------------------------------------------------
+
+    def stop_preparing(self) -> None:
+        """Cancel the calls that have no process yet."""
+        for task in self._starting.values():
+            task.cancel()
+
+    def record(self, attempt: AttemptId) -> ProcessRecord | None:
+        """The process of a running call, for the next worker process."""
+        process = self._busy.get(attempt)
+        return None if process is None else self._starter.record(process)
+
+    def adopt(self, record: Record) -> None:
+        """Take over a running call, or the upload of its result."""
+        order = self._orders[record.order.attempt] = record.order
+        if record.result is not None:
+            self._store(record.result.end, self._starter.folder / record.result.file)
+        elif record.process is not None:
+            process = self._starter.adopt(order, record.process, on_end=self._on_end)
+            process.is_doomed = bool(record.status.kill_cause)
+            self._processes[process.key] = self._busy[order.attempt] = process
+            self._logs.resume(order.run, order.spec.id, order.attempt, at=process.output)
 
     # --- starting a process -------------------------------------------------------------------
 
@@ -235,6 +264,7 @@ class FunctionPool:
     def _on_end(self, process: FunctionProcess, end: CallEnd) -> None:
         """A call has returned or raised; its process takes the next, unless it has grown old."""
         attempt = AttemptId(end.attempt)
+        self._warden.forget(attempt)
         if not process.is_up:
             self.on_started(process.key)  # it was quicker than the warden's word
         process.cpu_us += end.cpu_us
@@ -245,7 +275,12 @@ class FunctionPool:
         )
         if end.log_bytes:
             process.next_output()
-        if end.is_last or process.is_doomed or self._starter.has_installs(process):
+        if (
+            end.is_last
+            or process.is_doomed
+            or process.is_adopted
+            or self._starter.has_installs(process)
+        ):
             process.close()
         else:
             process.idle_since_s = time.monotonic()
@@ -287,16 +322,20 @@ class FunctionPool:
     def _store(self, end: ProcessEnded, value: Path) -> None:
         """The attempt has not ended before its result is stored: then nothing of it is lost."""
         self._busy.pop(end.attempt, None)
+        self.results[end.attempt] = ResultRecord(end=end, file=value.name)
+        upload = partial(self._files.finish_call, end.attempt, value)
         task = asyncio.create_task(
-            self._files.finish_call(end.attempt, value), name=f"store result of {end.attempt}"
+            self._leader.store(upload), name=f"store result of {end.attempt}"
         )
         self._storing[end.attempt] = task
         task.add_done_callback(lambda done: self._stored(end, value, done))
 
     def _stored(self, end: ProcessEnded, value: Path, done: asyncio.Task[Ending]) -> None:
-        del self._storing[end.attempt]
-        value.unlink(missing_ok=True)
+        del self._storing[end.attempt], self.results[end.attempt]
+        if self._warden.is_detached:
+            return
         self._forget(end.attempt)
+        value.unlink(missing_ok=True)
         ending = Ending(cause=NOT_STORED, detail=_KILLED) if done.cancelled() else done.result()
         self._feed(
             replace(end, cause=ending.cause, detail=ending.detail, artifacts=ending.artifacts)
@@ -316,6 +355,7 @@ class FunctionPool:
         return text, times
 
     def _forget(self, attempt: AttemptId) -> None:
+        self._warden.forget(attempt)
         del self._orders[attempt]
         self._busy.pop(attempt, None)
         self._files.values.let_go(attempt)
@@ -346,7 +386,7 @@ class FunctionPool:
     ) -> None:
         """A process has ended. If in the middle of a call, that attempt has ended and no other."""
         process = self._processes[key]
-        process.receive()  # its last result may not have been read yet
+        process.receive_last()
         attempt, output = process.attempt, process.output
         if attempt:
             log_bytes = output.stat().st_size if output.exists() else 0
@@ -392,14 +432,15 @@ class FunctionPool:
         """Let go of what has been idle too long; kill what was let go and has not gone."""
         self._sweeping = None
         now_s = time.monotonic()
-        for process in list(self._processes.values()):
+        own = [process for process in self._processes.values() if not process.is_adopted]
+        for process in own:
             if process.is_closed:
                 self._warden.kill(process.key)  # also in a call: it can tell nobody how that ends
             elif process.attempt:
                 continue
             elif now_s - process.idle_since_s > CALL_PROCESS_IDLE_S:
                 process.close()
-        if any(process.is_closed or not process.attempt for process in self._processes.values()):
+        if any(process.is_closed or not process.attempt for process in own):
             self._sweep_later()
 
     def _evict(self) -> None:

@@ -15,11 +15,13 @@ from titan.exec.functions.protocol import (
     CallEnd,
     CallOrder,
     end_decoder,
+    end_file,
     frame,
     output_file,
     take_frames,
     value_file,
 )
+from titan.exec.handover.records import CallRecord
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
 
@@ -43,6 +45,7 @@ class FunctionProcess:
         "cluster",
         "cpu_us",
         "idle_since_s",
+        "is_adopted",
         "is_closed",
         "is_doomed",
         "is_up",
@@ -55,7 +58,7 @@ class FunctionProcess:
     def __init__(
         self,
         key: AttemptId,
-        link: socket.socket,
+        link: socket.socket | None,  # None for an adopted process
         *,
         workspace: Workspace,
         logs: str,
@@ -71,17 +74,40 @@ class FunctionProcess:
         self.cpu_us = 0  # of the calls that have ended
         self.idle_since_s = 0.0
         self.is_up = False  # the warden has told that it runs
-        self.is_closed = False
+        self.is_adopted = self.is_closed = link is None
         self.is_doomed = False  # a signal is on its way to it
         self._printed = 0
-        self._link = link
         self._on_end = on_end
         self._on_hang_up = on_hang_up
         self._inbox = bytearray()
         self._outbox = bytearray()
         self._loop = asyncio.get_running_loop()
-        link.setblocking(False)
-        self._loop.add_reader(link.fileno(), self.receive)
+        if link is not None:
+            self._link = link
+            link.setblocking(False)
+            self._loop.add_reader(link.fileno(), self.receive)
+
+    def record(self) -> CallRecord | None:
+        """What `resume` needs; None until the whole call has been sent."""
+        return None if self._outbox else CallRecord(printed=self._printed, cpu_us=self.cpu_us)
+
+    def resume(self, attempt: AttemptId, record: CallRecord) -> None:
+        """It is running a call from an earlier worker process, and exits after that call."""
+        self.attempt, self.is_up = attempt, True
+        self._printed, self.cpu_us = record.printed, record.cpu_us
+        self.output = Path(output_file(self.logs, self._printed))
+
+    def receive_last(self) -> None:
+        """The process has exited: read the result of its call, if there is one."""
+        if not self.is_adopted:
+            self.receive()
+            return
+        try:
+            end = end_decoder.decode(Path(end_file(self.logs)).read_bytes())
+        except (OSError, msgspec.DecodeError):
+            return  # it died during the call
+        if end.attempt == self.attempt:
+            self._on_end(self, end)
 
     def call(self, order: CallOrder) -> None:
         """Give it a call; it must be waiting for one."""

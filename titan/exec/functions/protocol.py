@@ -1,6 +1,7 @@
 """What a worker and a function's process say to each other: a length, then msgpack.
 
-Both ends are one version of Titan on one machine. The worker never looks into arguments and results.
+Both ends are one version of Titan on one machine, except that an upgraded worker reads `CallEnd` from
+`end_file`: add fields to it only at the end. The worker never looks into arguments and results.
 """
 
 from __future__ import annotations
@@ -98,3 +99,8 @@ def output_file(base: str, count: int) -> str:
 def value_file(base: str) -> str:
     """Where a process leaves what a call has put out, when that is too large for a message."""
     return f"{base}.value"
+
+
+def end_file(base: str) -> str:
+    """Where an exiting process leaves its last `CallEnd`, in case its worker was restarted."""
+    return f"{base}.end"

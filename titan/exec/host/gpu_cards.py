@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from titan.exec.host.gpus import Card, Cards
@@ -51,6 +51,23 @@ class GpuCards:
             return False
         _, place, share = min(fitting)
         return self._give(attempt, [place], share)
+
+    def shares(self, attempt: AttemptId) -> tuple[tuple[str, int], ...]:
+        """The attempt's GPUs by name, each with its share in thousandths."""
+        held = self._held.get(attempt, ())
+        return tuple((self._places[place].name, self._shares[attempt]) for place in held)
+
+    def adopt(self, attempt: AttemptId, shares: Iterable[tuple[str, int]]) -> None:
+        """Reserve the GPUs that an adopted attempt uses, as far as this worker still offers them."""
+        places: list[int] = []
+        share = 0
+        for name, share in shares:
+            named = [
+                n for n, one in enumerate(self._places) if one.name == name and n not in places
+            ]
+            places += ([n for n in named if self._free[n] >= share] or named)[:1]
+        if places:
+            self._give(attempt, places, share)
 
     def _with_lent(self) -> list[int]:
         room = list(self._free)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -27,6 +27,7 @@ _LEAF: Final = "titan-self"  # where the worker itself goes: only leaves of v2 h
 class _Place(NamedTuple):
     folder: Path  # of the worker
     is_unified: bool
+    has_moved: bool = False  # the worker left the cgroup that it was started in
 
 
 class Cgroup:
@@ -128,22 +129,41 @@ class Cgroups:
         is_unified = "memory" in folders and self._places["memory"].is_unified
         return Cgroup(folders, is_unified=is_unified)
 
-    def sweep(self) -> None:
-        """Remove what an earlier life of the worker left."""
+    def sweep(self, *, kept: Collection[str] = ()) -> None:
+        """Remove what an earlier life of the worker left, except the groups of adopted attempts."""
         for place in self._places.values():
             for folder in _folders(place.folder):
-                Cgroup({"": folder}, is_unified=False).kill()
-                _remove(folder)
+                if folder.name not in kept:
+                    Cgroup({"": folder}, is_unified=False).kill()
+                    _remove(folder)
 
-    def close(self) -> None:
+    def close(self, *, kept: Collection[str] = ()) -> None:
         """Remove the worker's own folders, and what is left in them."""
-        self.sweep()
+        self.sweep(kept=kept)
         for place in self._places.values():
             _remove(place.folder)
 
+    def admit_successor(self) -> None:
+        """Let the supervisor start the next worker in the cgroup that this one had to move out of.
+
+        cgroup v2 admits no process to a group that delegates controllers, so job limits are lifted until
+        the next worker sets them again. With `DelegateSubgroup=titan-self` that is not necessary.
+        """
+        if not any(place.has_moved for place in self._places.values()):
+            return
+        for controller, place in self._places.items():
+            for folder in (place.folder, place.folder.parent) if place.is_unified else ():
+                with contextlib.suppress(OSError):
+                    _write(folder / "cgroup.subtree_control", f"-{controller}")
+
 
 def open_cgroups(
-    worker: str, *, own: str | None = None, mounts: str | None = None, self_pid: int | None = None
+    worker: str,
+    *,
+    own: str | None = None,
+    mounts: str | None = None,
+    self_pid: int | None = None,
+    kept: Collection[str] = (),
 ) -> Cgroups:
     """The control groups that this process may make. `own` and `mounts` are the texts of
     `/proc/self/cgroup` and `/proc/self/mountinfo`."""
@@ -160,7 +180,7 @@ def open_cgroups(
         except LookupError as error:
             missing[controller] = str(error.args[0])
     groups = Cgroups(places, missing)
-    groups.close()
+    groups.close(kept=kept)
     return groups
 
 
@@ -170,9 +190,9 @@ def _open(
     place = found.get(controller) or found.get("")
     if place is None:
         raise LookupError("no control groups are mounted")
-    if place.is_unified:
-        _delegate(place.folder, controller, self_pid=self_pid)
-    own = _Place(place.folder / f"titan-{worker}", place.is_unified)
+    folder = place.folder.parent if place.folder.name == _LEAF else place.folder
+    has_moved = place.is_unified and _delegate(folder, controller, self_pid=self_pid)
+    own = _Place(folder / f"titan-{worker}", place.is_unified, has_moved)
     _make_parent(own, controller)
     if not os.access(own.folder / "cgroup.procs", os.W_OK):
         raise PermissionError(13, "its files are not writable")
@@ -186,12 +206,15 @@ def _make_parent(place: _Place, controller: str) -> None:
         _write(place.folder / "cgroup.subtree_control", f"+{controller}")
 
 
-def _delegate(folder: Path, controller: str, *, self_pid: int | None) -> None:
-    """Let groups below `folder` use the controller, which needs that no process is in it itself."""
+def _delegate(folder: Path, controller: str, *, self_pid: int | None) -> bool:
+    """Let groups below `folder` use the controller, which needs that no process is in it itself.
+
+    Returns whether this process had to move out.
+    """
     if controller not in (folder / "cgroup.controllers").read_text().split():
         raise LookupError(f"the controller {controller} is not delegated to this worker")
     if controller in (folder / "cgroup.subtree_control").read_text().split():
-        return
+        return False
     pid = os.getpid() if self_pid is None else self_pid
     inside = _processes(folder)
     if inside and inside != [pid] and (folder / "cgroup.type").exists():  # the root has no type
@@ -204,6 +227,7 @@ def _delegate(folder: Path, controller: str, *, self_pid: int | None) -> None:
         leaf.mkdir(exist_ok=True)
         _write(leaf / "cgroup.procs", str(pid))
     _write(folder / "cgroup.subtree_control", f"+{controller}")
+    return inside == [pid]
 
 
 def _hierarchies(own: str, mounts: str) -> dict[str, _Place]:

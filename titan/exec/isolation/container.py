@@ -2,7 +2,7 @@
 
 The engine is a program with the same few verbs in both. It runs with the worker's environment, never
 the job's. Containers carry the worker's id as a label: whatever bears it when the worker starts is a
-left-over of an earlier life. An image is looked for, and fetched if the policy says so, before the job
+left-over, unless it is adopted. An image is looked for, and fetched if the policy says so, before the job
 starts; a container is never run with an image that is not there.
 """
 
@@ -15,7 +15,7 @@ import os
 import shlex
 import shutil
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -66,6 +66,8 @@ class Engine:
     ) -> None:
         self._tools: HelperPrograms | None = None
         self._worker = worker
+        # Each warden removes only the containers that it has started.
+        self._own_label = f"titan.process={os.urandom(8).hex()}"
         self._network = network  # when a job asks for one; "" leaves it to the engine
         self._host = host  # where services are reached
         self._pull = pull
@@ -78,11 +80,11 @@ class Engine:
         self._sweep: asyncio.Task[int] | None = None
         self.env = _engine_env(os.environ)
 
-    def use(self, tools: HelperPrograms, *, must_sweep: bool) -> None:
+    def use(self, tools: HelperPrograms, *, must_sweep: bool, kept: Collection[int] = ()) -> None:
         """What runs the engine for the worker itself; removes what an earlier life left."""
         self._tools = tools
         if must_sweep:
-            self._sweep = asyncio.create_task(self.sweep(), name="remove left containers")
+            self._sweep = asyncio.create_task(self.sweep(kept), name="remove left containers")
             self._sweep.add_done_callback(_note_sweep)
 
     @property
@@ -118,7 +120,7 @@ class Engine:
         """
         words = [*self._base, "run", *self._options]
         words += ["--name", self.name_of(attempt), "--label", f"{_LABEL}={self._worker}"]
-        words += ["--pull", "never", "--entrypoint", ""]
+        words += ["--label", self._own_label, "--pull", "never", "--entrypoint", ""]
         words += ["--volume", f"{workspace.root}:{JOB_ROOT}", "--volume", f"{workspace.tmp}:{TMP}"]
         words += ["--workdir", str(seen_at("cwd")), *_limit_options(limits)]
         if not limits.memory_mb:
@@ -240,18 +242,21 @@ class Engine:
         """Remove containers, running or not; those that are gone are no trouble."""
         await self._ask([*self._base, "rm", "--force", "--volumes", *names])
 
-    async def sweep(self) -> int:
+    async def sweep(self, kept: Collection[int] = ()) -> int:
         """Remove what an earlier life of this worker left; how many containers that were."""
-        code, said = await self._ask(self._list_argv())
-        left = said.split() if code == 0 else []
+        code, said = await self._ask(self._list_argv(f"{_LABEL}={self._worker}"))
+        left = sorted(set(said.split()) - set(map(self.name_of, kept))) if code == 0 else []
         if left:
             await self.remove(*left)
         return len(left)
 
     def farewell(self) -> list[bytes]:
-        """What removes every container of this worker when the worker cannot."""
+        """What removes the containers of this worker process when the worker cannot."""
         script = 'left=$("$@") && [ -n "$left" ] && exec $REMOVE $left'
-        return [os.fsencode(w) for w in ("/bin/sh", "-c", script, "titan", *self._list_argv())]
+        return [
+            os.fsencode(w)
+            for w in ("/bin/sh", "-c", script, "titan", *self._list_argv(self._own_label))
+        ]
 
     def farewell_env(self) -> dict[bytes, bytes]:
         """The environment of `farewell`."""
@@ -265,8 +270,8 @@ class Engine:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def _list_argv(self) -> list[str]:
-        return [*self._base, "ps", "--all", "--quiet", "--filter", f"label={_LABEL}={self._worker}"]
+    def _list_argv(self, label: str) -> list[str]:
+        return [*self._base, "ps", "--all", "--format", "{{.Names}}", "--filter", f"label={label}"]
 
     async def _ask(self, argv: Sequence[str]) -> tuple[int, str]:
         assert self._tools is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +16,9 @@ from titan.exec.isolation.sandbox import find_sandbox
 _LIMIT_OF: Final = {"cpu": "cpus", "memory": "memory_mb", "pids": "processes"}
 
 
-def detect(config: WorkerConfig, *, worker: str, data_dir: Path) -> IsolationCapabilities:
+def detect(
+    config: WorkerConfig, *, worker: str, data_dir: Path, kept: Collection[int] = ()
+) -> IsolationCapabilities:
     """Look for bubblewrap, a container engine and control groups. Blocks for some milliseconds."""
     missing: dict[str, str] = {}
     sandbox, why = find_sandbox(binds=config.sandbox_binds, data_dir=data_dir)
@@ -40,7 +43,8 @@ def detect(config: WorkerConfig, *, worker: str, data_dir: Path) -> IsolationCap
             "--require-isolation needs a sandbox or a container engine",
             hint="; ".join(missing.values()),
         )
-    return IsolationCapabilities(open_cgroups(worker), sandbox, engine, missing)
+    cgroups = open_cgroups(worker, kept={str(attempt) for attempt in kept})
+    return IsolationCapabilities(cgroups, sandbox, engine, missing)
 
 
 def report(techniques: IsolationCapabilities) -> list[tuple[str, str, str]]:

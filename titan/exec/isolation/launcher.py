@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.errors import InvalidSpec
+from titan.exec.handover.records import IsolationRecord
 from titan.exec.host import gpus
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.job_user import JobUser
@@ -96,17 +97,20 @@ class Isolation:
     has_left: (
         Path  # a file that exists once containers were started: an earlier life may have left some
     )
+    kept: frozenset[AttemptId] = frozenset()  # adopted attempts
+    kept_layers: frozenset[str] = frozenset()
 
     def open(self, tools: HelperPrograms, *, python: str) -> IsolationLauncher:
         """The fences of a worker whose own interpreter is `python`."""
         if self.techniques.engine is not None:
-            self.techniques.engine.use(tools, must_sweep=self.has_left.exists())
+            self.techniques.engine.use(tools, must_sweep=self.has_left.exists(), kept=self.kept)
         own, on_path = pythons.discover(python, env=self.env, user=tools.user)
         layers = Layers(
             self.environments.with_name("layers"),
             on_path=on_path,
             search=self.env.get("PATH", os.defpath),
             user=tools.user,
+            kept=self.kept_layers,
         )
         return IsolationLauncher(
             self.private / "told",
@@ -156,7 +160,8 @@ class IsolationLauncher:
         self._removals: set[asyncio.Task[None]] = set()
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         for left in folder.iterdir():
-            left.unlink()
+            if left.name not in map(str, isolation.kept):  # an engine may not have read it yet
+                left.unlink()
 
     # --- before -------------------------------------------------------------------------------
 
@@ -418,6 +423,36 @@ class IsolationLauncher:
             raise NotPrepared(f"no containers on this worker: {why}")
         return self._has.engine
 
+    # --- across a restart ---------------------------------------------------------------------
+
+    def record(self, key: AttemptId) -> IsolationRecord:
+        """What `adopt` needs."""
+        ground, layer = self._grounds.get(key) or _Ground(Limits()), self._layer_of.get(key)
+        python = ground.python or Interpreter("")
+        return IsolationRecord(
+            python=os.fsencode(python.path),
+            prefixes=tuple(map(os.fsencode, python.prefixes)),
+            environment="" if ground.environment is None else ground.environment.digest,
+            layer=None if layer is None else layer.record(),
+        )
+
+    def adopt(self, key: AttemptId, spec: JobSpec, record: IsolationRecord) -> None:
+        """Take over the Python layer, cgroup or container of a running process."""
+        if record.layer is not None:
+            self._layer_of[key] = self._layers.adopt(record.layer)
+        ground = self._grounds[key] = _Ground(limits_of(spec), told=self._folder / str(key))
+        ground.environment = self._environments.adopt(record.environment)
+        if record.python:
+            prefixes = tuple(Path(os.fsdecode(one)) for one in record.prefixes)
+            ground.python = Interpreter(os.fsdecode(record.python), "", prefixes)
+        if spec.isolation == "container":
+            ground.is_container = self._has.engine is not None
+        elif ground.limits.wants_cgroup:
+            try:
+                ground.cgroup = self._has.cgroups.make(str(key), ground.limits)
+            except OSError as error:
+                log.warning("cannot restore the limits of attempt %d: %s", key, error)
+
     # --- after --------------------------------------------------------------------------------
 
     def farewell(self) -> tuple[list[bytes], dict[bytes, bytes]]:
@@ -493,14 +528,15 @@ class IsolationLauncher:
             self._removals.add(task)
             task.add_done_callback(self._removals.discard)
 
-    async def close(self) -> None:
-        """Stop preparing; every process of a job is gone already."""
+    async def close(self, *, is_handed_over: bool = False) -> None:
+        """Stop preparing; every process of a job is gone already, or was handed over."""
         await self._environments.close()
         await self._layers.wait_removed()
         if self._has.engine is not None:
             await self._has.engine.close()
         await asyncio.gather(*self._removals, return_exceptions=True)
-        await asyncio.to_thread(self._has.cgroups.close)
+        cgroups = self._has.cgroups
+        await asyncio.to_thread(cgroups.admit_successor if is_handed_over else cgroups.close)
 
 
 def _activate(spec: JobSpec, python: Interpreter, env: dict[bytes, bytes]) -> bool:

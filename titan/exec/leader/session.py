@@ -27,6 +27,7 @@ from titan.errors import (
     TitanError,
 )
 from titan.exec.config import WorkerConfig
+from titan.exec.leader.presence import LeaderPresence
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
@@ -78,7 +79,7 @@ class LeaderSession:
         self._hint: str | None = None
         self._unreachable = ""  # the leader that did not answer last: others pass on to it
         self._link: _Link | None = None
-        self._ready = asyncio.Event()
+        self.presence = LeaderPresence()
         self._is_closing = False
 
     @property
@@ -89,11 +90,11 @@ class LeaderSession:
     @property
     def is_registered(self) -> bool:
         """Whether a leader listens at the moment."""
-        return self._ready.is_set()
+        return self.presence.is_set()
 
     def send(self, message: Message) -> bool:
         """Tell the leader if there is one; whether there was. What matters is repeated later anyway."""
-        if self._link is None or not self._ready.is_set():
+        if self._link is None or not self.presence.is_set():
             return False
         try:
             self._link.connection.note(message)
@@ -178,7 +179,8 @@ class LeaderSession:
                 raise ProtocolError(f"{address} answered {type(reply).__name__}")
             log.info("registered with %s, epoch %d", address, reply.epoch)
             self._learn(reply.masters)
-            self._ready.set()
+            self.presence.registrations += 1
+            self.presence.set()
             self._owner.on_registered(reply)
             link.open_gate()
             await self._beat(link.connection, interval_s=reply.heartbeat_ms / 1000)
@@ -186,7 +188,7 @@ class LeaderSession:
             if link.connection.welcome.leader in ("", address):  # else it was passed on by another
                 self._unreachable = address
         finally:
-            self._ready.clear()
+            self.presence.clear()
             self._link = None
             link.connection.close()
 

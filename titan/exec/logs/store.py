@@ -12,7 +12,7 @@ import logging
 import mmap
 import os
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -57,7 +57,13 @@ class LogStore:
     """All logs of a worker."""
 
     def __init__(
-        self, root: Path, *, bytes_max: int, files_max: int = LOGS_KEPT, sample_ms: int = 100
+        self,
+        root: Path,
+        *,
+        bytes_max: int,
+        files_max: int = LOGS_KEPT,
+        sample_ms: int = 100,
+        kept: Collection[AttemptId] = (),
     ) -> None:
         self._root = root
         self._bytes_max = bytes_max
@@ -71,7 +77,7 @@ class LogStore:
         self._silent: OrderedDict[tuple[RunId, JobId], AttemptId] = OrderedDict()  # had no output
         root.mkdir(parents=True, exist_ok=True)
         self._blanks = LogRecycler()
-        self._load()
+        self._load(kept)
 
     def begin(self, run: RunId, job: JobId, attempt: AttemptId, *, at: Path | None = None) -> Path:
         """The file for a new attempt's output. Raises `ValueError` when the ids name no file.
@@ -86,6 +92,14 @@ class LogStore:
                 self._leave(old.parent)
         self._running[attempt] = _Running(run, job, path, is_elsewhere=at is not None)
         return path
+
+    def resume(self, run: RunId, job: JobId, attempt: AttemptId, *, at: Path | None = None) -> Path:
+        """Like `begin`, for an adopted attempt whose log and time index already exist."""
+        path = self._path(run, job, attempt)
+        self._running[attempt] = _Running(
+            run, job, at or path, is_elsewhere=at is not None, has_index=_index(path).exists()
+        )
+        return at or path
 
     def end(self, attempt: AttemptId, *, now_ms: int, size_bytes: int | None = None) -> Path | None:
         """The attempt prints no more: complete its index and make room if there is too much.
@@ -308,12 +322,15 @@ class LogStore:
                 remove_file(each)
             self._remove_if_empty(path.parent)
 
-    def _load(self) -> None:
+    def _load(self, kept: Collection[AttemptId]) -> None:
         """Take over the logs of earlier lives, the ones written last being the last to go."""
         found: list[tuple[float, Path]] = []
+        running = tuple(f".{attempt}{_SUFFIX}" for attempt in kept)
         for folder, _names, files in os.walk(self._root):
             paths = (Path(folder, name) for name in files if name.endswith(_SUFFIX))
-            found += ((path.stat().st_mtime, path) for path in paths)
+            found += (
+                (path.stat().st_mtime, path) for path in paths if not path.name.endswith(running)
+            )
         for _written, path in sorted(found):
             self._keep(path)
         for place in self._root.iterdir():

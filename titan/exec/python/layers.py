@@ -11,10 +11,11 @@ import contextlib
 import os
 import shutil
 import time
-from collections.abc import Hashable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from pathlib import Path
 from typing import Final
 
+from titan.exec.handover.records import LayerRecord
 from titan.exec.host.job_user import JobUser
 from titan.exec.python.interpreters import Interpreter
 from titan.exec.python.layouts import Layout, add_overlay, clone_of
@@ -84,6 +85,12 @@ class Layer:
         env.setdefault(b"POETRY_VIRTUALENVS_PATH", self.poetry)
         env[b"PATH"] = self.path + env.get(b"PATH", b"")
 
+    def record(self) -> LayerRecord:
+        """What `Layers.adopt` needs."""
+        return LayerRecord(
+            name=self.root.name, python=os.fsencode(self.python), path=self.path, env=self.env
+        )
+
     def has_installs(self) -> bool:
         """Whether a package was installed or removed. Cheap enough to ask after every call."""
         return not _are_unchanged(self._targets)
@@ -108,7 +115,13 @@ class Layers:
     """See the module. `on_path`: the interpreters that jobs find in the PATH `search`."""
 
     def __init__(
-        self, root: Path, *, on_path: Sequence[Interpreter], search: str, user: JobUser | None
+        self,
+        root: Path,
+        *,
+        on_path: Sequence[Interpreter],
+        search: str,
+        user: JobUser | None,
+        kept: Collection[str] = (),
     ) -> None:
         self._root = root
         self._on_path = on_path
@@ -120,7 +133,14 @@ class Layers:
         self._removals: set[asyncio.Task[None]] = set()
         root.mkdir(parents=True, exist_ok=True)
         for left in root.iterdir():
-            remove_tree(left)
+            if left.name not in kept:
+                remove_tree(left)
+
+    def adopt(self, record: LayerRecord) -> Layer:
+        """The layer of an attempt that an earlier worker process started. It is never reused."""
+        layer = Layer(self._root / record.name, key=None)
+        layer.python, layer.path, layer.env = os.fsdecode(record.python), record.path, record.env
+        return layer
 
     async def clone(self, environment: Virtualenv, *, is_sandboxed: bool) -> Layer | None:
         """A layer over a built environment; None if that is no longer as it was built."""
@@ -205,7 +225,7 @@ class Layers:
 
     def give_back(self, layer: Layer) -> None:
         """Its attempt has ended: keep it for the next one, or delete it."""
-        if layer.has_installs():
+        if layer.key is None or layer.has_installs():
             self._remove(layer)
             return
         self._free.append(layer)

@@ -154,6 +154,13 @@ class Virtualenvs:
             return False
         return found is not None
 
+    def adopt(self, digest: str) -> Virtualenv | None:
+        """The environment that an adopted attempt runs in, kept until `release`."""
+        found = self._built.get(digest)
+        if found is not None:
+            found.users += 1
+        return found
+
     def release(self, environment: Virtualenv) -> None:
         """A job that had it is over."""
         environment.users -= 1

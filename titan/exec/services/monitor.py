@@ -59,10 +59,10 @@ class ServiceMonitor:
         """Its process has been ordered."""
         self._held[order.attempt] = (order, workspace)
 
-    def began(self, attempt: AttemptId) -> None:
+    def began(self, attempt: AttemptId, *, health: ServiceHealth | None = None) -> None:
         """A process runs, which may be a service's."""
         if attempt in self._held:
-            self._prober.began(self._held[attempt][0])
+            self._prober.began(self._held[attempt][0], health=health)
 
     def ended(self, attempt: AttemptId) -> None:
         """An attempt is over, which may have been a service."""

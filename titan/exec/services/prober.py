@@ -56,8 +56,10 @@ class Prober:
         """The health of every running service that has any."""
         return iter(self._told.values())
 
-    def began(self, order: RunAttempt) -> None:
-        """The service's process runs."""
+    def began(self, order: RunAttempt, *, health: ServiceHealth | None = None) -> None:
+        """The service's process runs. `health`: as the previous worker process last reported it."""
+        if health is not None:
+            self._told[order.attempt] = health
         task = asyncio.create_task(self._watch(order), name=f"health of attempt {order.attempt}")
         self._tasks[order.attempt] = task
         task.add_done_callback(self._over)
@@ -79,6 +81,8 @@ class Prober:
     async def _watch(self, order: RunAttempt) -> None:
         health = order.spec.health or DEFAULT_HEALTH
         judge = HealthThresholds(health, order.spec.restart or DEFAULT_RESTART, now_ms=_now_ms())
+        if (known := self._told.get(order.attempt)) is not None and known.health != STARTING:
+            judge.health = known.health
         told_ms = _now_ms() - _EXPLAIN_EVERY_MS + _EXPLAIN_FIRST_MS
         while True:
             await asyncio.sleep(judge.next_in_ms(now_ms=_now_ms()) / 1000)

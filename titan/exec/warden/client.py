@@ -7,6 +7,7 @@ worker, since the kernel ties the warden to that thread. See `main.py` for what 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import signal
@@ -14,7 +15,7 @@ import socket
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -77,10 +78,10 @@ class WardenListener(Protocol):
         """The warden died; no process can be controlled any more."""
 
 
-class WardenClient:
-    """A running warden."""
+class WardenLink:
+    """The connection to a warden, with the orders that are part of the hand-over format."""
 
-    def __init__(self, reports: WardenListener) -> None:
+    def __init__(self, reports: WardenListener, link: socket.socket) -> None:
         self._reports = reports
         self._loop = asyncio.get_running_loop()
         self._inbox = bytearray()
@@ -89,82 +90,9 @@ class WardenClient:
         self._flush_scheduled = False
         self._is_closing = False
         self.warm_starts = 0  # how many processes were forks of a warm Python
-        # If the warden is killed, its orphans come here to be killed instead of escaping to init.
-        become_subreaper()
-        ours, theirs = socket.socketpair()
-        with theirs:
-            self._process = subprocess.Popen(
-                self._command(theirs.fileno()),
-                pass_fds=[theirs.fileno()],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                start_new_session=True,  # Ctrl-C at the worker's terminal is not for the warden
-                env={},
-            )
-        ours.setblocking(False)
-        self._socket = ours
-        self._loop.add_reader(ours.fileno(), self._receive)
-
-    @staticmethod
-    def _command(fd: int) -> list[str]:
-        program = [sys.executable, "-I", "-S", "-c", _PROGRAM]
-        return [*program, _PACKAGE_ROOT, str(fd), str(os.getpid())]
-
-    @property
-    def pid(self) -> int:
-        """The warden's process id."""
-        return self._process.pid
-
-    def spawn(
-        self,
-        attempt: AttemptId,
-        *,
-        argv: Sequence[bytes],
-        cwd: Path,
-        env: Mapping[bytes, bytes],
-        log: Path,
-        how: Mapping[str, Any] | None = None,
-        door: socket.socket | None = None,
-    ) -> None:
-        """Order a process: `argv[0]` is a path, both output streams are appended to `log`.
-
-        `how`: what `spawn.SpawnOrder` reads; by it a fork of a warm interpreter may take its place.
-        `door`: the process gets it as descriptor 3; the caller may close its own at once.
-        """
-        given = dict(how or {})
-        if door is not None:
-            given["has_door"] = True
-            self._doors.append((len(self._outbox), os.dup(door.fileno())))
-        paths = os.fsencode(cwd), dict(env), os.fsencode(log)
-        self._order("spawn", attempt, list(argv), *paths, given)
-
-    def spawn_script(
-        self,
-        attempt: AttemptId,
-        *,
-        argv: Sequence[bytes],
-        cwd: Path,
-        env: Mapping[bytes, bytes],
-        log: Path,
-    ) -> None:
-        """The same for a Python and its script."""
-        self.spawn(attempt, argv=argv, cwd=cwd, env=env, log=log, how={"is_script": True})
-
-    def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
-        """Start what was ordered with `is_standby`, unless a slot was passed to it already."""
-        self._order("release", attempt, passes_slot)
-
-    def withdraw(self, attempt: AttemptId) -> None:
-        """Forget such an order."""
-        self._order("withdraw", attempt)
-
-    def stop_passing(self) -> None:
-        """Let no job that runs now pass its slot on."""
-        self._order("stop passing")
-
-    def set_farewell(self, argv: Sequence[bytes], env: Mapping[bytes, bytes]) -> None:
-        """What the warden runs last, when everything is dead, however this worker ends."""
-        self._order("farewell", list(argv), dict(env))
+        link.setblocking(False)
+        self._socket = link
+        self._loop.add_reader(link.fileno(), self._receive)
 
     def terminate(self, attempt: AttemptId) -> None:
         """Ask the whole group of the attempt, and its daemons, to end."""
@@ -174,15 +102,46 @@ class WardenClient:
         """End the whole group of the attempt, and its daemons."""
         self._order("signal", attempt, int(signal.SIGKILL))
 
-    async def close(self) -> None:
-        """Kill everything that still runs and wait until it is gone."""
+    def linger(self, wait_ms: int) -> None:
+        """Keep recorded attempts running for this long after the connection ends."""
+        self._order("linger", wait_ms)
+
+    def keep(
+        self, attempt: AttemptId, key: AttemptId, record: bytes, term_ms: int, kill_ms: int
+    ) -> None:
+        """Store a hand-over record, and when to signal the process if no worker is attached."""
+        self._order("keep", attempt, key, record, term_ms, kill_ms)
+
+    def forget(self, attempt: AttemptId) -> None:
+        """Drop a hand-over record. The order is sent before this returns."""
+        self._order("forget", attempt)
+        self._flush_now()
+
+    def detach(self) -> None:
+        """Send the pending orders and disconnect, without waiting for the warden to exit."""
+        self._flush_now()
         self._hang_up()
-        try:
-            await asyncio.to_thread(self._process.wait, _EXIT_PATIENCE_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            await asyncio.to_thread(self._process.wait)
-            raise Fatal("the warden did not exit; processes may be left running") from None
+
+    async def close(self) -> None:
+        """Disconnect, and wait until the warden has killed its processes and exited."""
+        if self._is_closing:
+            return
+        with self._socket.dup() as link, contextlib.suppress(OSError):
+            self.detach()
+            link.shutdown(socket.SHUT_WR)
+            async with asyncio.timeout(_EXIT_PATIENCE_S):
+                while await self._loop.sock_recv(link, READ_BYTES):
+                    pass
+
+    def _flush_now(self) -> None:
+        """Blocks only briefly: the warden always reads. The reader notices a dead warden."""
+        if self._is_closing:
+            return
+        self._socket.settimeout(_EXIT_PATIENCE_S)
+        with contextlib.suppress(OSError):
+            while self._outbox:
+                self._sent(self._send_some())
+        self._socket.setblocking(False)
 
     def _hang_up(self) -> None:
         if not self._is_closing:
@@ -250,6 +209,9 @@ class WardenClient:
             self._lost()
             return
         self._inbox += data
+        self._report_received()
+
+    def _report_received(self) -> None:
         for frame in take_frames(self._inbox):
             self._report(frame)
 
@@ -281,6 +243,111 @@ class WardenClient:
                 raise Fatal(f"unknown report {frame[:1]!r} from the warden")
 
     def _lost(self) -> None:
+        if not self._is_closing:
+            self._hang_up()
+            self._reports.on_warden_lost()
+
+
+class WardenClient(WardenLink):
+    """The warden that this process starts."""
+
+    def __init__(self, reports: WardenListener) -> None:
+        # If the warden is killed, its orphans come here to be killed instead of escaping to init.
+        become_subreaper()
+        ours, theirs = socket.socketpair()
+        with theirs:
+            self._process = subprocess.Popen(
+                self._command(theirs.fileno()),
+                pass_fds=[theirs.fileno()],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,  # Ctrl-C at the worker's terminal is not for the warden
+                env={},
+            )
+        super().__init__(reports, ours)
+
+    @staticmethod
+    def _command(fd: int) -> list[str]:
+        program = [sys.executable, "-I", "-S", "-c", _PROGRAM]
+        return [*program, _PACKAGE_ROOT, str(fd), str(os.getpid())]
+
+    @property
+    def pid(self) -> int:
+        """The warden's process id."""
+        return self._process.pid
+
+    def spawn(
+        self,
+        attempt: AttemptId,
+        *,
+        argv: Sequence[bytes],
+        cwd: Path,
+        env: Mapping[bytes, bytes],
+        log: Path,
+        how: Mapping[str, Any] | None = None,
+        door: socket.socket | None = None,
+    ) -> None:
+        """Order a process: `argv[0]` is a path, both output streams are appended to `log`.
+
+        `how`: what `spawn.SpawnOrder` reads; by it a fork of a warm interpreter may take its place.
+        `door`: the process gets it as descriptor 3; the caller may close its own at once.
+        """
+        given = dict(how or {})
+        if door is not None:
+            given["has_door"] = True
+            self._doors.append((len(self._outbox), os.dup(door.fileno())))
+        paths = os.fsencode(cwd), dict(env), os.fsencode(log)
+        self._order("spawn", attempt, list(argv), *paths, given)
+
+    def spawn_script(
+        self,
+        attempt: AttemptId,
+        *,
+        argv: Sequence[bytes],
+        cwd: Path,
+        env: Mapping[bytes, bytes],
+        log: Path,
+    ) -> None:
+        """The same for a Python and its script."""
+        self.spawn(attempt, argv=argv, cwd=cwd, env=env, log=log, how={"is_script": True})
+
+    def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
+        """Start what was ordered with `is_standby`, unless a slot was passed to it already."""
+        self._order("release", attempt, passes_slot)
+
+    def withdraw(self, attempt: AttemptId) -> None:
+        """Forget such an order."""
+        self._order("withdraw", attempt)
+
+    def stop_passing(self) -> None:
+        """Let no job that runs now pass its slot on."""
+        self._order("stop passing")
+
+    def set_farewell(self, argv: Sequence[bytes], env: Mapping[bytes, bytes]) -> None:
+        """What the warden runs last, when everything is dead, however this worker ends."""
+        self._order("farewell", list(argv), dict(env))
+
+    def listen(self, listener: socket.socket) -> None:
+        """Pass the socket on which the next worker connects; the caller may close its own copy."""
+        self._doors.append((len(self._outbox), os.dup(listener.fileno())))
+        self._order("listen")
+
+    def detach(self) -> None:
+        """Disconnect and let the warden outlive this process."""
+        super().detach()
+        self._process.returncode = 0  # or `Popen` warns that nobody has waited for it
+
+    async def close(self) -> None:
+        """Kill everything that still runs and wait until it is gone."""
+        super().detach()
+        try:
+            await asyncio.to_thread(self._process.wait, _EXIT_PATIENCE_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            await asyncio.to_thread(self._process.wait)
+            raise Fatal("the warden did not exit; processes may be left running") from None
+
+    def _lost(self) -> None:
         if self._is_closing:
             return
         self._hang_up()
@@ -291,15 +358,25 @@ class WardenClient:
         self._reports.on_warden_lost()
 
 
-def kill_leftovers(data_dir: Path) -> int:
+def kill_leftovers(
+    data_dir: Path, *, wardens: Collection[int] = (), attempts: Collection[int] = ()
+) -> int:
     """Kill what an earlier life of this worker left running; how many processes that were.
 
     There is something only if the worker and its warden were killed at the same instant. The caller
     must hold the lock of `data_dir`, so that nobody alive starts jobs from it. The worker's id would
     not do: in a copy of the directory it names a worker that lives.
+    Descendants of `wardens` and containers of `attempts` are being adopted and stay.
     """
     own = {os.getpid(), *procfs.ancestors(os.getpid())}
     found = set(procfs.marked(b"TITAN_WORKER_DIR", os.fsencode(data_dir))) - own
+    marks = {b"%d" % attempt for attempt in attempts}
+    found = {
+        pid
+        for pid in found
+        if procfs.environ_value(pid, b"TITAN_ATTEMPT") not in marks
+        and set(procfs.ancestors(pid)).isdisjoint(wardens)
+    }
     for pid in found:
         _kill(pid)
     return len(found)

@@ -1,4 +1,4 @@
-"""How a worker and its warden talk: a length, then a `marshal` tuple. Both ends are one program.
+"""How a worker and its warden talk: a length, then a `marshal` tuple.
 
 Part of the warden, so the standard library's small modules only.
 """
@@ -11,12 +11,13 @@ from collections.abc import Iterator
 from typing import Any
 
 READ_BYTES = 1 << 16  # a larger buffer is mapped and unmapped for each read
+_MARSHAL_VERSION = 4  # after a worker upgrade the two ends may run different Pythons
 _HEADER = struct.Struct("<I")
 
 
 def packed(frame: tuple[Any, ...]) -> bytes:
     """The bytes of one frame."""
-    body = marshal.dumps(frame)
+    body = marshal.dumps(frame, _MARSHAL_VERSION)
     return _HEADER.pack(len(body)) + body
 
 

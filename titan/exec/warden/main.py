@@ -1,12 +1,12 @@
 """The warden: a small process that starts, reaps and kills every process of a worker.
 
 It is the jobs' parent and their subreaper, so whatever a job leaves behind, daemons included, becomes
-its child. When its socket ends, which happens however the worker dies, it kills all of them and exits:
-nothing runs without a worker. It decides nothing else: no time-outs, no retries, no limits.
+its child. When its socket ends, which happens however the worker dies, it kills all of them and exits,
+unless the worker has asked it to keep jobs for its successor (`custody.py`). It makes no other decisions.
 
 `client.py` runs it in an isolated interpreter without `site`; importing anything but the standard
-library and the small modules beside it would cost every worker memory and start-up time. Both ends are
-one program at one version, so the frames are a length and a `marshal` tuple. A job's output does not pass
+library and the small modules beside it would cost every worker memory and start-up time. Frames
+are a length and a `marshal` tuple. A job's output does not pass
 through it, the process writes to its log file itself; but that of a job with secrets does: `masking.py`.
 """
 
@@ -25,6 +25,7 @@ from resource import struct_rusage
 from typing import Any
 
 from titan.exec.warden import procfs
+from titan.exec.warden.custody import FORMAT, Custody, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.exec.warden.masking import MaskedLog
 from titan.exec.warden.process_table import JobProcess, ProcessTable
@@ -51,7 +52,8 @@ class Warden:
         self._socket = socket_fd
         self._link = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM, 0, socket_fd)
         self._doors: deque[int] = deque()  # descriptors that came with orders not obeyed yet
-        self._parent = parent
+        self._parent = parent  # 0 once that worker is gone
+        self._custody = Custody()
         self._spawn = spawn
         self._null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
         self._poll = select.poll()
@@ -63,6 +65,7 @@ class Warden:
         self._inbox = bytearray()
         self._outbox = bytearray()
         self._is_over = False
+        self._is_worker_gone = False
         self._farewell: tuple[list[bytes], dict[bytes, bytes]] | None = None
         self._own_pid = os.getpid()
         self._children = procfs.OwnChildren()
@@ -73,9 +76,18 @@ class Warden:
         """Serve until the worker closes its end, then leave nothing behind."""
         os.set_blocking(self._socket, False)
         os.set_inheritable(self._socket, False)  # a job that held it would outlive the worker
-        poll = self._poll
-        poll.register(wakeup_fd, select.POLLIN)
+        self._poll.register(wakeup_fd, select.POLLIN)
         while not self._is_over:
+            self._serve_worker(wakeup_fd)
+            if not self._custody.begin_wait():
+                break
+            self._detach()
+            self._await_worker(wakeup_fd)
+        self._end_everything(wakeup_fd)
+
+    def _serve_worker(self, wakeup_fd: int) -> None:
+        poll = self._poll
+        while not self._is_worker_gone:
             wanted = select.POLLIN | (select.POLLOUT if self._outbox else 0)
             poll.register(self._socket, wanted)
             for fd, _events in poll.poll():
@@ -88,40 +100,43 @@ class Warden:
                 else:
                     self._hear_warm(fd)
             self._reap()
-            while self._successors and not self._is_over:
+            while self._successors and not self._is_worker_gone:
                 self._start(self._successors.popleft())
             self._flush()
-            if os.getppid() != self._parent:
-                self._is_over = True
-        self._end_everything(wakeup_fd)
+            if self._parent and os.getppid() != self._parent:
+                self._is_worker_gone = True
+        while self._receive():  # its last orders say what to keep
+            pass
 
     def _woken(self, signals: bytes) -> None:
-        """TERM from a parent that lives was meant for a whole tree or unit: the jobs got it too.
+        """TERM was meant for a whole tree or unit: the jobs got it too.
 
         The worker hears of it before it hears of their ends.
         """
-        if signal.SIGTERM in signals and os.getppid() == self._parent:
+        if signal.SIGTERM in signals:
             self._say("terminated")
             self._standby.stop_passing()
             for job in self._jobs.by_pid.values():
-                job.is_asked = True
+                job.is_asked = job.was_signalled = True
 
-    def _receive(self) -> None:
+    def _receive(self) -> bool:
+        """Carry out the orders that have arrived. Returns whether there was any data."""
         try:
             data, extra, _flags, _address = self._link.recvmsg(
                 READ_BYTES, _DOORS_ROOM, _MSG_CMSG_CLOEXEC
             )
         except BlockingIOError:
-            return
+            return False
         except ConnectionResetError:
             data, extra = b"", []
         self._doors.extend(int.from_bytes(packed, sys.byteorder) for _, _, packed in extra)
         if not data:
-            self._is_over = True
-            return
+            self._is_worker_gone = True
+            return False
         self._inbox += data
         for frame in take_frames(self._inbox):
             self._obey(frame)
+        return True
 
     def _obey(self, frame: tuple[Any, ...]) -> None:
         match frame:
@@ -142,6 +157,19 @@ class Warden:
             case ("farewell", argv, env):
                 self._farewell = (argv, env)
             case _:
+                self._obey_custody(frame)
+
+    def _obey_custody(self, frame: tuple[Any, ...]) -> None:
+        match frame:
+            case ("listen",):
+                self._custody.listen(self._doors.popleft())
+            case ("linger", wait_ms):
+                self._custody.linger(wait_ms)
+            case ("keep", attempt, key, record, term_ms, kill_ms):
+                self._custody.keep(attempt, key, record, term_ms, kill_ms)
+            case ("forget", attempt):
+                self._custody.kept.pop(attempt, None)
+            case _:
                 raise ValueError(f"unknown order {frame[:1]!r}")
 
     def _say(self, *frame: Any) -> None:
@@ -154,7 +182,53 @@ class Warden:
         except BlockingIOError:
             return
         except (BrokenPipeError, ConnectionResetError):
-            self._is_over = True
+            self._is_worker_gone = True
+
+    # --- between two workers ----------------------------------------------------------------
+
+    def _detach(self) -> None:
+        """Drop everything but the kept attempts."""
+        self._poll.unregister(self._socket)
+        self._link.close()
+        self._parent = 0
+        os.dup2(self._null, 2)  # a supervisor may be waiting for the worker's stderr to close
+        self._standby = StandbyQueue()
+        self._successors.clear()
+        self._warm.close()
+        for key in self._jobs.by_key.keys() - {kept.key for kept in self._custody.kept.values()}:
+            self._signal(key, signal.SIGKILL)
+
+    def _await_worker(self, wakeup_fd: int) -> None:
+        """Supervise the kept attempts until a worker connects, the wait times out or TERM arrives."""
+        custody = self._custody
+        assert custody.listener is not None
+        self._poll.register(custody.listener, select.POLLIN)
+        while self._is_worker_gone and not self._is_over:
+            for key, signum in custody.take_due_signals():
+                self._signal(key, signum)
+            ready = [fd for fd, _events in self._poll.poll(custody.sleep_ms())]
+            for fd in self._masked.keys() & ready:
+                self._pump(fd)
+            signals = os.read(wakeup_fd, 4096) if wakeup_fd in ready else b""
+            self._reap()
+            if signal.SIGTERM in signals or custody.is_overdue():
+                self._is_over = True
+            elif custody.listener.fileno() in ready:
+                self._attach(custody.accept())
+        self._poll.unregister(custody.listener)
+
+    def _attach(self, socket_fd: int) -> None:
+        self._socket = socket_fd
+        self._link = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM, 0, socket_fd)
+        self._is_worker_gone = False
+        self._inbox.clear()
+        self._outbox.clear()
+        signalled = {key: job.was_signalled for key, job in self._jobs.by_key.items()}
+        entries = [
+            (attempt, kept.key, kept.record, signalled.get(kept.key), kept.ending)
+            for attempt, kept in self._custody.kept.items()
+        ]
+        self._say("handover", FORMAT, self._own_pid, entries)
 
     # --- starting and ending jobs -----------------------------------------------------------
 
@@ -308,12 +382,15 @@ class Warden:
         if successor is not None:
             self._successors.append(successor)
             self._say("passed", job.key)
-        self._say("exited", job.key, code, duration_us, log_bytes, job.cpu_us, job.memory_kb)
+        exited = (code, duration_us, log_bytes, job.cpu_us, job.memory_kb)
+        self._custody.exited(job.key, (exited, now_ms(), job.was_signalled))
+        self._say("exited", job.key, *exited)
 
     def _signal(self, key: int, signum: int) -> None:
         job = self._jobs.by_key.get(key)
         if job is None:
             return  # it ended while the order was on its way
+        job.was_signalled = True
         if signum != signal.SIGKILL and job.reach != "group":
             self._signal_inside(job, signum)
             return
@@ -453,10 +530,9 @@ def main() -> None:
     os.set_blocking(wakeup_fd, False)
     os.set_blocking(signal_fd, False)
     signal.set_wakeup_fd(signal_fd, warn_on_full_buffer=False)
-    # The signals only wake the loop. A stray SIGTERM must not leave jobs without a parent;
-    # the one the kernel sends when the worker dies is told apart by the changed parent.
-    for signum in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+    # The signals only wake the loop: one that was meant for the worker must not orphan the jobs.
+    for signum in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2):
         signal.signal(signum, lambda _signum, _frame: None)
     become_subreaper()
-    _prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGHUP)
     Warden(int(sys.argv[1]), parent=int(sys.argv[2])).run(wakeup_fd)

@@ -25,12 +25,14 @@ class JobProcess:
         "reach",
         "started_ns",
         "started_ticks",
+        "was_signalled",
     )
 
     def __init__(self, order: SpawnOrder, pid: int, started_ns: int) -> None:
         self.key, self.log, self.reach = order.key, order.log, order.reach
         self.is_service = order.is_service
         self.is_asked = False  # to end: then all of its processes have time for that
+        self.was_signalled = False  # its exit code is then not the job's own result
         self.end: int | None = None  # the code of its main process, when others still clean up
         self.pipes: list[MaskedLog] = []  # through which it prints, when it has secrets or marks
         self.pid, self.started_ns = pid, started_ns

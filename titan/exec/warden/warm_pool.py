@@ -203,6 +203,11 @@ class WarmPool:
         for server in self._servers.values():
             server.forget(pid)
 
+    def close(self) -> None:
+        """Stop all servers and drop the orders that wait for them."""
+        for server in list(self._servers.values()):
+            self._let_go(server)
+
     def _start(self, key: Key, env: Mapping[bytes, bytes]) -> None:
         now_s = time.monotonic()
         if now_s < self._not_before_s:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine
+from collections.abc import Collection, Coroutine
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,14 +33,16 @@ _EMPTY: Final = Digest("")
 class WorkspacePool:
     """See the module."""
 
-    def __init__(self, root: Path, *, bundles: BundleCache) -> None:
+    def __init__(self, root: Path, *, bundles: BundleCache, kept: Collection[str] = ()) -> None:
         self._root = root
         self._bundles = bundles
         self._free: list[Workspace] = []  # the one that was used last is at the end
-        self._made = 0
+        self._made = max(map(int, kept), default=0)
         self._spare: asyncio.Task[None] | None = None
         self._leaving: set[asyncio.Task[None]] = set()
-        remove_tree(root)
+        for path in root.glob("*") if kept else (root,):  # adopted attempts run in `kept`
+            if path.name not in kept and path.is_dir():
+                remove_tree(path)
         root.mkdir(parents=True, exist_ok=True)
         self._mappings = MappingProbe(root / "probe")
         self.told = PlainPaths(root)  # how jobs are told where things are
@@ -60,6 +62,12 @@ class WorkspacePool:
         self._made += 1
         workspace = Workspace(self._root / str(self._made))
         workspace.make()
+        return workspace
+
+    def adopt(self, name: str, *, names: Collection[bytes] = ()) -> Workspace:
+        """The workspace of an attempt that an earlier worker process started."""
+        workspace = Workspace(self._root / name)
+        workspace.resume(names)
         return workspace
 
     async def fill(self, workspace: Workspace, bundle: Digest) -> None:

@@ -11,6 +11,7 @@ import codecs
 import contextlib
 import os
 import stat
+from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -72,6 +73,16 @@ class Workspace:
     def note_names(self) -> None:
         """Note what lies where the job starts, for `new_names`."""
         self._names = frozenset(os.listdir(self.cwd))  # noqa: PTH208 - names only
+
+    @property
+    def noted_names(self) -> tuple[bytes, ...]:
+        """What `note_names` found."""
+        return tuple(map(os.fsencode, self._names))
+
+    def resume(self, noted_names: Iterable[bytes]) -> None:
+        """A job is already running in it, so it is never reused."""
+        self._names = frozenset(map(os.fsdecode, noted_names))
+        self._inner = None
 
     def new_names(self) -> list[str]:
         """What lies there since then; caches and hidden files are left out."""

@@ -37,6 +37,7 @@ class Register(Message, frozen=True, kw_only=True, tag="worker.register"):
     ports: tuple[int, int] = (0, 0)  # that Titan may pick for services; (0, 0): it runs none
     policy: WorkerPolicy | None = None
     reads: int = 2  # the version of declarations that it can read
+    lost_after_ms: int | None = None  # default for its jobs; None: by their run time
 
 
 class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):
@@ -47,6 +48,7 @@ class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):
     heartbeat_ms: int
     masters: tuple[str, ...]  # addresses of all masters
     may_stay: bool = False  # an order to leave, of whichever leader, no longer holds
+    reads: int = 0  # the version that the leader can read; 0 before version 7
 
 
 class CardUse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -107,6 +109,16 @@ class AttemptReleased(Message, frozen=True, kw_only=True, tag="attempt.released"
 
 class Leaving(Message, frozen=True, kw_only=True, tag="worker.leaving"):
     """Note. The worker was told to stop, takes nothing more and leaves when what it runs has ended."""
+
+
+class Restarting(Message, frozen=True, kw_only=True, tag="worker.restarting"):
+    """Note. The worker process exits, and `holds` wait up to `within_ms` for its successor.
+
+    Only for leaders that read version 7.
+    """
+
+    holds: tuple[AttemptId, ...] = ()
+    within_ms: int = 0
 
 
 class Goodbye(Message, frozen=True, kw_only=True, tag="worker.goodbye"):
