@@ -49,7 +49,7 @@ class InstantLog:
         self._replica = replica
         self.entries: list[bytes] = []
 
-    def propose(self, payload: bytes) -> asyncio.Future[Any]:
+    def propose(self, payload: bytes, *, is_essential: bool = False) -> asyncio.Future[Any]:
         loop = asyncio.get_running_loop()
         committed: asyncio.Future[Any] = loop.create_future()
         self.entries.append(payload)

@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: The leader needs more than half a second for a change.
           remedy: "`titan doctor` on the masters shows slow disks and networks."
+      - alert: TitanStorageBudgetNearlyUsed
+        expr: max by (namespace, resource) (titan_storage_used_bytes / titan_storage_budget_bytes) > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.namespace `The cluster` }} uses over 80% of its {{ $labels.resource }} budget."
+          remedy: "`titan storage` shows what uses it."
       - alert: TitanBackupsFail
         expr: |
           max by (to) (titan_backup_failures) > 0

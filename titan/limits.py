@@ -308,7 +308,7 @@ CALL_PROCESSES_IDLE_MAX: Final = 8  # idle ones of all bundles together; the lon
 CALL_FRAME_BYTES_MAX: Final = 4 * MIB  # between the worker and a function's process
 
 # --- disk ----------------------------------------------------------------------------------
-DISK_RESERVE_BYTES: Final = 64 * MIB  # below it a master is read-only and says so
+DISK_RESERVE_BYTES: Final = 64 * MIB  # below it a master takes only commands that free space
 DISK_LOW_SHARE: Final = 20  # a disk with less than a twentieth free is nearly full …
 DISK_LOW_BYTES_MAX: Final = 10 * GIB  # … unless that is more than this
 SEGMENT_BYTES: Final = (
@@ -336,6 +336,28 @@ UPLOAD_BYTES_PER_S_MIN: Final = 256 * KIB  # a slower upload is given up and beg
 
 STAGE_JOBS_MAX: Final = 800  # sent by the SDK in one part: the leader answers others in between
 
+# --- storage budgets -----------------------------------------------------------------------
+STORAGE_MEMORY_SHARE: Final = (
+    3  # a third of a master's memory: installing a snapshot holds two states
+)
+STORAGE_NAMESPACE_PERCENT: Final = 75  # of the cluster's budget, so one namespace cannot use it up
+STORAGE_SMALL_PERCENT: Final = 1  # a namespace below this share may use the cluster's grace
+STORAGE_GRACE_PERCENT: Final = 10  # above a budget, for work that is under way
+STORAGE_WARNING_PERCENT: Final = 80
+STORAGE_BYTES_MIN: Final = 1_000_000  # a smaller budget is a forgotten unit
+STORAGE_BYTES_MAX: Final = 1 << 50
+STORAGE_GROWTH_RATIO: Final = (
+    32  # memory for each byte of a command, at most: thousands of tiny jobs
+)
+STORAGE_COMMAND_BYTES: Final = 64  # added to each command for its session and audit entry
+STORAGE_WAITING_BYTES_MAX: Final = 8 * MIB  # of writes that wait for a measurement
+ESSENTIAL_BYTES_MAX: Final = 2 * KIB  # a delete or a cancel is no larger
+# Apply uses the next two: changing one needs a version gate.
+JOB_MEMORY_BYTES: Final = 512  # besides its declaration
+RUN_MEMORY_BYTES: Final = 2 * KIB  # besides its jobs
+SESSIONS_BYTES_MAX: Final = 64 * MIB  # beyond it each session keeps fewer replies …
+SESSION_RESULTS_MIN: Final = 8  # … this many
+
 # --- planning ------------------------------------------------------------------------------
 FREED_AT_ONCE: Final = 20_000  # jobs of the queue of a leadership that is over: a few milliseconds
 INTAKE_PER_PLAN_MAX: Final = 1000  # jobs looked at by one `plan`: a few milliseconds
@@ -356,6 +378,7 @@ RETRACTION_TIMEOUT_MS: Final = 1000  # no answer by then means that the attempt 
 
 # --- consensus -----------------------------------------------------------------------------
 SEGMENT_PREALLOCATE_BYTES: Final = 8 * MIB  # grown in steps, so that small clusters stay small
+SEGMENT_SPARE_SHARE: Final = 8  # 1 MiB stays allocated ahead: thousands of deletes on a full disk
 APPEND_BATCH_ENTRIES: Final = 4096  # per message; a laggard is served in pieces, never all at once
 PEER_WINDOW_BYTES: Final = 4 * MIB  # unacknowledged log or snapshot bytes on the way to one peer
 APPLY_ROUND_S: Final = (

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from titan.exec.host import cgroup_limits, gpus, resources
+from titan.exec.host import gpus, resources
+from titan.wire import cgroup_limits
 
 
 def write(path: Path, text: str) -> Path:

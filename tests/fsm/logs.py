@@ -81,6 +81,7 @@ from titan.api.services import DeployServices, SetServiceHealth, StopService
 from titan.api.sign_in import AdmitPerson, Provider, RemoveSignIn, SetSignIn
 from titan.api.states import JobState
 from titan.api.steps import RecordStep
+from titan.api.storage import Allowance, PruneRuns, SetAllowances, SetStorageBudget
 from titan.api.teams import RemoveTeam, SetTeam
 from titan.api.triggers import DeleteTrigger, NoteTrigger, PauseTrigger, SetTriggers, TakeEvent
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
@@ -184,6 +185,23 @@ def _team(_state: State, dice: Dice) -> Command:
         return RemoveTeam(name="default")
     quota = dice.choice([None, {}, {"slots": 2}, {"slots": 9, "gpu_milli": 1000}])
     return SetTeam(name="default", share=dice.choice([None, 0, 2, 3]), quota=quota)
+
+
+def _storage(state: State, dice: Dice) -> Command:
+    name = dice.choice(["*", "default"])
+    used = state.storage[name].expanded_bytes if name in state.storage else 0
+    allowance = Allowance(
+        expanded_bytes_max=used + dice.choice([0, 1 << 30, 1 << 30]),
+        baseline_bytes=0,
+        hold=dice.choice(["", "", "", "over its budget"]),
+    )
+    return dice.choice(
+        [
+            SetStorageBudget(name=name, memory_bytes=dice.choice([None, 0, 7, 1 << 30])),
+            SetAllowances(allowances={name: allowance}),
+            PruneRuns(older_than_ms=dice.choice([1, 5000])),
+        ]
+    )
 
 
 def _gate(dice: Dice, job_id: str, parents: Sequence[str]) -> JobSpec:
@@ -1076,6 +1094,7 @@ _MOVES: tuple[tuple[int, Callable[[State, Dice], Command]], ...] = (
     (1, _pause),
     (1, _note),
     (1, _team),
+    (1, _storage),
 )
 _WEIGHTED = [move for weight, move in _MOVES for _ in range(weight)]
 CLIENTS = ("c1", "c2")

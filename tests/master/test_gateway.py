@@ -26,6 +26,7 @@ from titan.master import gateway
 from titan.master.gateway import Gateway
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
 from titan.wire.messages import Message, Read, ReadDone, Write, WriteDone
 
 WRITE = Write(client="c", request=1, floor=1, command=encode_command(KvPut(key="k", value=b"v")))
@@ -110,6 +111,7 @@ def gateway_of(raft: Raft, elsewhere: Elsewhere, replica: Any = None) -> Gateway
         members=None,  # type: ignore[arg-type]
         why=None,  # type: ignore[arg-type]
         fleet=None,  # type: ignore[arg-type]
+        storage=StorageMonitor(Replica(), memory_bytes=1 << 32, free_disk_bytes=lambda: 1 << 40),
         foresee=lambda command: None,
     )
 

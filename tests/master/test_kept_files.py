@@ -27,6 +27,7 @@ from titan.master.leader.proposer import Settled
 from titan.master.logs import packs as kept_logs
 from titan.master.logs.packs import KeptLogs, LogPacker
 from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
 from titan.wire.log_pack import PackWriter
 from titan.wire.messages import BlobStored, Message, Ok, PutBlob, ReadLog
 
@@ -43,7 +44,14 @@ class Alone:
         self.now_ms = 1_700_000_000_000
         self.replica = Replica()
         self.keeper = BlobKeeper(
-            BlobStore(folder), self.replica, cast(Any, self), address="m1", publish=self._publish
+            BlobStore(folder),
+            self.replica,
+            cast(Any, self),
+            address="m1",
+            publish=self._publish,
+            storage=StorageMonitor(
+                self.replica, memory_bytes=1 << 32, free_disk_bytes=lambda: 1 << 40
+            ),
         )
         self.current = self
         self.do(OpenEpoch(epoch=1, leader="m1", cluster_id="x"))

@@ -45,7 +45,9 @@ class HeldLog:
     def hurry(self) -> None:
         """It commits when it is told to."""
 
-    def propose(self, payload: bytes) -> asyncio.Future[AppliedEntry]:
+    def propose(
+        self, payload: bytes, *, is_essential: bool = False
+    ) -> asyncio.Future[AppliedEntry]:
         self.entries.append(decode_entry(payload))
         self.futures.append(asyncio.get_running_loop().create_future())
         return self.futures[-1]

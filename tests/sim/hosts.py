@@ -142,6 +142,7 @@ class MasterHost(Host):
             disk=self.disk,
             clock=self.world.loop.time,
             rng=random.Random(self.rng.random()),
+            memory_bytes=1 << 31,
             on_fatal=self._fatal,
             carriers={"": self.world.workload.messages},
         )

@@ -42,6 +42,7 @@ class Sharing:
                 await client.set_team(
                     DEFAULT_NAMESPACE, quota={"slots": self._rng.choice((3, 4, 99))}
                 )
+                await client.set_storage_budget(memory=self._rng.choice(("32MB", "default")))
 
     def for_run(self) -> dict[str, Any]:
         """Fields of a new run: people take turns."""

@@ -8,7 +8,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.spec.version_gates import Since
 
 
@@ -28,6 +28,7 @@ class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
 class DropBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.drop"):
     """Make none there any more. Those that are there stay."""
 
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_MASTERS, CLUSTER, Audit("cluster", "backups", "no more in {cmd.to}"))
     since: ClassVar[int] = Since.BACKUPS
     to: str

@@ -6,13 +6,14 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.rules import Can, Rules
+from titan.api.rules import Can, Growth, Rules
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="!"):
     """Base of every order."""
 
     rules: ClassVar[Rules]
+    growth: ClassVar[Growth] = Growth.NEW
     client_may: ClassVar[bool] = False
     since: ClassVar[int] = 1  # the `VERSION` that brought it
     message_at: ClassVar[int | None] = None  # of a message in its result list, which is not hashed

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import ATTEMPT, Audit, Can, Rules, named
+from titan.api.rules import ATTEMPT, Audit, Can, Growth, Rules, named
 from titan.ids import RunId
 from titan.spec.budgets import BudgetSpec
 
@@ -15,6 +15,7 @@ from titan.spec.budgets import BudgetSpec
 class SetBudget(ClientCommand, frozen=True, kw_only=True, tag="budget.set"):
     """Change the limits of a budget, or make that of an agent run. Answers "made" or "changed"."""
 
+    growth = Growth.ONGOING
     rules = Rules(Can.OPERATE, named("budget"), Audit("budget", "{cmd.budget}"))
     since: ClassVar[int] = 2
 

@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named
+from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
 from titan.spec.version_gates import Since
@@ -19,6 +19,7 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
     by kind: after how many ms. An address of "" leaves what there is, as None does elsewhere. When it is
     told: `titan/spec/pace.py`."""
 
+    growth = Growth.ONGOING
     rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "{result}"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
@@ -33,6 +34,7 @@ class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
 class RemoveChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.remove"):
     """Forget a channel, with what it has not been told yet."""
 
+    growth = Growth.NONE
     rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "removed"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
@@ -41,6 +43,7 @@ class RemoveChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.remov
 class TryChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.test"):
     """Send a message that says nothing, once. Answers its number."""
 
+    growth = Growth.ONGOING
     rules = Rules(Can.SET_CHANNELS, named("name"), Audit("channel", "{cmd.name}", "tried"))
     since: ClassVar[int] = Since.CHANNELS
     name: str
@@ -50,6 +53,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
     """A notice has arrived, or never will: then `problem` says why. `others` went in the same
     message."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     since: ClassVar[int] = Since.CHANNELS
     number: int
@@ -61,6 +65,7 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
 class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     """The leader sees trouble that no entry tells of, or that it is over: of the kinds `notify.SEEN`."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     since: ClassVar[int] = Since.CHANNELS
     kind: Annotated[str, newer_values(NEWER)]

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import CLUSTER, LEADER_ONLY, RUN, Audit, Can, Rules
+from titan.api.rules import CLUSTER, LEADER_ONLY, RUN, Audit, Can, Growth, Rules
 from titan.limits import BLOB_LEASE_MS, FINISHED_JOBS_MAX, FINISHED_KEEP_MS, FINISHED_RUNS_MAX
 from titan.spec.versions import Since7
 
@@ -15,6 +15,7 @@ from titan.spec.versions import Since7
 class OpenEpoch(Command, frozen=True, kw_only=True, tag="epoch.open"):
     """A new leader begins its term. Entries stamped with an older epoch are refused from here on."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     epoch: int  # the Raft term of the leader
     leader: str  # its address, for people
@@ -58,6 +59,7 @@ def _describe_retention(cmd: SetRetention, _: object) -> str:
 class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"):
     """Change how long what has ended is kept; None leaves it. Handler: `cluster.py`."""
 
+    growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("cluster", "retention", _describe_retention))
     since: ClassVar[int] = 2
 
@@ -70,6 +72,7 @@ class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"
 class AdvanceTime(Command, frozen=True, kw_only=True, tag="time.advance"):
     """Fire every timer that is due at the entry's `now_ms`."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
 
 

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import ATTEMPT, RUN, Audit, Can, Rules, named
+from titan.api.rules import ATTEMPT, RUN, Audit, Can, Growth, Rules, named
 from titan.ids import JobId, RunId
 from titan.spec.versions import Since2
 
@@ -35,6 +35,8 @@ class KvPut(KvWrite, frozen=True, kw_only=True, tag="kv.put"):
 class KvDelete(KvWrite, frozen=True, kw_only=True, tag="kv.delete"):
     """Remove a key. Answers whether it was there."""
 
+    growth = Growth.NONE
+
 
 class KvCas(KvWrite, frozen=True, kw_only=True, tag="kv.cas"):
     """Set a key only if it has `expected` now (None: is absent). Answers whether it was set."""
@@ -60,6 +62,7 @@ class KvSetAdd(KvWrite, frozen=True, kw_only=True, tag="kv.sadd"):
 class KvSetRemove(KvWrite, frozen=True, kw_only=True, tag="kv.srem"):
     """Remove a member from a set key. Answers 1 if it was there, else 0."""
 
+    growth = Growth.NONE
     member: str
 
 
@@ -84,6 +87,7 @@ class AcquireLock(ClientCommand, frozen=True, kw_only=True, tag="lock.acquire"):
 class RenewLock(ClientCommand, frozen=True, kw_only=True, tag="lock.renew"):
     """Hold a lock for `ttl_ms` from now. Answers when it ends; refused when it was lost."""
 
+    growth = Growth.NONE
     rules = Rules(Can.WRITE_DATA, named("name"), audit=None)
     since: ClassVar[int] = 2
     name: str
@@ -94,6 +98,7 @@ class RenewLock(ClientCommand, frozen=True, kw_only=True, tag="lock.renew"):
 class ReleaseLock(ClientCommand, frozen=True, kw_only=True, tag="lock.release"):
     """Give up a hold or a place in the queue. Answers whether there was one."""
 
+    growth = Growth.NONE
     rules = Rules(Can.WRITE_DATA, named("name"), audit=None)
     since: ClassVar[int] = 2
     name: str
@@ -104,6 +109,7 @@ class SendSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.send"):
     """Tell a live run, or one job of it, something. Answers the number of the signal."""
 
     _audit = Audit("signal", lambda cmd, _: f"{cmd.run}/{cmd.job}".rstrip("/"), "{cmd.name}")
+    growth = Growth.ONGOING
     rules = Rules(Can.CHANGE_RUNS, RUN, _audit)
     since: ClassVar[int] = 2
     run: RunId
@@ -115,6 +121,7 @@ class SendSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.send"):
 class AckSignal(ClientCommand, frozen=True, kw_only=True, tag="signal.ack"):
     """A task has taken a signal: nobody gets it again. Answers whether it was still there."""
 
+    growth = Growth.NONE
     rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 2
     seq: int

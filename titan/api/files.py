@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Rules, named
+from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.manifest import Manifest
 
@@ -26,6 +26,7 @@ class PublishArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.pu
 class DeleteArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.delete"):
     """Remove a key. Answers whether it was there. The blob goes when nothing else refers to it."""
 
+    growth = Growth.NONE
     rules = Rules(Can.WRITE_DATA, named("key"), Audit("artifact", "{cmd.key}"))
     since: ClassVar[int] = 2
     key: str
@@ -58,6 +59,7 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
     Answers whether it was taken.
     """
 
+    growth = Growth.ONGOING
     rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 2
     attempt: AttemptId
@@ -68,6 +70,7 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
 class KeepLogs(ClientCommand, frozen=True, kw_only=True, tag="logs.keep"):
     """A worker has packed finished logs into a published blob. Answers whether any run still wants it."""
 
+    growth = Growth.ONGOING
     rules = Rules(Can.INTERNAL, CLUSTER, audit=None)
     since: ClassVar[int] = 2
     digest: Digest

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import RUN, Audit, Can, Rules, had_effect
+from titan.api.rules import RUN, Audit, Can, Growth, Rules, had_effect
 from titan.ids import JobId, RunId
 from titan.spec.model import Input, Scalar
 from titan.spec.versions import Since7
@@ -29,6 +29,7 @@ class DecideGate(ClientCommand, frozen=True, kw_only=True, tag="gate.decide"):
     _audit = Audit(
         "gate", "{cmd.run}/{cmd.gate}", _describe, "gate.{cmd.decision}", when=had_effect
     )
+    growth = Growth.ONGOING
     rules = Rules(Can.DECIDE, RUN, _audit)
     since: ClassVar[int] = 2
 

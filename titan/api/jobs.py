@@ -6,7 +6,7 @@ import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.gates import DecisionView
-from titan.api.rules import LEADER_ONLY, Can
+from titan.api.rules import LEADER_ONLY, Can, Growth
 from titan.api.states import AttemptRecord
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
@@ -52,6 +52,7 @@ class ReleaseAttempt(Command, frozen=True, kw_only=True, tag="attempt.release"):
     place to more urgent work).
     """
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     attempt: AttemptId
     cause: str

@@ -7,13 +7,14 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import CLUSTER, Audit, Can, Rules
+from titan.api.rules import CLUSTER, Audit, Can, Growth, Rules
 from titan.spec.version_gates import Since
 
 
 class RemoveNamespace(ClientCommand, frozen=True, kw_only=True, tag="namespace.remove"):
     """Forget a namespace that holds nothing, and who did what in it."""
 
+    growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("cluster", "namespace {cmd.name}", "removed"))
     since: ClassVar[int] = Since.NAMESPACES
     name: str

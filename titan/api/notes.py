@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import RUN, Audit, Can, Rules
+from titan.api.rules import RUN, Audit, Can, Growth, Rules
 from titan.ids import RunId
 
 
@@ -24,6 +24,7 @@ class AddNote(ClientCommand, frozen=True, kw_only=True, tag="note.add"):
 class RemoveNote(ClientCommand, frozen=True, kw_only=True, tag="note.remove"):
     """Remove a note. Its number is not used again."""
 
+    growth = Growth.NONE
     rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}", "note {cmd.number}"))
     since: ClassVar[int] = 6
     run: RunId

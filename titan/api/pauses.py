@@ -10,7 +10,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import RUN, Audit, Can, Rules, named, pause_or
+from titan.api.rules import RUN, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.spec.namespaces import as_option
 from titan.spec.version_gates import Since
@@ -21,6 +21,7 @@ class PauseRun(ClientCommand, frozen=True, kw_only=True, tag="run.pause"):
     anything."""
 
     _audit = Audit("run", "{cmd.run}", "{cmd.reason}", pause_or("run.resume"))
+    growth = Growth.NONE
     rules = Rules(Can.CHANGE_RUNS, RUN, _audit, caller="by")
     since: ClassVar[int] = Since.PAUSES
     run: RunId
@@ -38,6 +39,7 @@ class PauseStarts(ClientCommand, frozen=True, kw_only=True, tag="pause.set"):
         "{cmd.reason}",
         pause_or("pause.end"),
     )
+    growth = Growth.NONE
     rules = Rules(Can.OPERATE, named("pipeline"), _audit, caller="by")
     since: ClassVar[int] = Since.PAUSES
     pipeline: str = ""
@@ -60,6 +62,7 @@ class PauseView(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     by: str
     since_ms: int
+    is_over_budget: bool = False  # a storage budget holds the namespace; ends when there is room
     namespace: str = (
         DEFAULT_NAMESPACE  # where it was ordered; everything in `default` is the cluster
     )
@@ -73,6 +76,8 @@ def paused_thing(run: str, pipeline: str, namespace: str) -> str:
 
 def pause_words(pause: PauseView) -> str:
     """`ann has paused pipeline etl: the warehouse moves`."""
+    if pause.is_over_budget:
+        return f"job starts are paused: {pause.reason}"
     what = paused_thing(pause.run, pause.pipeline, pause.namespace)
     words = f"{pause.by or 'somebody'} has paused {what}"
     return f"{words}: {pause.reason}" if pause.reason else words
@@ -82,3 +87,10 @@ def how_to_resume(run: str, pipeline: str, namespace: str) -> str:
     """The command that ends a pause."""
     what = run or (f"--pipeline {pipeline}" if pipeline else "--all")
     return f"titan resume {what}{as_option(namespace)}"
+
+
+def how_to_end(pause: PauseView) -> str:
+    """The command that ends this pause."""
+    if pause.is_over_budget:
+        return "titan storage prune, or titan storage set"
+    return how_to_resume(pause.run, pause.pipeline, pause.namespace)

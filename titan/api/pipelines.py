@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import Audit, Can, Rules, counted, had_effect, named
+from titan.api.rules import Audit, Can, Growth, Rules, counted, had_effect, named
 from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
@@ -39,6 +39,7 @@ class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.del
     """Forget a saved pipeline, or one version of it. Answers how many versions that were."""
 
     _audit = Audit("pipeline", "{cmd.name}", lambda _, value: counted(int(value or 0), "version"))
+    growth = Growth.NONE
     rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = 2
 

@@ -34,6 +34,14 @@ class Can(enum.Enum):
         self.about, self.right, self.job = about, right, job
 
 
+class Growth(enum.Enum):
+    """How a command is treated when storage runs out: see `titan/master/storage`."""
+
+    NEW = "new work: refused at a budget"
+    ONGOING = "lets admitted work finish: refused a tenth above a memory budget"
+    NONE = "frees space or keeps the cluster running: always accepted, also on a full disk"
+
+
 class Scope(NamedTuple):
     """What ties a command to a namespace. Fields named `run` and `attempt` are always checked."""
 

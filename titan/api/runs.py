@@ -6,7 +6,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Query
 from titan.api.pauses import PauseView
-from titan.api.rules import RUN, Audit, Can, Rules, counted, had_effect
+from titan.api.rules import RUN, Audit, Can, Growth, Rules, counted, had_effect
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, JobSpec
@@ -60,6 +60,7 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):
     """Cancel every job of the run that has not ended."""
 
+    growth = Growth.NONE
     rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}"))
     run: RunId
 
@@ -67,6 +68,7 @@ class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):
 class CancelJob(ClientCommand, frozen=True, kw_only=True, tag="job.cancel"):
     """Cancel a job and its descendants."""
 
+    growth = Growth.NONE
     rules = Rules(Can.CHANGE_RUNS, RUN, Audit("job", "{cmd.run}/{cmd.job}"))
     run: RunId
     job: JobId

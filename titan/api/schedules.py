@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named, pause_or
+from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, ScheduleSpec
 
@@ -33,6 +33,7 @@ class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
 class DeleteSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.delete"):
     """Forget a schedule. Runs that it started go on."""
 
+    growth = Growth.NONE
     rules = Rules(Can.SAVE_PIPELINES, named("name"), Audit("schedule", "{cmd.name}"))
     since: ClassVar[int] = 2
 
@@ -43,6 +44,7 @@ class PauseSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.paus
     """Let a schedule rest, or go on; what it missed meanwhile is treated as its `catchup` says."""
 
     _audit = Audit("schedule", "{cmd.name}", action=pause_or("schedule.resume"))
+    growth = Growth.NONE
     rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = 2
 

@@ -11,7 +11,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Rules, counted, named
+from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, counted, named
 from titan.spec.version_gates import Since
 
 
@@ -56,6 +56,7 @@ class FinishRotation(Command, frozen=True, kw_only=True, tag="secret.rotate"):
 class RemoveSecret(ClientCommand, frozen=True, kw_only=True, tag="secret.remove"):
     """Forget a secret. Jobs that name it fail before they start."""
 
+    growth = Growth.NONE
     rules = Rules(Can.SET_SECRETS, named("name"), Audit("secret", "{cmd.name}"))
     since: ClassVar[int] = Since.SECRETS
     name: str

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.spec.scopes import Scope
 from titan.spec.version_gates import Since
 from titan.spec.versions import Since4, Since6
@@ -47,6 +47,7 @@ class AddJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.token
 class RevokeJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_token"):
     """Take a join token back. Whoever joined with it stays."""
 
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}"))
     since: ClassVar[int] = 3
     id: str
@@ -68,6 +69,7 @@ class Bar(ClientCommand, frozen=True, kw_only=True, tag="security.bar"):
     _audit = Audit(
         "machine", "{cmd.holder}", lambda cmd, _: "let in again" if cmd.lift else "shut out"
     )
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     holder: str  # worker/w-…
@@ -94,6 +96,7 @@ class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
 class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_user"):
     """Remove a person, with all tokens."""
 
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("user", "{cmd.name}", "removed"))
     since: ClassVar[int] = 3
     name: str
@@ -117,6 +120,7 @@ class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.acc
 class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_access"):
     """It opens nothing any more."""
 
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}"))
     since: ClassVar[int] = 3
     id: str
@@ -126,6 +130,7 @@ class EndSessions(ClientCommand, frozen=True, kw_only=True, tag="security.end_se
     """Sign a person out everywhere: of one session, or without `id` of all that have begun."""
 
     _audit = Audit("user", "{cmd.owner}", "signed out", since=Since.SIGN_OUT_AUDIT)
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 4
     owner: str

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Rules, had_effect
+from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_effect
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 
@@ -39,6 +39,7 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):
     """End a service for good: everything of it is killed and it is not started again."""
 
+    growth = Growth.NONE
     rules = Rules(Can.CHANGE_RUNS, RUN, Audit("service", "{cmd.job}", "run {cmd.run}"))
     since: ClassVar[int] = 2
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import CLUSTER, Audit, Can, Rules, had_effect
+from titan.api.rules import CLUSTER, Audit, Can, Growth, Rules, had_effect
 from titan.ids import DEFAULT_NAMESPACE
 from titan.security.permissions import role_of
 
@@ -46,6 +46,7 @@ class SetSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.set"):
 class RemoveSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.remove"):
     """Believe no provider. Who has signed in by it is signed out."""
 
+    growth = Growth.NONE
     rules = Rules(Can.INTERNAL, CLUSTER, Audit("user", "everybody", "signs in by no provider"))
     since: ClassVar[int] = 4
 

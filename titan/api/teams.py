@@ -8,7 +8,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.api.rules import CLUSTER, Audit, Can, Rules
+from titan.api.rules import CLUSTER, Audit, Can, Growth, Rules
 from titan.errors import UserError
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import checked_namespace
@@ -37,6 +37,7 @@ class SetTeam(ClientCommand, frozen=True, kw_only=True, tag="team.set"):
 class RemoveTeam(ClientCommand, frozen=True, kw_only=True, tag="team.remove"):
     """Back to a share of 1 and no quota. Answers whether it had any of its own."""
 
+    growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("team", "{cmd.name}", "removed"))
     since: ClassVar[int] = Since.TEAMS
     name: str

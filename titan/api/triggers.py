@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, Audit, Can, Rules, named, pause_or
+from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, TriggerSpec
 from titan.spec.version_gates import Since
@@ -31,6 +31,7 @@ class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"
     """Let a trigger rest, or go on. What happens meanwhile starts nothing, later neither."""
 
     _audit = Audit("trigger", "{cmd.name}", action=pause_or("trigger.resume"))
+    growth = Growth.NONE
     rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit)
     since: ClassVar[int] = Since.TRIGGERS
     name: str
@@ -40,6 +41,7 @@ class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"
 class DeleteTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.delete"):
     """Forget a trigger. Runs that it started go on."""
 
+    growth = Growth.NONE
     rules = Rules(Can.SAVE_PIPELINES, named("name"), Audit("trigger", "{cmd.name}"))
     since: ClassVar[int] = Since.TRIGGERS
     name: str

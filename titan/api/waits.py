@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import ATTEMPT, LEADER_ONLY, Can, Rules, named
+from titan.api.rules import ATTEMPT, LEADER_ONLY, Can, Growth, Rules, named
 from titan.ids import AttemptId, JobId, RunId
 from titan.spec.namespaces import plain
 
@@ -46,6 +46,7 @@ class LendSlot(ClientCommand, frozen=True, kw_only=True, tag="attempt.lend"):
 class RecallSlot(ClientCommand, frozen=True, kw_only=True, tag="attempt.recall"):
     """The task wants to go on. Answers what `CountReturns` says once it may."""
 
+    growth = Growth.NONE
     rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 6
 

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Rules
+from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.ids import AttemptId, WorkerId
 from titan.spec.versions import Since2, Since4, Since7
 from titan.spec.worker_policy import WorkerPolicy
@@ -17,6 +17,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     """A worker connected. Its live attempts that it no longer `holds` are closed as lost if this is
     a new life of the worker (another `incarnation`), since their processes died with the old one."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     worker: WorkerId
     incarnation: int
@@ -35,6 +36,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
     """The worker has been silent too long (or said goodbye); its attempts are closed as lost."""
 
+    growth = Growth.NONE
     rules = LEADER_ONLY
     worker: WorkerId
     incarnation: int
@@ -100,6 +102,7 @@ class SetPool(ClientCommand, frozen=True, kw_only=True, tag="pool.set"):
 class RemovePool(ClientCommand, frozen=True, kw_only=True, tag="pool.remove"):
     """Start nothing for it any more; its ephemeral workers finish what they run and leave."""
 
+    growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("pool", "{cmd.name}"))
     since: ClassVar[int] = 2
     name: str

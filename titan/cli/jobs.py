@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from titan.api.jobs import JobView
-from titan.api.pauses import how_to_resume, pause_words
+from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
 from titan.api.runs import RunView
 from titan.api.states import AttemptRecord
@@ -147,7 +147,7 @@ def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
         f", {output.took(view.created_ms + view.idle_ms, view.ended_ms)}",
     )
     if view.pause is not None:
-        how = how_to_resume(view.pause.run, view.pause.pipeline, view.pause.namespace)
+        how = how_to_end(view.pause)
         output.say(f"{pause_words(view.pause)}; let it go on: {how}")
     if view.labels:
         output.say(f"labels: {labels_words(view.labels)}")

@@ -88,6 +88,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("workers", "workers", "List workers; drain, shut down or launch them."),
         Entry("pools", "pools", "Say which workers the cluster may start by itself."),
         Entry("agents", "budgets", "Show agent runs and their stages."),
+        Entry("storage", "storage", "Show and limit memory and disk usage on the masters."),
         Entry("teams", "teams", "Share the cluster: shares, quotas, and who waits for what."),
         Entry("budgets", "budgets", "Show and set what trees of runs may use."),
         Entry("cluster", "cluster", "Show the masters and who leads."),

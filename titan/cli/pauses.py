@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from titan.api.pauses import PauseView, how_to_resume, pause_words, paused_thing
+from titan.api.pauses import PauseView, how_to_end, how_to_resume, pause_words, paused_thing
 from titan.cli import ask, output
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.cli.targets import complete_run
@@ -73,7 +73,7 @@ def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -
     output.say(f"{what} goes on" if was_paused else f"{what} was not paused")
     for one in others:
         if not one.run and (run or pipeline or not one.pipeline):
-            output.say(f"{pause_words(one)}; {how_to_resume(one.run, one.pipeline, one.namespace)}")
+            output.say(f"{pause_words(one)}; {how_to_end(one)}")
 
 
 def _list(masters: ask.Masters, *, as_json: bool) -> None:

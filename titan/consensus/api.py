@@ -75,8 +75,9 @@ class Raft(Protocol):
     def status(self) -> RaftStatus:
         """The current view; cheap."""
 
-    def propose(self, payload: bytes) -> Any:
-        """Append one entry: a `Promise` of what `machine.apply` returned here.
+    def propose(self, payload: bytes, *, is_essential: bool = False) -> Any:
+        """Append one entry: a `Promise` of what `machine.apply` returned here. An entry that
+        `is_essential` may use the disk's reserve.
 
         Raises `NotLeader`, `DiskFull`; the future fails with `UnknownOutcome` when leadership was lost
         before the entry was known to be committed.

@@ -156,14 +156,8 @@ class Journal:
             return
         frame = segment.encode_frame(b"".join(self._buffer), number=self._frame)
         self._buffer.clear()
-        if self._end + len(frame) > limits.SEGMENT_BYTES and self._end > segment.HEADER_BYTES:
-            self._seal_segment()
-            self._start_segment()
+        self._make_room(len(frame))
         assert self._file is not None, "not open"
-        if self._end + len(frame) > self._allocated:
-            step = max(limits.SEGMENT_PREALLOCATE_BYTES, len(frame))
-            self._file.allocate(offset=self._allocated, size=step)
-            self._allocated += step
         self._file.pwrite(frame, offset=self._end)
         self._file.datasync()
         self._end += len(frame)
@@ -171,8 +165,33 @@ class Journal:
         if self._entries:
             self._segment_last = max(self._segment_last, self._entries[-1][1])
 
+    def _make_room(self, size: int) -> None:
+        """Allocates for a frame, and a spare part beyond it from which a full disk still takes deletes."""
+        spare = limits.SEGMENT_PREALLOCATE_BYTES // limits.SEGMENT_SPARE_SHARE
+        is_long = self._end + size > limits.SEGMENT_BYTES and self._end > segment.HEADER_BYTES
+        if not is_long and self._end + size + spare <= self._allocated:
+            return
+        if self._end + size <= self._allocated and not self._can_grow():
+            return
+        if is_long:
+            self._seal_segment()
+            self._start_segment()
+        assert self._file is not None, "not open"
+        if (missing := self._end + size + spare - self._allocated) > 0:
+            rest = limits.SEGMENT_BYTES + spare - self._allocated
+            step = max(missing, min(limits.SEGMENT_PREALLOCATE_BYTES, rest))
+            self._file.allocate(offset=self._allocated, size=step)
+            self._allocated += step
+
+    def _can_grow(self) -> bool:
+        return self._disk.free_bytes(self._directory) >= 2 * limits.SEGMENT_PREALLOCATE_BYTES
+
+    def can_take(self, size: int) -> bool:
+        """Whether `size` more bytes can be written, even if the disk is below its reserve."""
+        return self._end + size <= self._allocated or self._can_grow()
+
     def has_room(self) -> bool:
-        """Whether the disk has more than its reserve: below it nothing new is proposed."""
+        """Whether the disk has more than its reserve: below it only essential entries are proposed."""
         return self._disk.free_bytes(self._directory) >= limits.DISK_RESERVE_BYTES
 
     # --- segments --------------------------------------------------------------------------

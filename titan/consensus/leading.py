@@ -78,13 +78,18 @@ class Leading:
 
     # --- inputs ----------------------------------------------------------------------------
 
-    def propose(self, payload: bytes, waiter: Waiter) -> None:
+    def propose(self, payload: bytes, waiter: Waiter, *, is_essential: bool = False) -> None:
         """Queue an entry. Raises `NotLeader`, `DiskFull`, `LimitExceeded`, `Unavailable`."""
         self._need_to_lead()
         if len(payload) > limits.ENTRY_BYTES_MAX:
             raise LimitExceeded(f"an entry of {len(payload)} bytes")
-        if not self._room.is_here:
-            raise DiskFull(hint="free space in the data directory")
+        # The margin is for entries that are queued and not yet written.
+        if not self._room.is_here and not (
+            is_essential and self._journal.can_take(len(payload) + limits.ENTRY_BYTES_MAX)
+        ):
+            raise DiskFull(
+                hint="free space in the data directory; `titan storage` shows what uses it"
+            )
         self._proposals.put(payload, waiter)
 
     def read_index(self, waiter: Waiter) -> None:

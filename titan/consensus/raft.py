@@ -135,10 +135,10 @@ class RaftNode:
         """How often the log was made durable."""
         return self._replica.syncs
 
-    def propose(self, payload: bytes) -> asyncio.Future[Any]:
+    def propose(self, payload: bytes, *, is_essential: bool = False) -> asyncio.Future[Any]:
         """See `api.Raft.propose`."""
         waiter: Promise[Any] = Promise(loop=self._loop)
-        self._replica.propose(payload, waiter)
+        self._replica.propose(payload, waiter, is_essential=is_essential)
         self._wake()
         return waiter
 

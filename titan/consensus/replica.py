@@ -184,9 +184,9 @@ class Replica:
         """The connection that `peer` sent over ended: perhaps its process died."""
         self.guard.peer_down(peer)
 
-    def propose(self, payload: bytes, waiter: Waiter) -> None:
+    def propose(self, payload: bytes, waiter: Waiter, *, is_essential: bool = False) -> None:
         """Queue an entry. Raises `NotLeader`, `DiskFull`, `LimitExceeded`, `Unavailable`."""
-        self._leading.propose(payload, waiter)
+        self._leading.propose(payload, waiter, is_essential=is_essential)
 
     def read_index(self, waiter: Waiter) -> None:
         """Ask for an index at which a local read is linearizable. Raises `NotLeader`."""

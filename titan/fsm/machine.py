@@ -49,6 +49,7 @@ from titan.fsm.sharing import teams
 from titan.fsm.snapshot import codec as snapshot
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import State
+from titan.fsm.storage import handlers as storage
 from titan.fsm.triggers import events as trigger_events
 from titan.fsm.triggers import handlers as triggers
 from titan.fsm.waits import handlers as waits
@@ -91,6 +92,7 @@ HANDLER_FILES: Final = (
     signals,
     spending,
     staging,
+    storage,
     teams,
     triggers,
     trigger_events,

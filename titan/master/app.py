@@ -71,6 +71,8 @@ from titan.master.public_url import PublicUrl
 from titan.master.runtime import Runtime
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
+from titan.master.storage.enforcer import StorageEnforcer
+from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import TraceExporter, Traces
 from titan.master.watch.runs import RunWatches
 from titan.master.worker_relay import WorkerRelay
@@ -176,12 +178,17 @@ class Master:
         )
         self._routes = LeaderForwarding(raft=self._raft, proposer=self._proposer, peers=self._peers)
         self._ledger = BlobLedger(self._replica, self._leadership)
+        store = BlobStore(config.data_dir / "blobs")
+        self._storage = StorageMonitor(
+            self._replica, memory_bytes=around.memory_bytes, free_disk_bytes=store.free_bytes
+        )
         self._blobs = BlobKeeper(
-            BlobStore(config.data_dir / "blobs"),
+            store,
             self._replica,
             self._peers,
             address=config.listen,
             publish=self._publish_blob,
+            storage=self._storage,
             is_current=self._is_current,
         )
         self._pulse = Pulse(now_ms=clock.now_ms)
@@ -209,7 +216,8 @@ class Master:
             EventTriggers(term),
             FileTriggers(term),
             Notifier(term, self._secrets, now_ms, self._carriers, pages),
-            AlertMonitor(term, raft, peers, config.listen, self._troubles),
+            AlertMonitor(term, raft, peers, config.listen, self._troubles, self._storage.warnings),
+            StorageEnforcer(term, peers, self._storage),
             LogPacker(term, self._blobs),
             TraceExporter(term, self._traces),
         ]
@@ -337,6 +345,7 @@ class Master:
             fleet=self._look_at_fleet,
             foresee=self._leadership.foresee,
             ledger=self._ledger,
+            storage=self._storage,
             routes=self._routes,
             keys=self._keys,
             secrets=self._secrets,
@@ -375,6 +384,7 @@ class Master:
                 replica=self._replica,
                 proposer=self._proposer,
                 lag=self._lag,
+                storage=self._storage,
                 blobs=self._blobs,
                 jobs=self._job_figures,
                 traces=self._traces,
@@ -431,6 +441,7 @@ class Master:
         tasks = {
             "reigns": self._leadership.run(),
             "blobs": self._blobs.run(),
+            "storage": self._storage.run(),
             "keys": self._keys.run(),
             "time": self._clock.run(follows=self._follows),
         }
@@ -558,6 +569,7 @@ class Master:
             now_ms=self._time_of_day_ms(),
             cluster_version=self._replica.state.version,
             holds_version=self._config.holds_version,
+            memory_bytes=self._storage.memory_bytes,
             untraced=self._traces.problem,
         )
 

@@ -48,6 +48,7 @@ from titan.master.membership.members import Members
 from titan.master.membership.peers import Peers
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
 from titan.master.watch.runs import RunWatches
 from titan.sched.explain_types import Why
 from titan.security.permissions import (
@@ -83,6 +84,7 @@ from titan.wire.messages import (
     GetCluster,
     GetRingKeys,
     GetSnapshot,
+    GetStorage,
     JobExplained,
     KeepRingKeys,
     MasterInfo,
@@ -130,6 +132,7 @@ class Gateway:
         peers: Peers,
         blobs: BlobKeeper,
         ledger: BlobLedger,
+        storage: StorageMonitor,
         logs: LogReader,
         watches: RunWatches,
         own_info: Callable[[], MasterInfo],
@@ -150,6 +153,7 @@ class Gateway:
         self._peers = peers
         self._blobs = blobs
         self._ledger = ledger
+        self._storage = storage
         self._logs = logs
         self._watches = watches
         self._own_info = own_info
@@ -239,14 +243,14 @@ class Gateway:
         if isinstance(command, SavePipeline):
             message, command = _known(message, command, version=version)
         refuse_unreadable(command, version=version)
-        if self._proposer.leads:
+        if self._proposer.leads and self._storage.try_admit(message, command):
             return _when_settled(
                 self._propose(message, command),
                 otherwise=lambda: self._routes.at_leader(
                     message, lambda: self._write_here(message, command), forwarded=forwarded
                 ),
             )
-        connection = self._routes.to_leader()
+        connection = None if self._proposer.leads else self._routes.to_leader()
         if connection is not None and not forwarded:
             return connection.ask(message)  # the common case, without a task of its own
         return self._routes.at_leader(
@@ -255,11 +259,11 @@ class Gateway:
 
     def _propose(self, message: Write, command: ClientCommand) -> Answer:
         is_plain = message.client and not message.namespace and _MARK not in message.command
-        answer = self._proposer.submit_encoded(
+        answer = self._storage.last_write = self._proposer.submit_encoded(
             message.command,
             client=message.client,
             request=message.request,
-            floor=message.floor,
+            floor=self._storage.floor_of(message),
             attempt=message.attempt,
             who="" if message.attempt else message.who[:WHO_CHARS_MAX] or UNDECLARED,
             token=message.token if self._replica.state.version >= Since.JOB_TOKENS else "",
@@ -287,6 +291,7 @@ class Gateway:
         return str(found) if found and self._replica.state.version >= NoteSpansSent.since else ""
 
     async def _write_here(self, message: Write, command: ClientCommand) -> Message:
+        await self._storage.admit(message, command)
         return write_done(await self._propose(message, command))
 
     async def read(self, message: Read, *, forwarded: bool, by: Principal = EVERYBODY) -> Message:
@@ -348,6 +353,16 @@ class Gateway:
     async def tell_fleet(self, message: AskFleet) -> FleetSeen:
         """The same for another master; raises `NotLeader` when this one does not lead."""
         return FleetSeen(fleet=_encode(self._fleet(message)))
+
+    async def storage(self, message: GetStorage, *, forwarded: bool) -> ReadDone:
+        """Usage and budgets as the leader enforces them. An older leader cannot be asked."""
+        if self._replica.state.version < Since.STORAGE_BUDGETS:
+            return await self._storage.report(message)
+        found = await self._routes.at_leader(
+            message, lambda: self._storage.report(message), forwarded=forwarded
+        )
+        assert isinstance(found, ReadDone)
+        return found
 
     async def cluster(self) -> ClusterInfo:
         """The masters as this one sees them."""
@@ -490,6 +505,8 @@ class ClientHandler(Refusing):
                 return _you_are(self._principal, message.namespace)
             case ExplainJob():
                 return self._gateway.explain(message, forwarded=self._forwarded)
+            case GetStorage():
+                return self._gateway.storage(message, forwarded=self._forwarded)
             case AskFleet():
                 return self._gateway.tell_fleet(message)
             case GetCluster():

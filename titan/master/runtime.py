@@ -15,6 +15,7 @@ from titan.consensus.disk import Disk, OsDisk
 from titan.consensus.raft import leave_process
 from titan.errors import Fatal
 from titan.master.notices.carrier import Carrier
+from titan.master.storage.monitor import machine_memory_bytes
 
 
 def wall_clock_ms() -> int:
@@ -29,6 +30,7 @@ class Runtime:
     disk: Disk = field(default_factory=OsDisk)  # of the log, its snapshots and the peers' bindings
     clock: Callable[[], float] = time.monotonic  # of elections
     now_ms: Callable[[], int] = wall_clock_ms  # what entries are stamped with
+    memory_bytes: int = field(default_factory=machine_memory_bytes)  # sets the default budget
     rng: random.Random = field(default_factory=random.Random)
     carriers: Mapping[str, Carrier] | None = None  # of messages to people, by scheme
     on_fatal: Callable[[Fatal], None] = leave_process  # must not return to whoever serves clients

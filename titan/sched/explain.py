@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from titan.api.pauses import PauseView, how_to_resume, pause_words
+from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.jobs.reasons import wait_reason
@@ -260,7 +260,7 @@ def _paused(pause: PauseView, *, now_ms: int) -> _Binding:
     return _Binding(
         "paused",
         text,
-        Remedy(kind="resume", text=how_to_resume(pause.run, pause.pipeline, pause.namespace)),
+        Remedy(kind="resume", text=how_to_end(pause)),
     )
 
 

@@ -19,6 +19,7 @@ from titan.sdk.reading import ReadingClient
 from titan.sdk.secrets import SecretsApi
 from titan.sdk.services import ServicesApi
 from titan.sdk.sign_in import SignInApi
+from titan.sdk.storage import StorageApi
 from titan.sdk.store import StoreApi
 from titan.sdk.teams import TeamsApi
 from titan.sdk.triggers import TriggersApi
@@ -41,6 +42,7 @@ class AsyncClient(
     BackupsApi,
     PausesApi,
     NotesApi,
+    StorageApi,
     TeamsApi,
     NamespacesApi,
 ):

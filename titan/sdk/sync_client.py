@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from titan.api.services import ServiceView
     from titan.api.sign_in import Grant, Me, SignInView
     from titan.api.steps import StepView
+    from titan.api.storage import StorageView
     from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
     from titan.api.workers import PoolView, WorkerView
@@ -1657,6 +1658,25 @@ class TitanClient(ClientBase):
     def remove_note(self, run: object, number: int) -> bool:
         """Remove a note. Answers whether it was there. Raises `NotFound` for the run."""
         return self._call(self._there().remove_note(run, number))
+
+    # --- storage.py -------------------------------------------------------------------------------
+
+    def storage_usage(self) -> list[StorageView]:
+        """Returns the usage and budgets of the cluster, named `*`, and of the client's namespace. In the
+        default namespace it returns every namespace."""
+        return self._call(self._there().storage_usage())
+
+    def set_storage_budget(
+        self, name: str = "*", *, memory: int | str | None = None, disk: int | str | None = None
+    ) -> None:
+        """Sets the budgets of the namespace `name`, or of the cluster. Each is a number of bytes, a size
+        such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`."""
+        self._call(self._there().set_storage_budget(name, memory=memory, disk=disk))
+
+    def prune_runs(self, *, older_than_s: float) -> int:
+        """Deletes the namespace's runs that finished at least `older_than_s` seconds ago, with their logs
+        and artifacts. Returns how many."""
+        return self._call(self._there().prune_runs(older_than_s=older_than_s))
 
     # --- teams.py ---------------------------------------------------------------------------------
 

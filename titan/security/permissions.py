@@ -38,7 +38,7 @@ START: Final = "start"  # if whoever has submitted its run may
 # The right that each wire request needs. For `Write` and `Read`, their command or query decides.
 MESSAGES: Final = {
     **dict.fromkeys(("ExplainJob", "ReadLog", "GetBlob", "WatchRun", "Follow"), VIEW),
-    **dict.fromkeys(("WatchKeys", "GetCluster", "AskFleet", "WhoAmI"), VIEW),
+    **dict.fromkeys(("WatchKeys", "GetCluster", "AskFleet", "GetStorage", "WhoAmI"), VIEW),
     **dict.fromkeys(("BlobMissing", "BlobOffset", "PutBlob"), SUBMIT),
     **dict.fromkeys(("PutSecret", "RotateSecrets"), OPERATE),
     **dict.fromkeys(("PutSignIn", "AddMaster", "RemoveMaster"), ADMIN),

@@ -20,6 +20,7 @@ MASTER_DOWN: Final = "master-down"
 DISK_FULL: Final = "disk-full"
 CERTIFICATE: Final = "certificate"
 BACKUP: Final = "backup"
+STORAGE: Final = "storage"
 KINDS: Final = {  # how long each goes on before it is told, unless a rule says so, in ms
     FAILED: 0,
     WAITING: 0,
@@ -29,11 +30,13 @@ KINDS: Final = {  # how long each goes on before it is told, unless a rule says 
     DISK_FULL: 300_000,
     CERTIFICATE: 0,
     BACKUP: 600_000,  # it is tried again meanwhile
+    STORAGE: 0,
 }
 NEWER: Final = {
     DISK_FULL: 5,
     CERTIFICATE: 5,
     BACKUP: 5,
+    STORAGE: 7,
 }  # kinds that older masters do not know, with their version
 UNLESS_SAID: Final = {  # what a channel is told of the whole cluster: how late is late, nobody can guess
     kind: after for kind, after in KINDS.items() if kind != LATE
@@ -44,6 +47,7 @@ SEEN: Final = (
     DISK_FULL,
     CERTIFICATE,
     BACKUP,
+    STORAGE,
 )  # by the leader: no entry tells
 OF_RUNS: Final = (FAILED, LATE, WAITING)  # what a pipeline's file can have rules for
 TEST: Final = "test"  # no trouble: somebody wants to see whether a channel works

@@ -78,3 +78,4 @@ class Since:
     PAUSE_HOLDS_GATES: Final = 7  # a pause also holds gates, key claims and `cancel_oldest`
     DOWNTIME_GRACE: Final = 7  # runs that expired while the cluster was down get a grace period
     NESTED_QUOTING: Final = 7  # values stay data in `sh -c`, `python -c` and command lists
+    STORAGE_BUDGETS: Final = 7  # byte budgets; saved pipelines are counted per namespace

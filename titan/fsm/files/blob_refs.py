@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -18,9 +19,10 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Blob, Job, Run, State
 from titan.fsm.state.watched import read_only
-from titan.ids import Digest
+from titan.ids import DEFAULT_NAMESPACE, Digest
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
+from titan.spec.namespaces import namespace_of
 from titan.spec.version_gates import Since
 
 
@@ -34,6 +36,7 @@ class _SpecOf(msgspec.Struct, gc=False):
 
 
 _spec_decoder = msgspec.msgpack.Decoder(_SpecOf)
+_JOBS_PER_BATCH: Final = 64
 _WORDS: Final = re.compile(b"bundle|blobs").search
 
 
@@ -108,36 +111,32 @@ def of_jobs(jobs: Iterable[Job]) -> Iterator[Digest]:
 def all_references(state: State) -> dict[Digest, int]:
     """Every count afresh, from the records."""
     refs: dict[Digest, int] = {}
-    for digest in _each(state):
+    for digest in chain.from_iterable(digests for _, digests in by_namespace(state)):
         refs[digest] = refs.get(digest, 0) + 1
     return refs
 
 
-def _each(state: State) -> Iterator[Digest]:
-    for run in state.runs.values():
-        yield from of_run(run)
-    for stage in state.stages.values():
-        yield from of_jobs(stage.run.jobs.values())
-    for saved in state.pipelines.values():
-        for version in saved.versions.values():
-            yield from version.digests
-    for key in state.artifact_keys.values():
-        yield key.digest
-    for manifest in _manifests(state):
-        yield from manifest.digests
-    for pack in state.log_packs.values():
-        yield pack.digest
-    for jobs in state.steps.values():
-        for steps in jobs.values():
-            yield from (step.blob for step in steps.made.values() if step.blob)
-
-
-def _manifests(state: State) -> Iterator[Manifest]:
-    for manifests in state.artifacts.values():
-        yield from manifests.values()
-    for checkpoints in state.checkpoints.values():
-        for checkpoint in checkpoints.values():
-            yield checkpoint.manifest
+def by_namespace(state: State) -> Iterator[tuple[str, Iterable[Digest]]]:
+    """Every reference, in small batches with their namespace. The state may change between batches."""
+    for run in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
+        yield run.namespace, of_run(msgspec.structs.replace(run, jobs={}))
+        jobs = list(run.jobs.values())
+        for start in range(0, len(jobs), _JOBS_PER_BATCH):
+            yield run.namespace, of_jobs(jobs[start : start + _JOBS_PER_BATCH])
+        for manifest in list(state.artifacts.get(run.id, {}).values()):
+            yield run.namespace, manifest.digests
+        for checkpoint in list(state.checkpoints.get(run.id, {}).values()):
+            yield run.namespace, checkpoint.manifest.digests
+        for steps in list(state.steps.get(run.id, {}).values()):
+            yield run.namespace, [step.blob for step in steps.made.values() if step.blob]
+    for name, saved in list(state.pipelines.items()):
+        for version in list(saved.versions.values()):
+            yield namespace_of(name), version.digests
+    for name, key in list(state.artifact_keys.items()):
+        yield namespace_of(name), (key.digest,)
+    for pack in list(state.log_packs.values()):  # one with several runs counts for the first
+        owners = (state.runs[name].namespace for name in pack.runs if name in state.runs)
+        yield next(owners, DEFAULT_NAMESPACE), (pack.digest,)
 
 
 def first_unknown(state: State, manifest: Manifest) -> Digest | None:

@@ -63,6 +63,7 @@ def remove_namespace(state: State, cmd: RemoveNamespace, _at: Stamp) -> Outcome:
         what = ", ".join(f"{noun}: {count}" for noun, count in held.items())
         return Rejected("namespace_in_use", f"the namespace {cmd.name} is not empty; {what}")
     del state.namespaces[cmd.name]
+    state.storage.pop(cmd.name, None)
     for kind in [kind for kind in state.orders if namespace_of(kind) == cmd.name]:
         del state.orders[kind]
     for notice in list(state.notices.values()):

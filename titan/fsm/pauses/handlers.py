@@ -45,8 +45,7 @@ def _set(state: State, cmd: PauseRun | PauseStarts, at: Stamp, *, key: str) -> O
     if not cmd.is_paused:
         if known is None:
             return Applied(False)
-        held_timers.release(state, state.pauses.pop(key))
-        claims.pause_ended(turn)
+        end_pause(turn, key)
     elif known is None and len(state.pauses) >= PAUSES_MAX:
         return Rejected("limit", f"at most {PAUSES_MAX} pauses at once; pause everything instead")
     else:
@@ -56,6 +55,12 @@ def _set(state: State, cmd: PauseRun | PauseStarts, at: Stamp, *, key: str) -> O
         state.pauses[key] = Pause(reason=reason, by=by, since_ms=since_ms, parked=parked)
     turn.events.append(PausesChanged())
     return turn.done(True)
+
+
+def end_pause(turn: Turn, key: str) -> None:
+    """Removes a pause and releases what it held back."""
+    held_timers.release(turn.state, turn.state.pauses.pop(key))
+    claims.pause_ended(turn)
 
 
 def run_forgotten(state: State, run: RunId) -> None:

@@ -9,7 +9,7 @@ from titan.limits import PAUSES_MAX
 
 def validate_pauses(state: State) -> None:
     """Within their bound, and of runs that are there."""
-    assert len(state.pauses) <= PAUSES_MAX, "too many pauses"
+    assert len(state.pauses) <= PAUSES_MAX + len(state.storage), "too many pauses"
     for key in state.pauses:
         kind, _, name = key.partition(" ")
         assert kind != "run" or RunId(name) in state.runs, f"{key} is paused and gone"

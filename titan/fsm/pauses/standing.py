@@ -19,12 +19,17 @@ def key_of(*, run: str = "", pipeline: str = "", namespace: str = DEFAULT_NAMESP
     return EVERYTHING if namespace == DEFAULT_NAMESPACE else f"namespace {namespace}"
 
 
+def storage_key(namespace: str) -> str:
+    """The key of the pause by which the leader holds a namespace that is over its storage budget."""
+    return f"storage {namespace}"
+
+
 def namespace_of_pause(state: State, key: str) -> str:
     """Where the pause was ordered, and can be ended."""
     kind, _, name = key.partition(" ")
     if kind == "run":
         return state.runs[RunId(name)].namespace
-    return name if kind == "namespace" else namespace_of(name)
+    return name if kind in ("namespace", "storage") else namespace_of(name)
 
 
 def holds_in(state: State, key: str, namespace: str) -> bool:
@@ -40,6 +45,7 @@ def view_of(state: State, key: str) -> PauseView:
         run=RunId(name if kind == "run" else ""),
         pipeline=plain(name) if kind == "pipeline" else "",
         namespace=namespace_of_pause(state, key),
+        is_over_budget=kind == "storage",
         reason=pause.reason,
         by=pause.by,
         since_ms=pause.since_ms,
@@ -50,7 +56,7 @@ def pause_over(state: State, run: Run) -> str:
     """The key of the pause that holds the run, itself or a run above it; "" when none does."""
     if not state.pauses:
         return ""
-    for key in (EVERYTHING, key_of(namespace=run.namespace)):
+    for key in (EVERYTHING, key_of(namespace=run.namespace), storage_key(run.namespace)):
         if key in state.pauses:
             return key
     at: Run | None = run

@@ -23,6 +23,7 @@ from titan.fsm.runs.graph import why_not_graph
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.state.model import Job, StagedRun, State
 from titan.fsm.state.records import PipelineVersion, SavedPipeline
+from titan.fsm.storage import allowances
 from titan.ids import RunId, is_digest
 from titan.limits import (
     INPUTS_MAX,
@@ -219,7 +220,9 @@ def prepare(
         return refusal
     values, _ = fill(version.inputs, given)
     values |= as_typed(values, given, names=version.undeclared)
-    refusal = runs.why_not_parameters(values)
+    refusal = runs.why_not_parameters(values) or allowances.why_not_expand(
+        state, namespace, size=allowances.size_of_run(version)
+    )
     if refusal is not None:
         return refusal
     made = make_jobs(jobs_of(version), version=state.version)

@@ -25,6 +25,7 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.mutations import revisions
 from titan.fsm.pauses import handlers as pauses
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.limits import (
     BLOB_LEASE_MS_MIN,
@@ -122,6 +123,19 @@ def forget(turn: Turn) -> None:
         room -= _forget_family(turn, root, room=room)
     state.forget_due_ms = 0
     _look_again(turn)
+
+
+def prune(turn: Turn, namespace: str, *, until_ms: int) -> None:
+    """Deletes a batch of the namespace's runs that had ended by `until_ms`, oldest first."""
+    state, room = turn.state, FORGET_JOBS_PER_ENTRY
+    ended = takewhile(
+        lambda run: run.ended_ms <= until_ms, map(read_only(state.runs).__getitem__, state.over)
+    )
+    for _, name in sorted((run.ended_ms, run.id) for run in ended if run.namespace == namespace):
+        if room <= 0:
+            return
+        if not _is_called(state, state.runs[name]):
+            room -= _forget_family(turn, state.runs[name], room=room)
 
 
 def _ended_first(state: State) -> list[RunId]:

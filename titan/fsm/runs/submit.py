@@ -40,6 +40,7 @@ from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, StagedRun, State
 from titan.fsm.state.propagation import Starting
 from titan.fsm.state.records import Revision
+from titan.fsm.storage import allowances
 from titan.ids import JobId, RunId, is_digest
 from titan.limits import (
     JOB_SPEC_BYTES_MAX,
@@ -142,6 +143,8 @@ def launch(
         run.token = turn.at.token
     if not run.parent_run:
         run.trace = turn.at.trace
+    if run.pipeline:
+        allowances.run_launched(turn.state, run)
     budgets.join(turn.state, run, above, own)
     turn.events.append(RunSubmitted(run.id))
     telling.run_submitted(turn, run, due_ms=due_ms)

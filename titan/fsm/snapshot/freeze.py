@@ -7,7 +7,6 @@ thousands at a time, by msgspec in C, but runs only when their blocks are drawn 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from itertools import islice
 from typing import Any, Final, Self
 
@@ -16,14 +15,13 @@ import msgspec
 from titan import limits
 from titan.fsm.snapshot.codec import SNAPSHOT_FORMAT, Header, JobsBlock, SavedBlock
 from titan.fsm.snapshot.codec import encode_block as _block
-from titan.fsm.snapshot.frozen_runs import FrozenRuns, Later, in_blocks
-from titan.fsm.state.model import TABLES, State
+from titan.fsm.snapshot.frozen_runs import FrozenRuns, Later, by_size, in_blocks
+from titan.fsm.state.model import TABLES, KvItem, State
 from titan.fsm.state.security import Trust
 from titan.fsm.state.tables import ROWS
 from titan.spec.version_gates import Since
 
 _ROWS_PER_BLOCK: Final = 1024
-_BYTES_PER_BLOCK: Final = 512 * 1024
 _ROW_BYTES: Final = 128  # what a row costs besides its value
 _LATER_ROW_BYTES: Final = 8  # noting a row takes as long as encoding so many
 _SEEN_BYTES: Final = 24  # of an event that a trigger remembers
@@ -67,11 +65,13 @@ class Frozen:
         """The blocks, once: what has been drawn is let go of."""
         self.at_once()
         yield self._header
-        count = 1 + len(self._parts)
+        count = 1
         self._parts.reverse()
         while self._parts:
             part = self._parts.pop()
-            yield part if isinstance(part, bytes) else part.encode()
+            for block in (part,) if isinstance(part, bytes) else part.encode():
+                count += 1
+                yield block
         self.is_drawn = True
         yield _block("end", count)
 
@@ -92,12 +92,12 @@ def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
         for job, of_job in steps.items():
             yield _block("steps", {run: {job: of_job}})
     yield from _saved(state)
-    for kv_part in _parts_by_size(state.kv, size_of=lambda item: len(item.value)):
+    for kv_part in _parts_by_size(state.kv, size_of=_size_of_key):
         yield _block("kv", kv_part)
     for part in _parts_by_size(state.histories, size_of=lambda history: history.size):
         yield _block("histories", part)
     for ring in state.orders.values():
-        yield Later(partial(_block, "orders", list(ring)), rows=len(ring))
+        yield _later("orders", list(ring), rows=len(ring))
     if state.trust != Trust():  # from version 3 on only
         yield _block("trust", state.trust)
     for secret_part in _parts_by_size(state.secrets, size_of=lambda secret: len(secret.sealed)):
@@ -129,7 +129,7 @@ def _saved(state: State) -> Iterator[Later]:
     for saved in state.pipelines.values():
         for version in saved.versions.values():
             data = SavedBlock(saved.name, saved.next_version, version)
-            yield Later(partial(_block, "pipelines", data), rows=1)
+            yield _later("pipelines", data, rows=1)
 
 
 def _parts(rows: dict[Any, Any]) -> Iterator[dict[Any, Any]]:
@@ -141,13 +141,12 @@ def _parts(rows: dict[Any, Any]) -> Iterator[dict[Any, Any]]:
 def _parts_by_size(
     rows: dict[Any, Any], *, size_of: Callable[[Any], int]
 ) -> Iterator[dict[Any, Any]]:
-    part: dict[Any, Any] = {}
-    size = 0
-    for key, row in rows.items():
-        part[key] = row
-        size += _ROW_BYTES + size_of(row)
-        if size >= _BYTES_PER_BLOCK:
-            yield part
-            part, size = {}, 0
-    if part:
-        yield part
+    return map(dict, by_size(rows.items(), size_of=lambda row: _ROW_BYTES + size_of(row[1])))
+
+
+def _size_of_key(item: KvItem) -> int:
+    return len(item.value) if item.members is None else sum(map(len, item.members))
+
+
+def _later(section: str, data: object, *, rows: int) -> Later:
+    return Later(lambda: (_block(section, data),), rows=rows)

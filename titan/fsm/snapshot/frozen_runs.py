@@ -10,11 +10,11 @@ whether that was saved; encoding holds the interpreter. What was not saved by th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -25,14 +25,16 @@ from titan.ids import JobId, RunId
 
 JOBS_PER_BLOCK: Final = 2048  # the thread keeps the loop waiting for a millisecond
 _SHORT_RUN_JOBS: Final = 64  # saved as a whole; one entry may reach a thousand runs
+_BYTES_PER_BLOCK: Final = 512 * 1024
 
+_Row = TypeVar("_Row")
 _Saved = dict[str, msgspec.Raw]  # records as they were, by id
 
 
 class Later(msgspec.Struct, frozen=True):
-    """A block that is encoded when it is drawn."""
+    """Blocks that are encoded when they are drawn."""
 
-    encode: Callable[[], bytes]
+    encode: Callable[[], Iterable[bytes]]
     rows: int  # that were looked at to set it aside
 
 
@@ -61,8 +63,10 @@ class FrozenRuns:
             yield self._short(batch)
 
     def _short(self, runs: list[Run]) -> Later:
-        def encode() -> bytes:
-            return encode_block("runs", _as_they_were(runs, self._runs))
+        def encode() -> Iterator[bytes]:
+            as_they_were = (self._runs.get(run.id, _encoded(run)) for run in runs)
+            for some in by_size(as_they_were, size_of=len):
+                yield encode_block("runs", some)
 
         return Later(encode, rows=len(runs))
 
@@ -70,8 +74,9 @@ class FrozenRuns:
         saved: _Saved = {}
         self._jobs[run.id] = run, saved
 
-        def encode(jobs: list[Job]) -> bytes:
-            return encode_block("jobs", (run.id, _as_they_were(jobs, saved)))
+        def encode(jobs: list[Job]) -> Iterator[bytes]:
+            for some in by_size(jobs, size_of=lambda job: len(job.spec) + len(job.output)):
+                yield encode_block("jobs", (run.id, _as_they_were(some, saved)))
 
         yield encode_block("runs", [msgspec.structs.replace(run, jobs={})])
         for jobs in in_blocks(run):
@@ -107,6 +112,20 @@ def in_blocks(run: Run) -> Iterator[list[Job]]:
     jobs = iter(run.jobs.values())
     while some := list(islice(jobs, JOBS_PER_BLOCK)):
         yield some
+
+
+def by_size(rows: Iterable[_Row], *, size_of: Callable[[_Row], int]) -> Iterator[list[_Row]]:
+    """Splits rows into blocks of bounded size: encoding a block takes several times its memory."""
+    block: list[_Row] = []
+    size = 0
+    for row in rows:
+        block.append(row)
+        size += size_of(row)
+        if size >= _BYTES_PER_BLOCK:
+            yield block
+            block, size = [], 0
+    if block:
+        yield block
 
 
 def _save(saved: _Saved, record: Run | Job) -> None:

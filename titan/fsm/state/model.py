@@ -45,6 +45,7 @@ from titan.fsm.state.records import (
 from titan.fsm.state.secrets import Secret
 from titan.fsm.state.security import Certificate, Trust
 from titan.fsm.state.sharing import ConcurrencyKey, KeyClaim, RateWindow, Team, WindowId
+from titan.fsm.state.storage import StorageAccount
 from titan.fsm.state.tables import (
     BY_NAME,
     BY_ROW,
@@ -380,6 +381,7 @@ class State(msgspec.Struct, kw_only=True):
     namespaces: Annotated[dict[str, int], Table(ROWS, HIDDEN)] = {}
     namespace: str = DEFAULT_NAMESPACE  # whose view this is: see `namespaces/reading.py`
     teams: Annotated[dict[str, Team], Table(ROWS, BY_ROW)] = {}  # by namespace
+    storage: Annotated[dict[str, StorageAccount], Table(ROWS, HIDDEN)] = {}  # by namespace, or "*"
     key_claims: Annotated[dict[int, KeyClaim], Table(ROWS, BY_ROW)] = {}  # by number, oldest first
     rates: Annotated[dict[WindowId, RateWindow], Table(ROWS, BY_ROW)] = {}
     # index

@@ -24,6 +24,7 @@ from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
 from titan.master.membership.peers import Peers
 from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
 from titan.spec.version_gates import Since
 from titan.wire.channel import Stream
 from titan.wire.messages import BlobAt, BlobOffset, BlobStored, GetBlob, Message, Ok, PutBlob
@@ -48,6 +49,7 @@ class BlobKeeper:
         *,
         address: str,
         publish: Publish,
+        storage: StorageMonitor,
         is_current: Callable[[], bool] = lambda: True,
     ) -> None:
         self.store = store
@@ -56,6 +58,7 @@ class BlobKeeper:
         self._peers = peers
         self._address = address
         self._publish = publish
+        self._storage = storage
         self._is_current = is_current  # whether this master's state is what the cluster's is now
         self._fetching: dict[Digest, asyncio.Task[None]] = {}
         self._slots = asyncio.Semaphore(BLOBS_FETCHED_AT_ONCE)
@@ -105,7 +108,7 @@ class BlobKeeper:
             may_ask=self._replica.state.version >= Since.RESUMABLE_UPLOADS,
         )
         try:
-            async with copies:
+            async with self._storage.uploading(size - offset), copies:
                 await self.uploads.receive(digest, size, pieces, offset=offset, growth=growth)
                 others = await copies.enough()
         finally:
@@ -197,6 +200,8 @@ class BlobKeeper:
         for event in events:
             if isinstance(event, BlobPublished | BlobForgotten):
                 self._want(event.digest)
+                if isinstance(event, BlobPublished):
+                    self._storage.published(event.size)
             elif isinstance(event, StateReplaced):
                 self._want_everything()
 

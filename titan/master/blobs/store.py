@@ -58,10 +58,14 @@ class BlobStore:
         """Whether this master holds it."""
         return self.path(digest).is_file()
 
+    def free_bytes(self) -> int:
+        """Returns the free space of the store's disk."""
+        disk = os.statvfs(self._folder)
+        return disk.f_bavail * disk.f_frsize
+
     def check_room(self, size: int) -> None:
         """Raise `DiskFull` when another `size` bytes would eat the reserve."""
-        disk = os.statvfs(self._folder)
-        if disk.f_bavail * disk.f_frsize < size + DISK_RESERVE_BYTES:
+        if self.free_bytes() < size + DISK_RESERVE_BYTES:
             raise DiskFull(f"no room for a blob of {size} bytes", hint="free space on the masters")
 
     # --- writing ------------------------------------------------------------------------------

@@ -15,7 +15,9 @@ from titan.master.leader.proposer import Proposer
 from titan.master.metrics import backups
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
+from titan.master.metrics.storage import storage_figures
 from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
 from titan.security.permissions import VIEW, Principal, need
 from titan.spec.triggers import FAILED, SKIPPED, STARTED
@@ -50,6 +52,7 @@ class Operations:
         replica: Replica,
         proposer: Proposer,
         lag: LagMeter,
+        storage: StorageMonitor,
         blobs: BlobKeeper,
         jobs: JobFigures,
         traces: Traces,
@@ -62,6 +65,7 @@ class Operations:
         self._replica = replica
         self._proposer = proposer
         self._lag = lag
+        self._storage = storage
         self._blobs = blobs
 
     def routes(self, identities: Identities) -> list[tuple[str, Serve]]:
@@ -130,5 +134,6 @@ class Operations:
             for outcome, count in events_by_outcome(state).items()
         )
         text += "".join((*self._jobs.text(), *backups.text(state.backups.values())))
+        text += "".join(storage_figures(self._storage))
         text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
         return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})

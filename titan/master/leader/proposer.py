@@ -15,14 +15,16 @@ import msgspec
 
 from titan.api.base import Command
 from titan.api.cluster import OpenEpoch
-from titan.api.commands import ENTRY_FORMAT, VERSION, refuse_unreadable
+from titan.api.commands import ENTRY_FORMAT, VERSION, Proposal, refuse_unreadable
+from titan.api.rules import Growth
 from titan.consensus.api import Raft
-from titan.errors import LimitExceeded, NotLeader, TitanError, Unavailable, UnknownOutcome
+from titan.errors import DiskFull, LimitExceeded, NotLeader, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.ids import AttemptId, RunId
 from titan.limits import (
     ENTRY_BYTES_MAX,
     ENTRY_COMMANDS_MAX,
+    ESSENTIAL_BYTES_MAX,
     PROPOSALS_WAITING_BYTES_MAX,
     PROPOSALS_WAITING_MAX,
 )
@@ -184,16 +186,23 @@ class Proposer:
         self._waiting_bytes -= size - _ENTRY_OVERHEAD_BYTES
         return batch
 
-    def _send(self, batch: list[_Waiting], *, epoch: int) -> None:
+    def _send(self, batch: list[_Waiting], *, epoch: int, is_essential: bool = False) -> None:
         proposals = [msgspec.Raw(one.proposal) for one in batch]
         parts = (ENTRY_FORMAT, epoch, self._now_ms(), proposals)
         corrected_ms = self._corrected_ms() if self._version() >= Since.WALL_CLOCK else 0
         entry = _encode((*parts, corrected_ms) if corrected_ms else parts)
         try:
-            applied = self._raft.propose(entry)
+            applied = self._raft.propose(entry, is_essential=is_essential)
         except TitanError as error:
+            may_retry = isinstance(error, DiskFull) and not is_essential
+            essential = []
             for one in batch:
-                _fail(one.answer, error)
+                if may_retry and _is_essential(one.proposal):
+                    essential.append(one)
+                else:
+                    _fail(one.answer, error)
+            if essential:
+                self._send(essential, epoch=epoch, is_essential=True)
             return
         self._in_flight += 1
         self.entries_total += 1
@@ -230,6 +239,13 @@ class Proposer:
             self._held_back.add(one, run=run)
         else:
             _fail(one.answer, NotLeader())
+
+
+def _is_essential(proposal: bytes) -> bool:
+    """Whether it may use the reserve of a full disk."""
+    command = msgspec.msgpack.decode(proposal, type=Proposal).command
+    is_small = len(proposal) <= ESSENTIAL_BYTES_MAX or not command.client_may
+    return command.growth is Growth.NONE and is_small
 
 
 def _fail(answer: Answer, error: BaseException) -> None:

@@ -23,7 +23,7 @@ from titan.master.leader.services import LeaderService
 from titan.master.membership.peers import Peers
 from titan.sched.planner import Planner
 from titan.sched.unserved import unserved
-from titan.spec.notify import BACKUP, CERTIFICATE, DISK_FULL, MASTER_DOWN, NO_WORKER
+from titan.spec.notify import BACKUP, CERTIFICATE, DISK_FULL, MASTER_DOWN, NO_WORKER, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble
 
 MACHINES_PERIOD_S: Final = 10.0  # of questions to all masters
@@ -39,6 +39,7 @@ class AlertMonitor(LeaderService):
     peers: Peers
     address: str
     own: Callable[[], tuple[OwnTrouble, ...]]
+    storage_warnings: Callable[[], Mapping[str, str]] = dict
     period_s = 2.0
     _asked_s = float("-inf")
 
@@ -57,6 +58,12 @@ class AlertMonitor(LeaderService):
             await self._note(NO_WORKER, _unserved(self.term.planner))
         if self._is_asked(BACKUP):
             await self._note(BACKUP, _not_made(self.term.state))
+        if self._is_asked(STORAGE):
+            warnings = {
+                about: NoteTrouble(kind=STORAGE, about=about, what=what[:NOTICE_CHARS_MAX])
+                for about, what in self.storage_warnings().items()
+            }
+            await self._note(STORAGE, warnings)
         now_s = asyncio.get_running_loop().time()
         if now_s - self._asked_s >= MACHINES_PERIOD_S and any(map(self._is_asked, OF_MACHINES)):
             self._asked_s = now_s

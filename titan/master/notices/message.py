@@ -125,6 +125,7 @@ _BEGINNINGS: Final[dict[str, _Words]] = {
     kinds.MASTER_DOWN: lambda _: "A master is down",
     kinds.DISK_FULL: lambda _: "A disk is nearly full",
     kinds.CERTIFICATE: lambda _: "A certificate is about to expire",
+    kinds.STORAGE: lambda _: "A storage budget is nearly used up",
     kinds.BACKUP: lambda _: "No backup is made",
     kinds.TEST: lambda one: f"Titan can write to {one.channel}",
 }
@@ -136,6 +137,7 @@ _ENDS: Final[dict[str, _Words]] = {
     kinds.MASTER_DOWN: lambda _: "The master is back",
     kinds.DISK_FULL: lambda _: "The disk has room again",
     kinds.CERTIFICATE: lambda _: "The certificate was renewed",
+    kinds.STORAGE: lambda _: "The storage budget has room again",
     kinds.BACKUP: lambda _: "Backups are made again",
 }
 _COMMANDS: Final[dict[str, _Words]] = {
@@ -148,6 +150,7 @@ _COMMANDS: Final[dict[str, _Words]] = {
     **dict.fromkeys(
         (kinds.MASTER_DOWN, kinds.DISK_FULL, kinds.CERTIFICATE), lambda _: "titan doctor"
     ),
+    kinds.STORAGE: lambda _: "titan storage",
     kinds.BACKUP: lambda _: "titan cluster backups show",
     kinds.TEST: lambda _: "titan channels list",
 }

@@ -32,6 +32,7 @@ class Replica:
 
     def __init__(self) -> None:
         self._machine = Machine()
+        self.applied_bytes = 0  # of all entries since the process started
         self._listeners: list[Listener] = []
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
@@ -53,6 +54,7 @@ class Replica:
     def apply(self, index: int, payload: bytes) -> AppliedEntry:
         """Apply one committed entry and tell the listeners."""
         result = self._machine.apply(index, payload)
+        self.applied_bytes += len(payload)
         for listener in tuple(self._listeners):
             listener(index, result.events)
         self._wake(index)

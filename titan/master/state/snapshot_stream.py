@@ -12,6 +12,7 @@ from typing import Final
 
 from titan.consensus.api import Freeze
 from titan.errors import Fatal
+from titan.limits import SNAPSHOT_BLOCK_BYTES
 
 _LENGTH: Final = struct.Struct(">Q")
 
@@ -19,7 +20,10 @@ _LENGTH: Final = struct.Struct(">Q")
 def framed(blocks: Iterable[bytes]) -> Iterator[bytes]:
     """The pieces to store."""
     for block in blocks:
-        yield _LENGTH.pack(len(block)) + block
+        if len(block) < SNAPSHOT_BLOCK_BYTES:
+            yield _LENGTH.pack(len(block)) + block
+        else:  # too large to copy
+            yield from (_LENGTH.pack(len(block)), block)
 
 
 class FramedFreeze:
@@ -53,4 +57,4 @@ def _first_block(waiting: bytearray) -> bytes | None:
         return None
     (length,) = _LENGTH.unpack_from(waiting)
     end = _LENGTH.size + length
-    return bytes(waiting[_LENGTH.size : end]) if len(waiting) >= end else None
+    return bytes(memoryview(waiting)[_LENGTH.size : end]) if len(waiting) >= end else None

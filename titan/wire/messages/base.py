@@ -67,6 +67,7 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
         0  # of the cluster, as far as this master has heard; older ones do not say
     )
     holds_version: bool = False  # it was told to keep the cluster there
+    memory_bytes: int = 0  # that it may use; older masters do not say
     untraced: str = ""  # why the traces that it should send do not arrive
 
 

@@ -81,6 +81,12 @@ class FleetSeen(Message, frozen=True, kw_only=True, tag="fleet.seen"):
     fleet: bytes
 
 
+class GetStorage(Scoped, frozen=True, kw_only=True, tag="storage.ask"):
+    """Call → `ReadDone` with a list of `titan.api.storage.StorageView`."""
+
+    is_fresh: bool = False  # measure again first
+
+
 class WatchRun(Scoped, frozen=True, kw_only=True, tag="watch.run"):
     """Channel → `RunUpdate` pieces, the first at once with everything; ends with `Ok` when it is over."""
 

@@ -11,6 +11,7 @@ import { Confirm } from "../ui/confirm";
 import { Empty, Panel } from "../ui/parts";
 import { SetForm, type Field } from "../ui/set-form";
 import { duration } from "../ui/time";
+import { StoragePanel } from "./storage-panel";
 
 const FIELDS: readonly [Field, ...Field[]] = [
   { name: "name", label: "Team", hint: "namespace", isNeeded: true },
@@ -39,6 +40,7 @@ export function Teams() {
       {limits !== null && <Keys keys={limits.keys} />}
       {limits !== null && <Rates rates={limits.rates} />}
       {limits !== null && limits.more > 0 && <p>{limits.more} more keys and rates are in use.</p>}
+      <StoragePanel />
       {leaving !== "" && (
         <Confirm title={`Reset ${leaving}?`} verb="Reset" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")}>
           It gets a share of 1 and no quota. Its runs stay.

@@ -1,0 +1,170 @@
+"""Storage budgets: what is measured, what is refused, and what is always accepted."""
+
+from __future__ import annotations
+
+import gc
+import tracemalloc
+
+import pytest
+
+from bench.titan import flood
+from tests.cluster.cluster import wait_until
+from tests.fsm.driver import MachineDriver, job
+from tests.master.one_master import one_master
+from titan.api.commands import KINDS, decode_client_command, encode_command
+from titan.api.pipelines import SavePipeline, SubmitSaved
+from titan.api.rules import Growth
+from titan.api.runs import CancelRun, SubmitRun
+from titan.api.storage import Allowance, SetAllowances
+from titan.consensus.disk import OsDisk
+from titan.errors import DiskFull, LimitExceeded, UserError
+from titan.fsm.machine import Machine
+from titan.fsm.state.storage import StorageAccount
+from titan.limits import MIB
+from titan.master.storage.budgets import Budgets
+from titan.master.storage.usage import Usage, measure
+from titan.sdk import AsyncClient
+from titan.spec.byte_sizes import parse_size
+
+
+@pytest.mark.parametrize(
+    ("name", "count", "copies"),
+    [
+        ("kv.put", 9, 2), ("kv.sadd", 99, 2), ("lock.acquire", 99, 2), ("pipeline.save", 4, 1),
+        ("run.submit", 4, 1), ("run.submit tiny", 1, 1), ("run.submit parameters", 2, 1),
+    ],
+)  # fmt: skip
+def test_measured_memory_is_close_to_allocated_memory(name, count, copies):
+    machine = MachineDriver()
+    for number in range(count):
+        machine.do(flood.command_of(name, number))
+    blocks, restored, usage = list(machine.machine.freeze()), Machine(), Usage()
+    gc.collect()
+    tracemalloc.start()
+    restored.restore(blocks)
+    allocated = tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    list(measure(restored.state, usage))
+    assert 0.85 < usage.memory["*"] / copies / allocated < 1.3
+    assert usage.memory["default"] > 0.8 * usage.memory["*"]
+
+
+def test_the_flood_can_send_every_command_and_every_delete_is_always_accepted():
+    for name in (*flood.COMMANDS, *flood.WORST):
+        command = flood.command_of(name, 1)
+        assert type(decode_client_command(encode_command(command))) is type(command)
+    for kind in KINDS:
+        if kind.client_may and kind.__name__.startswith(("Delete", "Cancel", "Remove", "Revoke")):
+            assert kind.growth is Growth.NONE, kind
+
+
+def test_sizes_are_read_as_typed():
+    typed = ("7", "1.5 gb", "2GiB", "2Gi", "3M")
+    assert [parse_size(one) for one in typed] == [7, 15 * 10**8, 2 << 30, 2 << 30, 3 * 10**6]
+
+
+def budgets_at(used, *, baseline):
+    usage = Usage()
+    usage.add("a", "keys", size=used * MIB)
+    accounts = {"a": StorageAccount(memory_bytes=100 * MIB, baseline_bytes=baseline)}
+    return Budgets(usage, accounts, ("default", "a"), machine_bytes=3000 * MIB)
+
+
+def test_jobs_are_held_a_tenth_above_the_budget_or_above_what_was_there_before():
+    assert not budgets_at(109, baseline=0).allowance("a").hold
+    assert "namespace a uses 110.0 MiB" in budgets_at(110, baseline=0).allowance("a").hold
+    assert not budgets_at(110, baseline=0).allowance("default").hold
+    opened = budgets_at(300, baseline=None)
+    assert opened.room("a", is_ongoing=False)["a"] < 0
+    assert (opened.allowance("a").hold, opened.allowance("a").baseline_bytes) == ("", 300 * MIB)
+    assert budgets_at(310, baseline=300 * MIB).allowance("a").hold
+
+
+def allow(machine, size, hold=""):
+    allowance = Allowance(expanded_bytes_max=size, baseline_bytes=0, hold=hold)
+    machine.do(SetAllowances(allowances={"default": allowance}))
+
+
+def test_small_commands_expand_only_within_the_allowance():
+    machine = MachineDriver()
+    machine.do(SavePipeline(name="p", jobs=flood.LARGE))
+    allow(machine, 300_000)
+    machine.do(SubmitSaved(run="r1", name="p"))
+    assert machine.refuse(SubmitSaved(run="r2", name="p")) == "too_large"
+    allow(machine, 600_000)
+    machine.do(SubmitSaved(run="r2", name="p"))
+
+
+def test_a_hold_stops_job_starts_until_the_leader_ends_it():
+    machine = MachineDriver()
+    run = machine.submit([job("a")])
+    allow(machine, 0, hold="over its budget")
+    with pytest.raises(AssertionError, match="paused"):
+        machine.assign(run, "a")
+    allow(machine, 0)
+    machine.run_job(run, "a")
+
+
+async def fill(client):
+    for number in range(100):
+        await client.store_put(f"page/{number}", "x" * 100_000)
+
+
+async def test_a_full_namespace_is_refused_by_name_and_can_free_space(tmp_path):
+    async with (
+        one_master(tmp_path / "m") as master,
+        AsyncClient(masters=[master.config.listen]) as admin,
+        AsyncClient(masters=[master.config.listen], namespace="a") as user,
+    ):
+        with pytest.raises(UserError, match="between 1 MB"):
+            await admin.set_storage_budget("a", memory=512)
+        await admin.set_storage_budget("a", memory="4MB")
+        await admin.set_channel("ops", f"http://{master.config.listen}/", on={"storage": 0})
+        for client, run in ((user, "mine"), (admin, "other")):
+            await client._write(SubmitRun(run=run, name="big", jobs=flood.LARGE))
+        with pytest.raises(LimitExceeded, match=r"namespace a uses .* budget of 3.8 MiB \(keys: "):
+            await fill(user)
+        assert len(await user.store_list("page/")) == 19
+        await admin.store_put("unaffected", "1")
+        assert [one.name for one in await user.storage_usage()] == ["*", "a"]
+        (notice,) = await wait_until(admin.list_notices, bool, timeout_s=30)
+        assert "namespace a uses" in notice.what
+
+        await user._write(CancelRun(run="mine"))
+        await admin._write(CancelRun(run="other"))
+        assert await user.prune_runs(older_than_s=3600) == 0
+        assert await user.prune_runs(older_than_s=0) == 1
+        assert (await admin.get_run("other")).over
+        await user.store_put("fits", "again")
+
+        file = tmp_path / "model"
+        file.write_bytes(bytes(2 * MIB))
+        await user.publish_artifact("model", file)
+        await admin.set_storage_budget("a", disk="1MB")
+        with pytest.raises(LimitExceeded, match=r"2\.0 MiB of its disk budget"):
+            await user.publish_artifact("copy", file)
+        await wait_until(user.list_pauses, bool, timeout_s=30)
+        await user.delete_artifact("model")
+        await wait_until(user.list_pauses, lambda pauses: not pauses, timeout_s=30)
+
+
+async def test_a_full_disk_accepts_deletes_cancels_and_retention(tmp_path, monkeypatch):
+    monkeypatch.setattr("titan.sdk.transport.retry.CLIENT_DISK_FULL_PATIENCE_S", 0)
+    monkeypatch.setattr("titan.consensus.room._CHECK_S", -1)
+    async with (
+        one_master(tmp_path) as master,
+        AsyncClient(masters=[master.config.listen]) as client,
+    ):
+        await client.set_storage_budget(disk="1MB")
+        (tmp_path / "large").write_bytes(bytes(MIB))
+        with pytest.raises(DiskFull, match="disk budget of 976"):
+            await client.publish_artifact("large", tmp_path / "large")
+        await client.store_put("a", "1")
+        await client._write(SubmitRun(run="r", name="r", jobs=flood.LARGE))
+        monkeypatch.setattr(OsDisk, "free_bytes", lambda *_: 0)
+        with pytest.raises(DiskFull):
+            await client.store_put("b", "1")
+        assert await client.store_delete("a")
+        await client._write(CancelRun(run="r"))
+        await client.set_retention(runs=0)
+        await wait_until(client.list_runs, lambda runs: not runs, timeout_s=30)
