@@ -180,8 +180,4 @@ def service_reason(state: State, run: Run, job: Job) -> str:
     if job.not_before_ms:
         words = f"{job.reason or 'restarts'}; starts again at {clock(job.not_before_ms)}"
         return f"{shown_health(service)}: {words}" if service.quick_failures else words
-    return (
-        refusal_everywhere(state, service, job.demand, name=job.id, namespace=run.namespace)
-        if service.port
-        else ""
-    )
+    return refusal_everywhere(state, service, run, job) if service.port else ""
