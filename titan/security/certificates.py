@@ -58,7 +58,9 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         own = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest.hex()[:12]
         # One name, one key: of two authorities of a cluster each can be told apart by its name.
-        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{name[:50]} {own}")])
+        subject = x509.Name(
+            [x509.NameAttribute(NameOID.COMMON_NAME, f"{_truncated(name, 50)} {own}")]
+        )
         certificate = (
             x509.CertificateBuilder()
             .subject_name(subject)
@@ -136,7 +138,7 @@ class Authority:
             raise UserError("the request for a certificate is not signed by its own key")
         names = [x509.UniformResourceIdentifier(holder.uri), *_names(hosts)]
         subject = x509.Name(
-            [x509.NameAttribute(NameOID.COMMON_NAME, holder.id[:64] or holder.role)]
+            [x509.NameAttribute(NameOID.COMMON_NAME, _truncated(holder.id, 64) or holder.role)]
         )
         authority_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         made = (
@@ -268,6 +270,11 @@ def _all_in(pem: bytes) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(pem)
     except ValueError:
         return []
+
+
+def _truncated(name: str, size_bytes: int) -> str:
+    """The limit of a common name is in bytes. The full identity is in the certificate's URI."""
+    return name.encode()[:size_bytes].decode(errors="ignore")
 
 
 def _common_name(name: x509.Name) -> str:

@@ -17,7 +17,7 @@ def person_of(claims: dict[str, Any], provider: Provider) -> AdmitPerson:
             f"the provider does not say the {provider.name_claim} of who signs in",
             hint="let it give that claim to this client, or: titan sign-in set --name-claim",
         )
-    if provider.name_claim == "email" and claims.get("email_verified") is not True:
+    if provider.name_claim == "email" and _text(claims.get("email_verified")) != "true":
         raise AccessDenied(
             f"the provider has not verified the address {name}",
             hint="verify it there, or name people by another claim: titan sign-in set --name-claim",

@@ -19,6 +19,7 @@ import msgspec
 from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
+from joserfc.jws import JWSRegistry
 
 from titan.api.sign_in import Provider
 from titan.config import is_loopback
@@ -27,9 +28,12 @@ from titan.limits import PROVIDER_ANSWER_BYTES_MAX
 
 TIMEOUT_S: Final = 10.0
 LEEWAY_S: Final = 60  # clocks differ
+HEADER_BYTES_MAX: Final = 16_384  # a token header can carry a certificate chain
+GOOGLE: Final = "https://accounts.google.com"  # its tokens may omit the scheme
 DEVICE_GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
 ALGORITHMS: Final = (  # of signatures that the provider alone can make
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
+    "Ed25519",
 )  # fmt: skip
 
 
@@ -45,15 +49,21 @@ class Metadata(msgspec.Struct, frozen=True, kw_only=True):
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
 
 
-class DeviceCode(msgspec.Struct, frozen=True, kw_only=True):
+class DeviceCode(msgspec.Struct, kw_only=True):
     """How somebody at a terminal signs in with a browser elsewhere."""
 
     device_code: str
     user_code: str
-    verification_uri: str
+    verification_uri: str = ""
+    verification_url: str = ""  # Google's name for it
     verification_uri_complete: str = ""
     expires_in: int = 600
     interval: int = 5
+
+    def __post_init__(self) -> None:
+        self.verification_uri = self.verification_uri or self.verification_url
+        if not self.verification_uri:
+            raise ValueError("missing required field `verification_uri`")
 
 
 class _Tokens(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,6 +74,14 @@ class _Tokens(msgspec.Struct, frozen=True, kw_only=True):
 class _Problem(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     error_description: str = ""
+
+
+class _ClientRejected(Exception):
+    """Another method of client authentication may succeed. Otherwise `error` is raised."""
+
+    def __init__(self, error: Unavailable) -> None:
+        super().__init__()
+        self.error = error
 
 
 class NotYet(Exception):
@@ -163,11 +181,15 @@ class ProviderClient:
         keys = await self._get(metadata.jwks_uri, dict[str, Any])
         claims = checked(tokens.id_token, keys, provider=self._provider, nonce=nonce)
         wanted = {self._provider.name_claim, *(one.claim for one in self._provider.grants)} - {""}
+        if self._provider.name_claim == "email":
+            wanted.add("email_verified")  # Okta has it only at userinfo
         if metadata.userinfo_endpoint and tokens.access_token and not wanted <= set(claims):
             bearer = {"Authorization": f"Bearer {tokens.access_token}"}
             more = await self._get(metadata.userinfo_endpoint, dict[str, Any], headers=bearer)
             if more.get("sub") != claims["sub"]:
                 raise AccessDenied("the provider has answered about somebody else")
+            if "email" in claims and more.get("email", claims["email"]) != claims["email"]:
+                more.pop("email_verified", None)  # it is about a different address
             claims = more | claims
         return claims
 
@@ -181,17 +203,29 @@ class ProviderClient:
         return await self._ask("GET", url, kind, headers=dict(headers or {}))
 
     async def _post(self, url: str, form: dict[str, str], kind: Any, *, metadata: Metadata) -> Any:
-        """As this client: by its secret where it has one."""
-        headers = {}
-        name = self._provider.client_id
-        if self._secret and "client_secret_basic" in metadata.token_endpoint_auth_methods_supported:
-            pair = f"{quote_plus(name)}:{quote_plus(self._secret)}".encode()
-            headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
-        elif self._secret:
-            form = {**form, "client_id": name, "client_secret": self._secret}
-        else:
-            form = {**form, "client_id": name}
-        return await self._ask("POST", url, kind, headers=headers, data=form)
+        """Authenticate as this client, trying the next method when the provider rejects one.
+
+        Metadata lists the provider's methods, not the one that this client is registered with.
+        """
+        named = {**form, "client_id": self._provider.client_id}
+        if not self._secret:
+            return await self._ask("POST", url, kind, headers={}, data=named)
+        pair = f"{quote_plus(self._provider.client_id)}:{quote_plus(self._secret)}".encode()
+        basic = {"Authorization": f"Basic {base64.b64encode(pair).decode()}"}
+        methods = [(basic, form), ({}, {**named, "client_secret": self._secret})]
+        # Dex accepts any device request, reads only its form, and checks the client much later.
+        if (
+            kind is DeviceCode
+            or "client_secret_basic" not in metadata.token_endpoint_auth_methods_supported
+        ):
+            methods.reverse()
+        errors = []
+        for headers, data in (*methods, (basic, named)):
+            try:
+                return await self._ask("POST", url, kind, headers=headers, data=data)
+            except _ClientRejected as rejected:
+                errors.append(rejected.error)
+        raise errors[0]
 
     async def _ask(self, method: str, url: str, kind: Any, **more: Any) -> Any:
         headers = {"Accept": "application/json", **more.pop("headers")}
@@ -218,24 +252,36 @@ class ProviderClient:
                 hint="masters ask the provider themselves: let them reach it",
             ) from None
         if answer.status != 200:
-            raise _refused(answer.status, body, url=url)
+            refusal = _refused(answer.status, body, url=url)
+            if (
+                method == "POST"
+                and answer.status in (400, 401, 403)
+                and isinstance(refusal, Unavailable)
+            ):
+                raise _ClientRejected(refusal)
+            raise refusal
         try:
-            return await asyncio.to_thread(
-                msgspec.json.decode, body[:PROVIDER_ANSWER_BYTES_MAX], type=kind
-            )
+            return await asyncio.to_thread(_decoded, body[:PROVIDER_ANSWER_BYTES_MAX], kind)
         except msgspec.DecodeError as error:
             raise Unavailable(f"{url} does not answer as a provider does: {error}") from None
 
 
+def _decoded(body: bytes, kind: Any) -> Any:
+    """Providers write null for absent fields, and numbers as strings."""
+    fields = msgspec.json.decode(body, type=dict[str, Any])
+    given = {name: value for name, value in fields.items() if value is not None}
+    return msgspec.convert(given, kind, strict=False)
+
+
 def _refused(status: int, body: bytes, *, url: str) -> Exception:
     try:
-        problem = msgspec.json.decode(body, type=_Problem)
+        problem = _decoded(body, _Problem)
     except msgspec.DecodeError:
         problem = _Problem()
     match problem.error:
         case "authorization_pending" | "slow_down":
             return NotYet(is_hasty=problem.error == "slow_down")
-        case "access_denied":
+        case "access_denied" | "authorization_declined":
             return AccessDenied("the provider says that this was not allowed")
         case "expired_token" | "invalid_grant":
             return AccessDenied("that took too long, or was used before", hint="sign in again")
@@ -257,21 +303,27 @@ def is_private(url: str, *, issuer: str) -> bool:
 
 def checked(id_token: str, keys: Any, *, provider: Provider, nonce: str) -> dict[str, Any]:
     """The claims of a token that this provider has made for us, now. Raises `AccessDenied`."""
+    # Unknown header parameters are ignored unless they are critical (RFC 7515, section 4).
+    registry = JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
+    registry.max_header_length = HEADER_BYTES_MAX
+    issuers: list[Any] = [provider.issuer]
+    if provider.issuer == GOOGLE:
+        issuers.append(GOOGLE.removeprefix("https://"))
     rules = jwt.JWTClaimsRegistry(
         leeway=LEEWAY_S,
-        iss={"essential": True, "value": provider.issuer},
+        iss={"essential": True, "values": issuers},
         aud={"essential": True, "value": provider.client_id},
         sub={"essential": True},
         exp={"essential": True},
         iat={"essential": True},
     )
     try:
-        token = jwt.decode(id_token, KeySet.import_key_set(keys), algorithms=ALGORITHMS)
+        token = jwt.decode(id_token, KeySet.import_key_set(keys), registry=registry)
         rules.validate(token.claims)
     except (JoseError, ValueError, KeyError, TypeError) as error:
         raise AccessDenied(f"the provider's word does not count here: {error}") from None
     claims: dict[str, Any] = token.claims
-    if claims.get("nonce", "") != nonce:
+    if (claims.get("nonce") or "") != nonce:
         raise AccessDenied("the provider answers another question than ours", hint="sign in again")
     if claims.get("azp", provider.client_id) != provider.client_id:
         raise AccessDenied("the provider's word is for another program")
