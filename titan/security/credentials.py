@@ -221,6 +221,10 @@ class Credentials:
         made = {face: _context(protocol) for face, protocol in _FACES.items()}
         if not self.exist:
             return made  # nobody gets through a handshake yet
+        # Some webhook senders and load balancers lack TLS 1.3, which the cluster port requires.
+        made["pages"].minimum_version = ssl.TLSVersion.TLSv1_2
+        made["pages"].set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
+        made["pages"].options |= ssl.OP_NO_RENEGOTIATION
         # Who joins has none yet; roles are checked after.
         made["server"].verify_mode = ssl.CERT_OPTIONAL
         key = None if self.own_files is None else self.own_files.key
