@@ -34,6 +34,7 @@ class Settings(NamedTuple):
 
 def read(environment: Mapping[str, str]) -> Settings | None:
     """None when nothing asks for traces. Raises `UserError` for what no traces can be sent by."""
+    environment = {name: text.strip() for name, text in environment.items() if text.strip()}
 
     def given(name: str) -> str:
         return environment.get(f"{_OTLP}TRACES_{name}") or environment.get(_OTLP + name, "")
@@ -42,9 +43,15 @@ def read(environment: Mapping[str, str]) -> Settings | None:
     if not url and (base := environment.get(f"{_OTLP}ENDPOINT", "")):
         url = f"{base.rstrip('/')}/v1/traces"
     is_off = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
-    if not url or is_off or environment.get("OTEL_TRACES_EXPORTER", "otlp") != "otlp":
+    exporters = environment.get("OTEL_TRACES_EXPORTER", "otlp").lower().replace(",", " ").split()
+    if not url or is_off or exporters == ["none"]:
         return None
-    if given("PROTOCOL") not in ("", _PROTOCOL):
+    if "otlp" not in exporters:
+        raise UserError(
+            f"OTEL_TRACES_EXPORTER={','.join(exporters)} is not supported",
+            hint="add otlp to the list, or set it to none",
+        )
+    if given("PROTOCOL").lower() not in ("", _PROTOCOL):
         raise UserError(
             f"traces are sent as {_PROTOCOL}, not as {given('PROTOCOL')}",
             hint=f"{_OTLP}TRACES_PROTOCOL={_PROTOCOL}, and the port for it, mostly 4318",
@@ -59,7 +66,7 @@ def read(environment: Mapping[str, str]) -> Settings | None:
         headers=_pairs(given("HEADERS")),
         resource=resource,
         ratio=_ratio(environment),
-        is_compressed=given("COMPRESSION") == "gzip",
+        is_compressed=given("COMPRESSION").lower() == "gzip",
         tls=_tls(given("CERTIFICATE"), given("CLIENT_CERTIFICATE"), given("CLIENT_KEY")),
     )
 
@@ -71,7 +78,9 @@ def _pairs(text: str) -> dict[str, str]:
 
 
 def _ratio(environment: Mapping[str, str]) -> float:
-    sampler = environment.get("OTEL_TRACES_SAMPLER", "always_on").removeprefix("parentbased_")
+    sampler = (
+        environment.get("OTEL_TRACES_SAMPLER", "always_on").lower().removeprefix("parentbased_")
+    )
     if sampler not in _SAMPLERS:
         raise UserError(
             f"OTEL_TRACES_SAMPLER={sampler} is unknown", hint=f"one of {', '.join(_SAMPLERS)}"
