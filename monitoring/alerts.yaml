@@ -17,7 +17,17 @@ groups:
           summary: A master is down; the cluster survives one fewer failure than it should.
           remedy: Start it with its data, or replace it (docs/operations.md).
       - alert: TitanRunsFail
-        expr: max by (pipeline) (increase(titan_runs_ended_total{state="FAILED"}[1h])) > 0
+        # increase() misses the value that a series starts with. The second term finds new series,
+        # the third those that reappear after a master has restarted.
+        expr: |
+          max by (pipeline) (
+            increase(titan_runs_ended_total{state="FAILED"}[1h]) > 0
+            or (titan_runs_ended_total{state="FAILED"} unless titan_runs_ended_total offset 1h)
+            or max_over_time((
+              (titan_runs_ended_total{state="FAILED"} unless titan_runs_ended_total offset 1m)
+                and on (instance) titan_raft_term offset 1m
+            )[1h:1m])
+          ) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pipeline }}: runs fail."
@@ -32,7 +42,11 @@ groups:
           summary: Jobs wait and no worker is online.
           remedy: "`titan workers`, and `titan why JOB` for one of them."
       - alert: TitanAttemptsAreLost
-        expr: max(increase(titan_attempts_revoked_total{cause="lost"}[15m])) > 10
+        expr: |
+          max(
+            (titan_attempts_revoked_total{cause="lost"} unless titan_attempts_revoked_total offset 15m)
+            or increase(titan_attempts_revoked_total{cause="lost"}[15m])
+          ) > 10
         labels: {severity: warning}
         annotations:
           summary: Workers disappear with their jobs, which start again elsewhere.
@@ -51,6 +65,20 @@ groups:
         annotations:
           summary: "{{ or $labels.namespace `The cluster` }} uses over 80% of its {{ $labels.resource }} budget."
           remedy: "`titan storage` shows what uses it."
+      - alert: TitanTriggersFail
+        expr: max(titan_triggers_failing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A trigger cannot receive events or start runs.
+          remedy: "`titan doctor` shows the trigger and its error."
+      - alert: TitanChannelsFail
+        expr: max(titan_channels_failing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Notifications are not being delivered.
+          remedy: "`titan doctor` shows the channel and its error."
       - alert: TitanBackupsFail
         expr: |
           max by (to) (titan_backup_failures) > 0

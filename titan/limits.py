@@ -208,11 +208,19 @@ TRIGGER_FILES_MAX: Final = 10_000  # that lie where one trigger looks: all of th
 TRIGGER_FILES_PER_LOOK: Final = 100  # that may start runs at once; the others follow
 TRIGGER_LOOK_MS_MIN: Final = 1000  # between two looks for files: each lists a whole folder
 TRIGGER_LOOK_MS: Final = 10_000  # the same unless it says otherwise
-TRIGGER_LOOKS_AT_ONCE: Final = 4  # each in a thread, which a store that hangs keeps
+TRIGGER_LOOKS_AT_ONCE: Final = 4  # listings, each in a thread
+TRIGGER_LOOK_SLOT_S: Final = 2.0  # a slower listing no longer counts, so it delays no other trigger
+TRIGGER_REJECTIONS_KEPT: Final = 10  # distinct reasons for rejected webhook deliveries
+TRIGGER_REJECTION_PAUSE_S: Final = 2.0  # between log entries for one reason: anyone can cause them
+TRIGGER_REJECTIONS_PER_PAUSE: Final = 32  # from one master, over all triggers
+STORE_TIMEOUT_S: Final = 60.0  # for one listing, or one response from an SFTP server
 TRIGGER_WAITING_MAX: Final = 1000  # runs and keys of one trigger that the leader has not looked at
 TRIGGER_HOPS_MAX: Final = 16  # ends triggers that start one another for ever
 EVENT_ID_CHARS_MAX: Final = 1200  # by which its sender names an event, however often it sends it
-EVENT_BYTES_MAX: Final = 4 * MIB  # of a web hook; whoever has more to say sends an address
+EVENT_BYTES_MAX: Final = 25 * MIB  # of a webhook body: the most that GitHub sends
+EVENT_BUFFER_BYTES_MAX: Final = 100 * MIB  # of all large bodies that one master is processing
+EVENT_INLINE_BYTES_MAX: Final = 2 * MIB  # parsing more would hold the GIL for too long
+EVENT_PARSE_S: Final = 60.0  # for a larger body, in a subprocess
 EVENT_LATE_S: Final = 300  # a signature with another time is no longer believed: it may be replayed
 EVENT_ANSWER_S: Final = 8.0  # GitHub and Slack wait no longer for the answer to a web hook
 # Tasks that wait. A lent slot may be gone for as long as a job takes, so the shortest waits keep theirs.
@@ -547,6 +555,9 @@ NOTICE_CHARS_MAX: Final = 300  # of the first line of an error, and of what a re
 DIGEST_SHOWN_MAX: Final = 30  # messages in the text of one that gathers them
 NOTICES_SENT_AT_ONCE: Final = 8  # each to another channel
 NOTICE_TRY_TIMEOUT_S: Final = 10.0  # of one try; receivers only have to take the message
+NOTICE_PARTS_MAX: Final = 4  # into which a message is split for a service with a length limit
+NOTICE_BLOCKING_TRIES: Final = 3  # after so many failures, later messages can overtake one
+APPRISE_TIMEOUT_S: Final = 60.0  # it waits several seconds between the parts of a message
 NOTICE_KEEP_TRYING_MS: Final = 24 * 3_600_000  # a receiver may be away for a night
 
 # --- backups ----------------------------------------------------------------------------------

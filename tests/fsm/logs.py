@@ -22,7 +22,14 @@ from titan.api.authorities import HurryRotation, RecordCertificate, RotateAuthor
 from titan.api.backups import DropBackups, NoteBackup, PlanBackups
 from titan.api.base import Command
 from titan.api.budgets import SetBudget, Spend
-from titan.api.channels import NoteTrouble, RemoveChannel, SetChannel, SettleNotice, TryChannel
+from titan.api.channels import (
+    DeferNotices,
+    NoteTrouble,
+    RemoveChannel,
+    SetChannel,
+    SettleNotice,
+    TryChannel,
+)
 from titan.api.cluster import AdvanceTime, NoteOrder, OpenEpoch, RaiseVersion, SetRetention
 from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, Proposal, encode_entry
 from titan.api.coordination import (
@@ -83,7 +90,14 @@ from titan.api.states import JobState
 from titan.api.steps import RecordStep
 from titan.api.storage import Allowance, PruneRuns, SetAllowances, SetStorageBudget
 from titan.api.teams import RemoveTeam, SetTeam
-from titan.api.triggers import DeleteTrigger, NoteTrigger, PauseTrigger, SetTriggers, TakeEvent
+from titan.api.triggers import (
+    DeleteTrigger,
+    NoteTrigger,
+    PauseTrigger,
+    RejectDelivery,
+    SetTriggers,
+    TakeEvent,
+)
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import (
     DescribeWorker,
@@ -373,6 +387,8 @@ def _channel(state: State, dice: Dice) -> Command:
         return TryChannel(name=name)
     number = dice.choice(list(state.notices))
     others = (number + 1, number + 7) if dice.random() < 0.3 else ()
+    if state.version >= DeferNotices.since and dice.random() < 0.3:
+        return DeferNotices(numbers=(number, *others), problem="503")
     return SettleNotice(number=number, problem=dice.choice(["", "", "404"]), others=others)
 
 
@@ -971,6 +987,8 @@ def _trigger(state: State, dice: Dice) -> Command:
     if known.spec.on == "files" and dice.random() < 0.2:
         gone = tuple(run for run in known.seen if dice.random() < 0.5)
         return NoteTrigger(name=name, revision=revision, problem=dice.choice(["", "x"]), gone=gone)
+    if state.version >= RejectDelivery.since and dice.random() < 0.15:
+        return RejectDelivery(name=name, sender="::1", why=dice.choice(["403", "413"]))
     ids = list("123456")
     if known.waiting and dice.random() < 0.8:
         subject = dice.choice(list(known.waiting))

@@ -268,9 +268,7 @@ def test_small_logs_wait_in_the_state_until_they_are_packed_and_go_with_their_ru
     assert not machine.state.blobs
 
 
-def test_the_tail_is_bounded_and_asks_to_be_packed(
-    machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_tail_is_bounded(machine: MachineDriver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_packs, "LOG_TAIL_BYTES_MAX", TAIL_BYTES)
     text = b"x" * LOG_INLINE_BYTES_MAX
     entries = TAIL_BYTES // len(text) + 10

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from titan.errors import Unavailable, UserError
-from titan.master.leader.file_triggers import look
+from titan.master.leader.file_listing import look
 
 
 def test_a_look_lists_whole_files_alone(tmp_path: Path) -> None:

@@ -62,6 +62,15 @@ class SettleNotice(Command, frozen=True, kw_only=True, tag="notice.settle"):
     others: Since5[tuple[int, ...]] = ()
 
 
+class DeferNotices(Command, frozen=True, kw_only=True, tag="notice.defer"):
+    """A delivery failed and will be retried."""
+
+    rules = LEADER_ONLY
+    since: ClassVar[int] = Since.LAST_ERRORS
+    numbers: tuple[int, ...]
+    problem: str
+
+
 class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     """The leader sees trouble that no entry tells of, or that it is over: of the kinds `notify.SEEN`."""
 
@@ -100,11 +109,13 @@ class ChannelView(msgspec.Struct, frozen=True, kw_only=True):
     set_ms: int
     waiting: int  # notices that have not arrived
     told_ms: int  # when the last one arrived; 0: none that is remembered
-    problem: str  # why the last one that was settled did not arrive; "" when it did
+    problem: str  # why a message is being retried, or the last one was dropped; else ""
     quiet: str = ""  # 22:00-07:00: what comes then is told afterwards
     digest: str = ""  # 15m or 08:00: what came until then is one message
     timezone: str = ""
     urgent: tuple[str, ...] = ()  # kinds that are told at once all the same
+    last_error: str = ""  # kept after the channel has recovered
+    last_error_ms: int = 0
 
 
 class NoticeView(msgspec.Struct, frozen=True, kw_only=True):
@@ -125,3 +136,4 @@ class NoticeView(msgspec.Struct, frozen=True, kw_only=True):
     answer: str
     problem: str
     namespace: str = DEFAULT_NAMESPACE  # of the run, else of the channel
+    is_trigger: bool = False  # `name` is a trigger

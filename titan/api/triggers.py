@@ -28,7 +28,7 @@ class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
 
 
 class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"):
-    """Let a trigger rest, or go on. What happens meanwhile starts nothing, later neither."""
+    """Let a trigger rest, or go on. What happens meanwhile starts nothing unless it is redelivered."""
 
     _audit = Audit("trigger", "{cmd.name}", action=pause_or("trigger.resume"))
     growth = Growth.NONE
@@ -72,6 +72,16 @@ class TakeEvent(ClientCommand, frozen=True, kw_only=True, tag="trigger.take"):
     why: str = ""
 
 
+class RejectDelivery(ClientCommand, frozen=True, kw_only=True, tag="trigger.reject"):
+    """A master rejected a webhook request: wrong signature, malformed or too large."""
+
+    rules = Rules(Can.INTERNAL, named("name"), audit=None)
+    since: ClassVar[int] = Since.LAST_ERRORS
+    name: str
+    sender: str  # the network address
+    why: str
+
+
 class NoteTrigger(Command, frozen=True, kw_only=True, tag="trigger.note"):
     """The leader has looked for files: `problem` says why it cannot, "" that it can. `gone`: the ids of the
     runs of files that are no longer there, and need not be remembered when others need the room."""
@@ -110,7 +120,7 @@ class TryTrigger(Query, frozen=True, kw_only=True, tag="trigger.try"):
 
 
 class EventView(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of one event. `outcome`: started, skipped or failed."""
+    """What became of one event. `outcome`: started, skipped, failed or rejected."""
 
     id: str
     at_ms: int
@@ -132,10 +142,13 @@ class TriggerView(msgspec.Struct, frozen=True, kw_only=True):
     is_paused: bool
     set_ms: int
     waiting: int  # events that the leader has not looked at yet
-    problem: str  # why nobody can look for events now; "" when all is well
+    problem: str  # why the trigger is failing now; "" when it works
     counts: dict[str, int]  # of all its events, by outcome; lost: nobody looked at them in time
     events: tuple[EventView, ...] = ()  # the newest last
     last: EventView | None = None  # the newest, in a list too
+    last_error: str = ""  # kept after the trigger has recovered
+    last_error_ms: int = 0
+    rejected: tuple[EventView, ...] = ()  # the latest webhook request for each reason, newest last
 
 
 class TrialView(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ import click
 from titan.cli import ask, output
 from titan.cli.options import json_option, masters_option
 from titan.config import DEFAULT_LISTEN, split_address
-from titan.errors import ConnectionLost, NotFound, UserError
+from titan.errors import ConnectionLost, NotFound, TitanError, UserError
 from titan.limits import MIB
 from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
@@ -146,7 +146,7 @@ async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> Non
     size = sum(contents.files[one] for one in wanted if one not in lost)
     output.say(
         f"{name}: {len(contents.files)} files, {len(wanted) - len(lost)} of them new "
-        f"({size / MIB:.1f} MiB), to {where}"
+        f"({size / MIB:.1f} MiB), to {place.where}"
     )
     if lost:
         output.say(
@@ -176,9 +176,12 @@ async def _copy(
             await asyncio.to_thread(place.add_file, digest, file)
             file.unlink()
 
-    async with asyncio.TaskGroup() as group:
-        for digest in wanted:
-            group.create_task(one(digest))
+    try:
+        async with asyncio.TaskGroup() as group:
+            for digest in wanted:
+                group.create_task(one(digest))
+    except* TitanError as errors:
+        raise errors.exceptions[0] from None
     return lost
 
 

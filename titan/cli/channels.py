@@ -105,7 +105,7 @@ def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
                 written_pace(one.quiet, one.digest, one.timezone, one.urgent),
                 output.ago(one.told_ms) if one.told_ms else "never",
                 str(one.waiting),
-                one.problem,
+                output.last_error(one.problem, error=one.last_error, at_ms=one.last_error_ms),
             )
             for one in found
         ],
@@ -137,12 +137,18 @@ def messages(*, name: str, limit: int, masters: ask.Masters, as_json: bool) -> N
                 f"{one.kind}, over" if one.over else one.kind,
                 f"{one.run}/{one.job}".strip("/") or one.name,
                 one.what,
-                (one.problem or one.answer) if one.settled_ms else "on its way",
+                _delivery(one),
             )
             for one in found
         ],
         empty="no messages",
     )
+
+
+def _delivery(notice: NoticeView) -> str:
+    if notice.settled_ms:
+        return notice.problem or notice.answer
+    return f"retrying: {notice.problem}" if notice.problem else "on its way"
 
 
 @channels.command()

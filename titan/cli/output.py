@@ -164,6 +164,11 @@ def ago(then_ms: int) -> str:
     return f"{seconds}s"
 
 
+def last_error(problem: str, *, error: str, at_ms: int) -> str:
+    """The current problem, else the last error with its age, else ""."""
+    return problem or (error and f"last error {ago(at_ms)} ago: {error}")
+
+
 def left(due_ms: int) -> str:
     """How long until then, as `took` says it."""
     return took(time.time_ns() // 1_000_000, due_ms)

@@ -51,7 +51,7 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
-        ("name", "on", "address", "last event", "led to"),
+        ("name", "on", "address", "last event", "led to", "problem"),
         [
             (
                 one.name,
@@ -59,11 +59,16 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
                 address + one.path if one.path else "-",
                 "paused" if one.is_paused else output.ago(one.last.at_ms) if one.last else "never",
                 _led_to(one.last) if one.last else "-",
+                _problem(one) or "-",
             )
             for one in found
         ],
         empty="no triggers; write triggers: into a pipeline's file, then: titan deploy FILE",
     )
+
+
+def _problem(one: TriggerView) -> str:
+    return output.last_error(one.problem, error=one.last_error, at_ms=one.last_error_ms)
 
 
 def _led_to(event: EventView) -> str:
@@ -94,6 +99,8 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
         output.say(f"with {key}: {value}")
     if one.is_paused:
         output.say("paused")
+    if problem := _problem(one):
+        output.say(f"problem: {problem}")
     output.print_table(
         ("when", "event", "outcome", "run", "#repeats", "why"),
         [
@@ -105,9 +112,9 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
                 str(each.repeats or "-"),
                 each.why or "-",
             )
-            for each in one.events
+            for each in sorted((*one.events, *one.rejected), key=lambda event: event.at_ms)
         ],
-        empty="no event has come yet",
+        empty="no events" if one.problem else "no event has come yet",
     )
 
 

@@ -214,7 +214,7 @@ class Master:
             ClockCheck(term, raft, peers, self._time_of_day_ms),
             CronScheduler(term, self._clock.time_of_day_ms),
             EventTriggers(term),
-            FileTriggers(term),
+            FileTriggers(term, self._secrets),
             Notifier(term, self._secrets, now_ms, self._carriers, pages),
             AlertMonitor(term, raft, peers, config.listen, self._troubles, self._storage.warnings),
             StorageEnforcer(term, peers, self._storage),
@@ -571,6 +571,7 @@ class Master:
             holds_version=self._config.holds_version,
             memory_bytes=self._storage.memory_bytes,
             untraced=self._traces.problem,
+            service_errors=self._leadership.service_errors(),
         )
 
     def _troubles(self) -> tuple[OwnTrouble, ...]:

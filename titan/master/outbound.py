@@ -1,21 +1,25 @@
-"""Calls from a master to other systems: one HTTP sender, and threads for libraries that block."""
+"""Calls from a master to other systems: one HTTP sender, and ways to keep work off the event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import ssl
+import sys
 import threading
 import time
 from collections.abc import Callable, Container, Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
 import aiohttp
+import msgspec
 
 from titan.config import is_loopback
+from titan.errors import Unavailable
 from titan.limits import WEBHOOK_ANSWER_BYTES_MAX, WEBHOOK_TRY_TIMEOUT_S
 
 T = TypeVar("T")
@@ -105,3 +109,23 @@ def in_thread(work: Callable[[], T], *, name: str) -> asyncio.Future[T]:
 
     threading.Thread(target=run, name=name, daemon=True).start()
     return asyncio.wrap_future(result)
+
+
+async def in_process(module: str, request: object, *, returns: type[T]) -> T:
+    """Run `python -m module`, which reads MessagePack from stdin and writes it to stdout.
+
+    For CPU-bound work, which in a thread would compete with Raft for the GIL. Cancelling kills it.
+    """
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-P", "-m", module, stdin=pipe, stdout=pipe
+    )
+    try:
+        output, _ = await process.communicate(msgspec.msgpack.encode(request))
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    if process.returncode:
+        raise Unavailable(f"{module} exited with code {process.returncode}; see the master's log")
+    return msgspec.msgpack.decode(output, type=returns)

@@ -19,6 +19,7 @@ from titan.limits import (
 )
 from titan.spec import portable, secrets
 from titan.spec.cron import Calendar
+from titan.spec.stores import typed_options
 
 _CONFIDENTIAL: Final = ("secret", "password", "token", "key_file", "credential")
 
@@ -85,4 +86,5 @@ def read_options(pairs: Iterable[str]) -> dict[str, str]:
         if not equals or not name:
             raise ValueError(f"{pair[:50]!r} is not like NAME=VALUE")
         options[name] = value
+    typed_options(options, str)
     return options

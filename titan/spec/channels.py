@@ -48,12 +48,18 @@ def scheme_of(address: str) -> str:
     return found[1].lower() if found else ""
 
 
+def is_secret(address: str) -> bool:
+    """Whether the address begins with a secret, which then supplies the scheme."""
+    found = _REFERENCE.match(address)
+    return found is not None and secrets.refers(found[0])
+
+
 def why_not_address(address: str) -> str:
     """Why no channel can lead there, with what helps; "" when one can."""
     if len(address) > URL_CHARS_MAX:
         return f"an address has at most {URL_CHARS_MAX} characters"
     scheme = scheme_of(address)
-    if not scheme:
+    if not scheme and not is_secret(address):
         return f"{address[:100]!r} is no address: give https://…, slack://… or mailto:…"
     bare = _REFERENCE.sub("x", address)
     if any(one.isspace() or not one.isprintable() for one in bare):
@@ -61,6 +67,8 @@ def why_not_address(address: str) -> str:
     for name in secrets.names_in({"": address}):
         if problem := secrets.why_not_name(name):
             return problem
+    if not scheme:
+        return ""  # checked when the leader has filled in the secret
     if scheme == MAIL:
         try:
             read_mail(address)
@@ -130,10 +138,12 @@ def _server(text: str) -> tuple[str, int]:
 
 def shown(address: str) -> str:
     """An address for everybody: what lets one write there is left out."""
+    if found := _REFERENCE.match(address):
+        return found[0]
     scheme = scheme_of(address)
     if scheme == MAIL:
         return address.partition("?")[0]
-    if scheme in WEB:
+    if scheme in WEB and not _why_not_web(_REFERENCE.sub("1", address)):
         parts = urlsplit(_REFERENCE.sub("…", address))
         return f"{scheme}://{parts.netloc.rpartition('@')[2]}/…"
     return f"{scheme}://…"

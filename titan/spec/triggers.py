@@ -25,6 +25,7 @@ from titan.spec.inputs import scalars
 from titan.spec.model import Input, Scalar, TriggerSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.secrets import why_not_name
+from titan.spec.stores import redacted
 from titan.spec.typed_values import to_json
 
 WEBHOOK: Final = "webhook"
@@ -36,8 +37,11 @@ SENDERS: Final = ("github", "gitlab", "stripe", "slack", "standard")  # whose si
 STARTED: Final = "started"
 SKIPPED: Final = "skipped"
 FAILED: Final = "failed"
+REJECTED: Final = "rejected"  # a webhook request that never became an event
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}", re.ASCII)
+_LITERALS: Final = {"true": "True", "false": "False", "null": "None"}
+_NO_COMMIT: Final = ("0" * 40, "0" * 64)  # `after` in a push that deletes a ref
 _KEYS: Final = (*SOURCES, "secret", "every", "when", "with")
 SCHEMA: Final[Mapping[str, Any]] = {
     "type": "object",
@@ -117,10 +121,21 @@ def _read_one(given: object) -> TriggerSpec:
         on=sources[0],
         what=values.text_of(given[sources[0]]),
         secret=values.text_of(given.get("secret") or ""),
-        when=values.text_of(given.get("when") or "").strip(),
+        when=_condition(values.text_of(given.get("when") or "").strip()),
         parameters=scalars(given.get("with") or {}),
         every_ms=_every(given.get("every")),
     )
+
+
+def _condition(text: str) -> str:
+    """Explain the literals of JSON. Every other mistake is reported by `why_not`."""
+    try:
+        names = parse(text, (*OF_EVENTS, *_LITERALS)).names
+    except ExpressionError:
+        return text
+    if wrong := next((name for name in names if name in _LITERALS), ""):
+        raise ValueError(f"when: unknown name '{wrong}'; write {_LITERALS[wrong]}")
+    return text
 
 
 def _every(value: object) -> int:
@@ -139,7 +154,7 @@ def looks_for_files(triggers: Iterable[TriggerSpec]) -> bool:
 
 def in_words(spec: TriggerSpec) -> str:
     """What it waits for, in a line: `webhook github`."""
-    return f"{spec.on} {spec.what}"
+    return f"{spec.on} {redacted(spec.what)}"
 
 
 def written(triggers: Mapping[str, TriggerSpec]) -> dict[str, Any]:
@@ -248,11 +263,10 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
         value = expression.value(data)
         return to_json(value).decode() if isinstance(value, list | dict) else value
 
-    if spec.on == PIPELINE and not spec.when and event.kind != "COMPLETED":
-        return Verdict(
-            SKIPPED, {}, f"it is {event.kind}; write a `when` for other ends than COMPLETED"
-        )
     try:
+        if spec.on == PIPELINE and event.kind != "COMPLETED" and not _selects_states(spec.when):
+            why = f"it is {event.kind}; test event.state in `when` to accept more than COMPLETED"
+            return Verdict(SKIPPED, {}, why)
         if spec.when and not parse(spec.when, OF_EVENTS).holds(data):
             return Verdict(SKIPPED, {}, f"when: {spec.when} is false")
     except ExpressionError as error:
@@ -264,7 +278,30 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
     if len(msgspec.msgpack.encode(found)) > JOB_SPEC_BYTES_MAX:
         why = f"with: the event has more than {JOB_SPEC_BYTES_MAX} bytes for the parameters"
         return Verdict(FAILED, {}, why)
+    if _builds_deleted_ref(spec, event, found):
+        why = "the push deleted the ref; test event.deleted or event.after in `when` to accept it"
+        return Verdict(SKIPPED, {}, why)
     return Verdict(STARTED, found)
+
+
+def _selects_states(when: str) -> bool:
+    """Whether a condition tests the run's state, or is a constant such as `True`."""
+    if not when:
+        return False
+    found = parse(when, OF_EVENTS)
+    return "kind" in found.names or "event" not in found.names or "state" in found.keys_of("event")
+
+
+def _builds_deleted_ref(spec: TriggerSpec, event: Event, parameters: dict[str, Scalar]) -> bool:
+    """Whether a trigger that does not expect deletions would pass on the all-zero commit."""
+    if spec.on != WEBHOOK or spec.what not in ("github", "gitlab"):
+        return False
+    after = event.data.get("after") if isinstance(event.data, dict) else None
+    if after not in _NO_COMMIT or after not in parameters.values():
+        return False
+    tested = parse(spec.when, OF_EVENTS).keys_of("event") if spec.when else ()
+    passed = " ".join(map(str, spec.parameters.values()))
+    return not ("deleted" in tested or "after" in tested or "deleted" in passed)
 
 
 def _cut(text: str) -> str:

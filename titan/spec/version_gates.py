@@ -79,3 +79,7 @@ class Since:
     DOWNTIME_GRACE: Final = 7  # runs that expired while the cluster was down get a grace period
     NESTED_QUOTING: Final = 7  # values stay data in `sh -c`, `python -c` and command lists
     STORAGE_BUDGETS: Final = 7  # byte budgets; saved pipelines are counted per namespace
+    LAST_ERRORS: Final = 7  # triggers and channels record their last error
+    REDELIVERY_AFTER_PAUSE: Final = 7  # an event skipped by a paused trigger can be redelivered
+    SUBRUN_NOTIFICATIONS: Final = 7  # a sub-run's own `notify` rules apply
+    STORE_CREDENTIALS: Final = 7  # every known credential option of a backup must be a secret

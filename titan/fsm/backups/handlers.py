@@ -12,6 +12,8 @@ from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.model import State
 from titan.limits import BACKUP_PLACES_MAX, NOTICE_CHARS_MAX
 from titan.spec.backups import why_not
+from titan.spec.stores import plain_credentials
+from titan.spec.version_gates import Since
 
 
 @handles(PlanBackups)
@@ -22,6 +24,10 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
     )
     if problem or cmd.keep < 0:
         return Rejected("invalid", problem or "at least one backup is kept, or all of them")
+    for name, value in cmd.options.items() if state.version >= Since.STORE_CREDENTIALS else ():
+        if plain_credentials(name, value):
+            advice = "store it with `titan secrets set NAME` and write ${{ secrets.NAME }} instead"
+            return Rejected("invalid", f"the option {name} contains a credential: {advice}")
     known = state.backups.get(cmd.to)
     if known is None and len(state.backups) >= BACKUP_PLACES_MAX:
         return Rejected("limit", f"a cluster makes backups in at most {BACKUP_PLACES_MAX} places")

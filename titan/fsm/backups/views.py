@@ -8,6 +8,7 @@ from typing import Final
 from titan.api.backups import BackupPlanView, ListBackupPlans
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.model import State
+from titan.spec.stores import plain_credentials, scrubbed
 
 # Backups hold the files of all namespaces, and who knows a whole digest can read the file.
 _DIGEST: Final = re.compile("([0-9a-f]{12})[0-9a-f]{36,}")  # also one whose end was cut off
@@ -21,6 +22,8 @@ def list_backup_plans(state: State, _: ListBackupPlans) -> list[BackupPlanView]:
 def plan_view(plan: BackupPlan) -> BackupPlanView:
     """It names files by the beginning of their digest."""
     fields = {name: getattr(plan, name) for name in BackupPlanView.__struct_fields__}
-    fields["problem"] = _DIGEST.sub(r"\1…", plan.problem)
+    hidden = [one for option in plan.options.items() for one in plain_credentials(*option)]
+    fields["options"] = {name: scrubbed(value, hidden) for name, value in plan.options.items()}
+    fields["problem"] = _DIGEST.sub(r"\1…", scrubbed(plan.problem, hidden))
     fields["left_out"] = tuple(_DIGEST.sub(r"\1", digest) for digest in plan.left_out)
     return BackupPlanView(**fields)

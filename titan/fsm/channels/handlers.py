@@ -6,7 +6,14 @@ from typing import Final
 
 import msgspec
 
-from titan.api.channels import NoteTrouble, RemoveChannel, SetChannel, SettleNotice, TryChannel
+from titan.api.channels import (
+    DeferNotices,
+    NoteTrouble,
+    RemoveChannel,
+    SetChannel,
+    SettleNotice,
+    TryChannel,
+)
 from titan.fsm.channels import telling
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -134,7 +141,21 @@ def settle_notice(state: State, cmd: SettleNotice, at: Stamp) -> Outcome:
     for one in settled:
         one.settled_ms = at.now_ms
         one.answer, one.problem = (text[:NOTICE_CHARS_MAX] for text in (cmd.answer, cmd.problem))
+    if cmd.problem:
+        telling.channel_failed(Turn(state, at), notice.channel, error=notice.problem)
     return Applied(events=tuple(NoticeChanged(one.channel, one.number) for one in settled))
+
+
+@handles(DeferNotices)
+def defer_notices(state: State, cmd: DeferNotices, at: Stamp) -> Outcome:
+    """Record the error, so that every master can show it."""
+    turn = Turn(state, at)
+    for notice in map(state.notices.get, cmd.numbers):
+        if notice is not None and not notice.settled_ms:
+            notice.problem = cmd.problem[:NOTICE_CHARS_MAX]
+            telling.channel_failed(turn, notice.channel, error=notice.problem)
+            turn.events.append(NoticeChanged(notice.channel, notice.number))
+    return turn.done()
 
 
 @handles(NoteTrouble)

@@ -26,6 +26,7 @@ from titan.limits import FAILING_QUIET_MS, NOTICE_CHARS_MAX, NOTICES_MAX, TROUBL
 from titan.spec import notify as kinds
 from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.notify import Rules
+from titan.spec.version_gates import Since
 
 _NO_RULES: Final[Rules] = {}
 _DECIDED: Final = {APPROVE: "approved", REJECT: "rejected"}
@@ -93,7 +94,7 @@ def tell(turn: Turn, channels: Iterable[str], subject: Subject, *, is_over: bool
         if channel not in state.channels:
             continue
         if len(state.notices) >= NOTICES_MAX:
-            _make_room(state)
+            _make_room(turn)
         number = state.next_notice
         state.next_notice += 1
         state.notices[number] = Notice(
@@ -107,10 +108,20 @@ def tell(turn: Turn, channels: Iterable[str], subject: Subject, *, is_over: bool
         turn.events.append(NoticeChanged(channel, number))
 
 
-def _make_room(state: State) -> None:
+def _make_room(turn: Turn) -> None:
     """The oldest that was settled goes, else the oldest."""
+    state = turn.state
     settled = (number for number, one in state.notices.items() if one.settled_ms)
-    del state.notices[next(settled, next(iter(state.notices)))]
+    dropped = state.notices.pop(next(settled, next(iter(state.notices))))
+    if not dropped.settled_ms:
+        channel_failed(turn, dropped.channel, error="a message was dropped: the queue is full")
+
+
+def channel_failed(turn: Turn, name: str, *, error: str) -> None:
+    """Record the last error of a channel."""
+    channel = turn.state.channels.get(name)
+    if channel is not None and turn.state.version >= Since.LAST_ERRORS:
+        channel.last_error, channel.last_error_ms = error, turn.at.now_ms
 
 
 def _line(text: str) -> str:
@@ -140,7 +151,7 @@ def _named(rules: Rules, kind: str, *, namespace: str) -> dict[str, int]:
 def run_submitted(turn: Turn, run: Run, *, due_ms: int) -> None:
     """The run is there; `due_ms`: when a schedule wanted it, 0 when none did."""
     state = turn.state
-    if not state.channels or run.parent_run or run.services:
+    if not _can_notify(state, run) or run.services:
         return  # a service has no end to wait for
     if due_ms:
         told = wanted(state, kinds.LATE, run.notify, namespace=run.namespace)
@@ -154,7 +165,7 @@ def run_submitted(turn: Turn, run: Run, *, due_ms: int) -> None:
 def run_changed(turn: Turn, run: Run, *, is_other: bool, is_over: bool) -> None:
     """The run has another state, or has just ended."""
     state = turn.state
-    if not state.channels or run.parent_run:  # the job that a sub-run works for fails as well
+    if not _can_notify(state, run):
         return
     if is_other and not run.skipped:
         _follow_failure(turn, run)
@@ -162,6 +173,12 @@ def run_changed(turn: Turn, run: Run, *, is_other: bool, is_over: bool) -> None:
         failed = state.troubles.get(key_of(kinds.FAILED, _failing(run)))
         but = failed.told if failed is not None else ()  # they know that it has ended
         end(turn, kinds.LATE, run.id, what=run.state, but=but)
+
+
+def _can_notify(state: State, run: Run) -> bool:
+    if run.parent_run and (not run.notify or state.version < Since.SUBRUN_NOTIFICATIONS):
+        return False
+    return bool(state.channels)
 
 
 def _failing(run: Run) -> str:
@@ -185,12 +202,11 @@ def _follow_failure(turn: Turn, run: Run) -> None:
         ends = (JobState.FAILED, JobState.DEAD)
         job = next(job for job in read_only(run.jobs).values() if job.state in ends)
         subject = _about(run, kinds.FAILED, job=job.id, what=job.reason)
-        begin(
-            turn,
-            about,
-            subject,
-            wanted=wanted(state, kinds.FAILED, run.notify, namespace=run.namespace),
-        )
+        if run.parent_run:  # cluster-wide rules report the failure of the top-level run
+            told = _named(run.notify, kinds.FAILED, namespace=run.namespace)
+        else:
+            told = wanted(state, kinds.FAILED, run.notify, namespace=run.namespace)
+        begin(turn, about, subject, wanted=told)
     elif run.state is RunState.COMPLETED:
         end(turn, kinds.FAILED, about, run=run.id)
     elif known is not None and known.subject.run == run.id:
@@ -217,6 +233,8 @@ def gate_opened(turn: Turn, run: Run, job: Job, *, asks: str) -> None:
         return
     root = state.runs.get(run.root)
     rules = run.notify or (root.notify if root is not None else _NO_RULES)
+    if root is not None and state.version >= Since.SUBRUN_NOTIFICATIONS:
+        rules = root.notify | run.notify
     subject = _about(run, kinds.WAITING, job=job.id, what=asks)
     begin(
         turn,
@@ -252,6 +270,20 @@ def event_started(turn: Turn, trigger: Trigger, *, run: str) -> None:
     end(turn, kinds.FAILED, _of_trigger(trigger.name), run=run)
 
 
+def source_failed(turn: Turn, trigger: Trigger) -> None:
+    """A trigger cannot list its files, or rejects webhook deliveries."""
+    _start_failed(turn, trigger, about=_of_source(trigger.name), why=trigger.problem)
+
+
+def source_recovered(turn: Turn, trigger: Trigger, *, what: str = "") -> None:
+    """The trigger receives events again."""
+    end(turn, kinds.FAILED, _of_source(trigger.name), what=what)
+
+
+def _of_source(name: str) -> str:
+    return f"source {name}"
+
+
 def _of_trigger(name: str) -> str:
     return f"trigger {name}"
 
@@ -269,6 +301,7 @@ def _start_failed(turn: Turn, schedule: Schedule | Trigger, *, about: str, why: 
         what=_line(why),
         name=_line(plain(schedule.name)),
         owner=_line(schedule.owner),
+        is_trigger=isinstance(schedule, Trigger) and state.version >= Since.LAST_ERRORS,
     )
     begin(
         turn,
@@ -281,6 +314,7 @@ def _start_failed(turn: Turn, schedule: Schedule | Trigger, *, about: str, why: 
 def trigger_forgotten(state: State, name: str) -> None:
     """The same for a trigger."""
     forget(state, kinds.FAILED, _of_trigger(name))
+    forget(state, kinds.FAILED, _of_source(name))
 
 
 def schedule_forgotten(state: State, name: str) -> None:

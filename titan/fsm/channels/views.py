@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 
 from titan.api.channels import ChannelView, ListChannels, ListNotices, NoticeView
@@ -18,7 +19,6 @@ def list_channels(state: State, _: ListChannels) -> list[ChannelView]:
     for name, one in sorted(state.channels.items()):
         mine = [notice for notice in state.notices.values() if plain(notice.channel) == name]
         settled = [notice for notice in mine if notice.settled_ms]
-        last = max(settled, key=lambda notice: notice.settled_ms, default=None)
         found.append(
             ChannelView(
                 name=name,
@@ -27,7 +27,9 @@ def list_channels(state: State, _: ListChannels) -> list[ChannelView]:
                 set_ms=one.set_ms,
                 waiting=len(mine) - len(settled),
                 told_ms=max((each.settled_ms for each in settled if not each.problem), default=0),
-                problem=last.problem if last else "",
+                problem=problem_of(mine),
+                last_error=one.last_error,
+                last_error_ms=one.last_error_ms,
                 quiet=one.quiet,
                 digest=one.digest,
                 timezone=one.timezone,
@@ -35,6 +37,21 @@ def list_channels(state: State, _: ListChannels) -> list[ChannelView]:
             )
         )
     return found
+
+
+def problem_of(notices: Sequence[Notice]) -> str:
+    """Why the channel with these messages is failing; "" when it works."""
+    retried = next((one for one in notices if one.problem and not one.settled_ms), None)
+    last = retried or max(notices, key=lambda one: one.settled_ms, default=None)
+    return last.problem if last else ""
+
+
+def count_failing(state: State) -> int:
+    """How many channels have a problem, over all namespaces."""
+    by_channel: dict[str, list[Notice]] = {}
+    for notice in state.notices.values():
+        by_channel.setdefault(notice.channel, []).append(notice)
+    return sum(bool(problem_of(by_channel.get(name, ()))) for name in state.channels)
 
 
 def list_notices(state: State, query: ListNotices) -> list[NoticeView]:
@@ -64,6 +81,7 @@ def notice_view(state: State, notice: Notice) -> NoticeView:
         name=about.name,
         job=about.job,
         owner=about.owner,
+        is_trigger=about.is_trigger,
         settled_ms=notice.settled_ms,
         answer=notice.answer,
         problem=notice.problem,

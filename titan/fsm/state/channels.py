@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.ids import JobId, RunId
-from titan.spec.versions import Since5
+from titan.spec.versions import Since5, Since7
 
 
 class Channel(msgspec.Struct, kw_only=True):
@@ -21,6 +21,8 @@ class Channel(msgspec.Struct, kw_only=True):
     digest: Since5[str] = ""
     timezone: Since5[str] = ""
     urgent: Since5[tuple[str, ...]] = ()
+    last_error: Since7[str] = ""
+    last_error_ms: Since7[int] = 0
 
     def __repr__(self) -> str:
         return f"Channel(on {', '.join(self.on)})"  # an address lets one write there
@@ -36,6 +38,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""  # of the run
     job: JobId = JobId("")
     owner: str = ""
+    is_trigger: Since7[bool] = False  # `name` is a trigger
 
 
 class Trouble(msgspec.Struct, kw_only=True):

@@ -9,6 +9,7 @@ import msgspec
 
 from titan.ids import RunId, run_id_of
 from titan.spec.model import TriggerSpec
+from titan.spec.versions import Since7
 
 
 class Happened(msgspec.Struct, frozen=True, array_like=True):
@@ -51,7 +52,10 @@ class Trigger(msgspec.Struct, kw_only=True):
     events: tuple[Happened, ...] = ()  # the newest last
     counts: dict[str, int] = {}  # of all events, by outcome
     lost: int = 0  # events that nobody looked at, since too many waited
-    problem: str = ""  # why nobody can look for events now
+    problem: str = ""  # why events cannot be received now
+    last_error: Since7[str] = ""
+    last_error_ms: Since7[int] = 0
+    rejected: Since7[tuple[Happened, ...]] = ()  # apart from `events`: anyone can cause them
 
     def run_of(self, event: str) -> RunId:
         """The id of the run that the event starts, if it starts one."""

@@ -8,9 +8,11 @@ is tried again when it is sent again: by then people may have mended what was wr
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
-from titan.api.triggers import NoteTrigger, TakeEvent
+from titan.api.triggers import NoteTrigger, RejectDelivery, TakeEvent
 from titan.fsm.channels import telling
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -25,12 +27,17 @@ from titan.limits import (
     ERROR_TEXT_BYTES_MAX,
     EVENT_ID_CHARS_MAX,
     NAME_CHARS_MAX,
+    NOTICE_CHARS_MAX,
     TRIGGER_EVENTS_KEPT,
     TRIGGER_FILES_MAX,
     TRIGGER_HOPS_MAX,
+    TRIGGER_REJECTIONS_KEPT,
     TRIGGER_REMEMBERED_MAX,
 )
-from titan.spec.triggers import FAILED, FILES, SKIPPED, STARTED, WEBHOOK
+from titan.spec.triggers import FAILED, FILES, REJECTED, SKIPPED, STARTED, WEBHOOK
+from titan.spec.version_gates import Since
+
+PAUSED: Final = "the trigger is paused"
 
 
 @handles(TakeEvent)
@@ -41,6 +48,8 @@ def take_event(state: State, cmd: TakeEvent, at: Stamp) -> Outcome:
     if refusal is not None or trigger is None:
         return refusal or unknown(cmd.name)
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
+    if trigger.spec.on == WEBHOOK and trigger.rejected:
+        _set_problem(turn, trigger, "")
     run = trigger.run_of(cmd.id)
     if run in trigger.seen:
         return turn.done([*_repeated(trigger, cmd.id, run), True])
@@ -50,7 +59,7 @@ def take_event(state: State, cmd: TakeEvent, at: Stamp) -> Outcome:
     found = _settle(turn, trigger, cmd, run, hops=0 if waiting is None else waiting.hops + 1)
     if waiting is not None and cmd.id == f"{subject}@{waiting.at}":
         del trigger.waiting[subject]  # else it has changed again meanwhile
-    if found.outcome != FAILED or trigger.spec.on != WEBHOOK:
+    if not _can_be_redelivered(state, trigger, found):
         if len(trigger.seen) >= _remembered_max(trigger):
             del trigger.seen[next(iter(trigger.seen))]
         trigger.seen[run] = bool(found.run)
@@ -74,6 +83,12 @@ def _why_not(trigger: Trigger | None, cmd: TakeEvent) -> Rejected | None:
     ):  # one that is forgotten would come again
         return Rejected("too_large", f"'{cmd.name}' remembers {TRIGGER_FILES_MAX} files already")
     return None
+
+
+def _can_be_redelivered(state: State, trigger: Trigger, event: Happened) -> bool:
+    if trigger.is_paused and state.version >= Since.REDELIVERY_AFTER_PAUSE:
+        return trigger.spec.on not in INSIDE
+    return event.outcome == FAILED and trigger.spec.on == WEBHOOK
 
 
 def _remembered_max(trigger: Trigger) -> int:
@@ -111,7 +126,7 @@ def _repeated(trigger: Trigger, event: str, run: RunId) -> tuple[str, str, str]:
 def _settle(turn: Turn, trigger: Trigger, cmd: TakeEvent, run: RunId, *, hops: int) -> Happened:
     outcome, why = cmd.outcome, cmd.why
     if trigger.is_paused:
-        outcome, why = SKIPPED, "the trigger is paused"
+        outcome, why = SKIPPED, PAUSED
     elif outcome == STARTED and hops > TRIGGER_HOPS_MAX:
         outcome, why = FAILED, f"{TRIGGER_HOPS_MAX} triggers have led to it, one after the other"
     if outcome == STARTED:
@@ -129,6 +144,7 @@ def _settle(turn: Turn, trigger: Trigger, cmd: TakeEvent, run: RunId, *, hops: i
         if not why:
             telling.event_started(turn, trigger, run=run)
     if outcome == FAILED:
+        _record_error(turn, trigger, why)
         telling.event_failed(turn, trigger, why=why)
     return Happened(
         id=cmd.id,
@@ -148,10 +164,39 @@ def note_trigger(state: State, cmd: NoteTrigger, at: Stamp) -> Outcome:
         return unknown(cmd.name)
     if cmd.revision != trigger.revision:
         return Rejected("stale_trigger", f"'{cmd.name}' was declared anew")
-    trigger.problem = cmd.problem[:ERROR_TEXT_BYTES_MAX]
+    turn = Turn(state, at, [TriggerChanged(cmd.name)])
+    _set_problem(turn, trigger, cmd.problem[:ERROR_TEXT_BYTES_MAX])
     for run in cmd.gone if trigger.spec.on == FILES else ():
         trigger.seen.pop(run, None)
     shown = [one for one in trigger.events if trigger.run_of(one.id) in trigger.seen]
     if cmd.gone and trigger.spec.on == FILES:
         trigger.events = tuple(shown)
-    return Turn(state, at, [TriggerChanged(cmd.name)]).done()
+    return turn.done()
+
+
+@handles(RejectDelivery)
+def reject_delivery(state: State, cmd: RejectDelivery, at: Stamp) -> Outcome:
+    """The trigger counts as failing until a valid delivery arrives."""
+    trigger = state.triggers.get(cmd.name)
+    if trigger is None or trigger.spec.on != WEBHOOK:
+        return unknown(cmd.name)
+    turn, why = Turn(state, at, [TriggerChanged(cmd.name)]), cmd.why[:NOTICE_CHARS_MAX]
+    what = f"request from {cmd.sender}"[:NAME_CHARS_MAX]
+    others = [one for one in trigger.rejected if one.why != why][1 - TRIGGER_REJECTIONS_KEPT :]
+    trigger.rejected = (*others, Happened("", at.now_ms, REJECTED, what=what, why=why))
+    _set_problem(turn, trigger, f"a delivery was rejected: {why}")
+    return turn.done()
+
+
+def _set_problem(turn: Turn, trigger: Trigger, problem: str) -> None:
+    trigger.problem = problem
+    if not problem:
+        telling.source_recovered(turn, trigger)
+    elif turn.state.version >= Since.LAST_ERRORS:
+        _record_error(turn, trigger, problem)
+        telling.source_failed(turn, trigger)
+
+
+def _record_error(turn: Turn, trigger: Trigger, error: str) -> None:
+    if turn.state.version >= Since.LAST_ERRORS:
+        trigger.last_error, trigger.last_error_ms = error[:ERROR_TEXT_BYTES_MAX], turn.at.now_ms

@@ -50,6 +50,8 @@ def set_triggers(state: State, cmd: SetTriggers, at: Stamp) -> Outcome:
         trigger.spec, trigger.owner, trigger.token = spec, cmd.owner, at.token
         trigger.revision, trigger.set_ms = at.index, at.now_ms
         state.triggers[name] = trigger
+        if not trigger.problem:
+            telling.source_recovered(turn, trigger, what="its source was changed")
         turn.events.append(TriggerChanged(name))
     outbox.listen(state)
     return turn.done(list(wanted))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from titan.fsm.state.model import State
+from titan.fsm.triggers.events import PAUSED
 from titan.fsm.triggers.outbox import INSIDE
 from titan.limits import (
     TRIGGER_EVENTS_KEPT,
     TRIGGER_FILES_MAX,
+    TRIGGER_REJECTIONS_KEPT,
     TRIGGER_REMEMBERED_MAX,
     TRIGGER_WAITING_MAX,
     TRIGGERS_MAX,
@@ -30,11 +32,13 @@ def validate_triggers(state: State) -> None:
         is_heard = name in state.listening.get(trigger.spec.on, ())
         assert is_heard is (trigger.spec.on in INSIDE), f"{name} hears of nothing"
         assert len(trigger.events) <= TRIGGER_EVENTS_KEPT, f"{name} shows too much"
+        assert len(trigger.rejected) <= TRIGGER_REJECTIONS_KEPT, f"{name} has too many rejections"
         runs = [one.run for one in trigger.events if one.run]
         assert len(dict.fromkeys(runs)) == len(runs), f"{name} started a run twice"
         for one in trigger.events:
             run = trigger.run_of(one.id)
             may_come_again = one.outcome == FAILED and trigger.spec.on == WEBHOOK
+            may_come_again |= one.why == PAUSED and run not in trigger.seen
             seen = None if may_come_again else bool(one.run)
             assert trigger.seen.get(run) is seen, f"{name} has forgotten {one.id}"
             assert one.run == (run if one.outcome == STARTED else ""), f"{name}: {one}"

@@ -21,7 +21,8 @@ from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Happened, Trigger
 from titan.limits import LIST_PAGE_MAX
 from titan.spec.namespaces import in_address
-from titan.spec.triggers import FAILED, STARTED, WEBHOOK, Event, judge
+from titan.spec.stores import redacted
+from titan.spec.triggers import FAILED, SKIPPED, STARTED, WEBHOOK, Event, judge
 from titan.spec.typed_values import typed_json
 
 HOOKS = "/api/v1/hooks/"
@@ -32,7 +33,7 @@ def trigger_view(trigger: Trigger, *, namespace: str, with_events: bool) -> Trig
     return TriggerView(
         name=trigger.name,
         pipeline=trigger.pipeline,
-        spec=trigger.spec,
+        spec=msgspec.structs.replace(trigger.spec, what=redacted(trigger.spec.what)),
         path=in_address(HOOKS + quote(trigger.name, safe=""), namespace)
         if trigger.spec.on == WEBHOOK
         else "",
@@ -40,11 +41,24 @@ def trigger_view(trigger: Trigger, *, namespace: str, with_events: bool) -> Trig
         is_paused=trigger.is_paused,
         set_ms=trigger.set_ms,
         waiting=len(trigger.waiting),
-        problem=trigger.problem,
+        problem=problem_of(trigger),
+        last_error=trigger.last_error,
+        last_error_ms=trigger.last_error_ms,
+        rejected=tuple(map(_event, trigger.rejected if with_events else ())),
         counts={**trigger.counts, **({"lost": trigger.lost} if trigger.lost else {})},
         events=tuple([_event(each) for each in trigger.events] if with_events else []),
         last=_event(trigger.events[-1]) if trigger.events else None,
     )
+
+
+def problem_of(trigger: Trigger) -> str:
+    """Why the trigger is failing: its source, or its latest attempt to start a run."""
+    if trigger.problem:
+        return trigger.problem.replace(trigger.spec.what, redacted(trigger.spec.what))
+    last = next((one for one in reversed(trigger.events) if one.outcome != SKIPPED), None)
+    if last is None or last.outcome != FAILED or last.at_ms < trigger.set_ms:
+        return ""
+    return f"could not start a run: {last.why}"
 
 
 def _event(event: Happened) -> EventView:

@@ -31,6 +31,7 @@ from titan.fsm.views import read
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
 from titan.master import namespaces
 from titan.master.gateway import Gateway
+from titan.master.http.hook_limits import HookLimits
 from titan.master.http.identities import Identities
 from titan.master.metrics.throughput import Pulse
 from titan.master.public_url import NOWHERE
@@ -77,6 +78,7 @@ class Api:
     ) -> None:
         self.gateway = gateway
         self.pulse = pulse
+        self.hooks = HookLimits()
         self.feed = Feed(replica)
         self.headers: Callable[[web.Request], dict[str, str]] = lambda _: {}  # set by the server
         self.public = NOWHERE  # set by the server, too

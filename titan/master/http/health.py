@@ -8,7 +8,9 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from titan.consensus.api import Raft
+from titan.fsm.channels import views as channels
 from titan.fsm.state.model import State
+from titan.fsm.triggers import views as triggers
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.http.identities import Identities
 from titan.master.leader.proposer import Proposer
@@ -112,6 +114,12 @@ class Operations:
                 len(one.waiting) for one in state.triggers.values()
             ),
             "titan_notices_waiting": sum(not one.settled_ms for one in state.notices.values()),
+            "titan_triggers_failing": sum(
+                bool(triggers.problem_of(one))
+                for one in state.triggers.values()
+                if not one.is_paused
+            ),
+            "titan_channels_failing": channels.count_failing(state),
             "titan_spans_dropped_total": self._traces.dropped,
             "titan_commands_proposed_total": self._proposer.commands_total,
             "titan_entries_proposed_total": self._proposer.entries_total,

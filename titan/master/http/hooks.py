@@ -1,26 +1,26 @@
 """Web hooks: what other systems tell, checked by their signatures, judged here, and settled by the log.
 
-The sender needs no login. It gets 2xx once the log has the event, 503 while no master leads: then it sends
-the event again, and whichever master gets it, one run is started. A run that could not be started is 422;
-sent again, the event is tried again.
+The sender needs no login. It gets 2xx once the log has the event. GitHub never retries, so a failover is
+waited out here; 503 means that no leader was found in time. However often an event is delivered, and to
+whichever master, it starts one run. Rejected requests are recorded on the trigger.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
-from typing import Any, Final
-from urllib.parse import parse_qs
+from contextlib import suppress
+from typing import Final
 
 import msgspec
 from aiohttp import web
 
-from titan.api.triggers import TakeEvent
+from titan.api.triggers import RejectDelivery, TakeEvent
 from titan.errors import (
     AccessDenied,
     Conflict,
     InvalidSpec,
-    LimitExceeded,
     NotFound,
     TitanError,
     Unavailable,
@@ -28,21 +28,29 @@ from titan.errors import (
 )
 from titan.fsm.state.triggers import Trigger
 from titan.ids import RunId
-from titan.limits import EVENT_ANSWER_S, EVENT_BYTES_MAX
+from titan.limits import EVENT_ANSWER_S, EVENT_INLINE_BYTES_MAX, EVENT_PARSE_S
+from titan.master.http import hook_payloads
 from titan.master.http.api import Api
 from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.guard import HOOK
-from titan.master.http.signatures import Request, check, names
+from titan.master.http.hook_payloads import Evaluated, Payload
+from titan.master.http.signatures import Request, check
+from titan.master.outbound import in_process
 from titan.security.permissions import MASTER
-from titan.spec.triggers import FAILED, SKIPPED, WEBHOOK, Event, Verdict, judge
-from titan.spec.typed_values import typed_json
+from titan.spec.model import TriggerSpec
+from titan.spec.stores import scrubbed
+from titan.spec.triggers import FAILED, WEBHOOK
+from titan.spec.version_gates import Since
 
-_FORM: Final = "application/x-www-form-urlencoded"
+log = logging.getLogger(__name__)
+
+_RETRY_S: Final = 0.05
+_RECORD_TIMEOUT_S: Final = 1.0
 _DECLARED_ANEW: Final = "stale_trigger"
 
 
 class Taken(msgspec.Struct, frozen=True):
-    """The event is in the log. `outcome`: started or skipped; `again`: it had come before."""
+    """The event is in the log. `outcome`: started, skipped or (GitLab) failed; `again`: a redelivery."""
 
     outcome: str
     run: RunId
@@ -52,36 +60,48 @@ class Taken(msgspec.Struct, frozen=True):
 
 async def take(api: Api, call: Call) -> Taken | web.Response:
     """The event starts a run of the trigger's pipeline, if its condition is true; sent again, no other."""
-    body = await _body(call.request)
-    request = Request(call.request.headers, body, time.time())
     try:
-        async with asyncio.timeout(EVENT_ANSWER_S):
-            while True:
-                try:
-                    return await _settle(api, call, request)
-                except Conflict as error:
-                    if error.reason != _DECLARED_ANEW:
-                        raise
-    except TimeoutError:
-        raise _later("no answer from the leader") from None
+        async with api.hooks.body(call.request) as body:
+            return await _deliver(api, call, Request(call.request.headers, body, time.time()))
+    except InvalidSpec:
+        raise  # already recorded as a failed event
     except TitanError as error:
-        if error.retryable:
-            raise _later(str(error)) from None
+        await _record_rejection(api, call, error)
         raise
 
 
-def _later(why: str) -> Unavailable:
-    return Unavailable(f"the event was not taken: {why}", hint="send it again")
+async def _deliver(api: Api, call: Call, request: Request) -> Taken | web.Response:
+    why = "no answer from the leader"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(EVENT_ANSWER_S + EVENT_PARSE_S * _is_large(request)):
+            while True:
+                try:
+                    return await _settle(api, call, request)
+                except TitanError as error:
+                    is_stale = isinstance(error, Conflict) and error.reason == _DECLARED_ANEW
+                    if not (error.retryable or is_stale):
+                        raise
+                    why = str(error)
+                await asyncio.sleep(_RETRY_S)
+    raise Unavailable(f"the event was not taken: {why}", hint="send it again")
 
 
-async def _body(request: web.Request) -> bytes:
-    body = bytearray()
-    async with asyncio.timeout(EVENT_ANSWER_S):
-        async for piece in request.content.iter_any():
-            body += piece
-            if len(body) > EVENT_BYTES_MAX:
-                raise LimitExceeded(f"an event has at most {EVENT_BYTES_MAX} bytes")
-    return bytes(body)
+async def _record_rejection(api: Api, call: Call, error: TitanError) -> None:
+    name, sender = call.path["trigger"], call.request.remote or "unknown"
+    why = f"{error}; {error.hint}" if error.hint else str(error)
+    trigger = api.state.triggers.get(name)
+    if (
+        trigger is None
+        or trigger.spec.on != WEBHOOK
+        or not api.hooks.may_record(api.namespace, name, why)
+    ):
+        return
+    log.warning("rejected a webhook for %s from %s: %s", name, sender, why)
+    if api.state.version >= Since.LAST_ERRORS:
+        with suppress(TimeoutError, TitanError):
+            async with asyncio.timeout(_RECORD_TIMEOUT_S):
+                mine = api.asked_by(f"webhook {sender}", what=0, by=MASTER)
+                await mine.write(RejectDelivery(name=name, sender=sender, why=why))
 
 
 async def _settle(api: Api, call: Call, request: Request) -> Taken | web.Response:
@@ -89,28 +109,28 @@ async def _settle(api: Api, call: Call, request: Request) -> Taken | web.Respons
     trigger = api.state.triggers.get(call.path["trigger"])
     if trigger is None or trigger.spec.on != WEBHOOK:
         raise NotFound("there is no web hook of this name", hint="titan triggers list")
-    sender, revision = trigger.spec.what, trigger.revision
-    secret = await _secret(api, trigger)
-    verdict, event, ident = await asyncio.to_thread(_judged, trigger, request, secret)
-    if (
-        sender == "slack" and event.kind == "url_verification"
-    ):  # asked once, when it learns the address
-        return web.json_response({"challenge": str(event.data.get("challenge", ""))})
+    spec, revision = trigger.spec, trigger.revision
+    await asyncio.to_thread(check, spec.what, request, await _secret(api, trigger))
+    event = await _evaluate(api, spec, request)
+    if event.malformed:
+        raise UserError(event.malformed)
+    if event.verdict is None:
+        return web.json_response({"challenge": event.challenge})
     remote = call.request.remote or "unknown"
-    mine = api.asked_by(f"webhook {sender} {remote}", what=0, by=MASTER)
+    mine = api.asked_by(f"webhook {spec.what} {remote}", what=0, by=MASTER)
     done = await mine.write(
         TakeEvent(
             name=trigger.name,
             revision=revision,
-            id=ident,
-            outcome=verdict.outcome,
-            parameters=verdict.parameters,
+            id=event.id,
+            outcome=event.verdict.outcome,
+            parameters=event.verdict.parameters,
             what=f"{event.kind or 'event'} from {remote}",
-            why=verdict.why,
+            why=event.verdict.why,
         )
     )
     outcome, run, why, again = done.value
-    if outcome == FAILED:
+    if outcome == FAILED and spec.what != "gitlab":  # GitLab disables a hook after four errors
         raise InvalidSpec(problems=(str(why),), hint="send it again once that is mended")
     return Taken(outcome, RunId(run), why, again)
 
@@ -128,30 +148,17 @@ async def _secret(api: Api, trigger: Trigger) -> str:
         raise AccessDenied("the secret of this trigger is missing", hint=error.hint) from None
 
 
-def _judged(trigger: Trigger, request: Request, secret: str) -> tuple[Verdict, Event, str]:
-    """In a thread: an event may have megabytes. Raises `AccessDenied` before it reads any of it."""
-    sender = trigger.spec.what
-    check(sender, request, secret)
-    data = _data(request)
-    ident, kind = names(sender, request, data)
-    event = Event(data, kind)
-    if sender == "github" and kind == "ping":
-        return Verdict(SKIPPED, {}, "GitHub has found the web hook"), event, ident
-    return judge(trigger.spec, event), event, ident
+def _is_large(request: Request) -> bool:
+    return len(request.body) > EVENT_INLINE_BYTES_MAX
 
 
-def _data(request: Request) -> Any:
-    """JSON, or the fields of a form; GitHub and Slack also put JSON into one of those."""
-    body = request.body
-    try:
-        if request.headers.get("Content-Type", "").partition(";")[0].strip().lower() == _FORM:
-            fields = {name: given[-1] for name, given in parse_qs(body.decode()).items()}
-            if "payload" not in fields:
-                return fields
-            body = fields["payload"].encode()
-        return typed_json(body)
-    except ValueError as error:
-        raise UserError(f"the event {error}") from None
+async def _evaluate(api: Api, spec: TriggerSpec, request: Request) -> Evaluated:
+    headers = {name.lower(): scrubbed(value, ()) for name, value in request.headers.items()}
+    payload = Payload(spec, headers, request.body)
+    if not _is_large(request):
+        return await asyncio.to_thread(hook_payloads.evaluate, payload)
+    async with api.hooks.parser:
+        return await in_process(hook_payloads.__name__, payload, returns=Evaluated)
 
 
 ENDPOINTS: Final = (

@@ -14,7 +14,6 @@ All but the secret token are HMAC-SHA256. Everything is compared in constant tim
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
 from collections.abc import Callable, Iterable, Mapping
@@ -43,7 +42,13 @@ class Names(NamedTuple):
 
 def check(sender: str, request: Request, secret: str) -> None:
     """Raise `AccessDenied` unless whoever knows the secret has signed this, not long ago."""
-    _CHECKS[sender](request, secret)
+    try:
+        _CHECKS[sender](request, secret)
+    except AccessDenied:
+        trimmed = secret.removeprefix("\ufeff").strip()  # as it was before an editor saved it
+        if trimmed in ("", secret):
+            raise
+        _CHECKS[sender](request, trimmed)
 
 
 def names(sender: str, request: Request, data: Any) -> Names:
@@ -92,11 +97,11 @@ def _standard(request: Request, secret: str) -> None:
     _check_time(request, time)
     try:
         key = base64.b64decode(secret.removeprefix(_KEY), validate=True)
-    except binascii.Error:
+    except ValueError:
         raise AccessDenied(
             "the secret of this trigger is no signing token", hint=f"it looks like {_KEY}BASE64"
         ) from None
-    signed = f"{ident}.{time}.".encode() + request.body
+    signed = f"{ident}.{time}.".encode(errors="replace") + request.body
     digest = base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()
     given = _header(request, "webhook-signature").split()
     _compare([one.removeprefix("v1,") for one in given if one.startswith("v1,")], digest)
@@ -128,7 +133,7 @@ def _check_time(request: Request, time: str) -> None:
 
 def _compare(given: Iterable[str], wanted: str) -> None:
     """Senders sign with the old secret and the new one while it changes."""
-    if not any(hmac.compare_digest(one.encode(), wanted.encode()) for one in given):
+    if not any(hmac.compare_digest(one.encode(errors="replace"), wanted.encode()) for one in given):
         raise AccessDenied(
             "the signature does not fit",
             hint="the sender's secret and that of this trigger are to be the same",

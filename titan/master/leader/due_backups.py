@@ -14,13 +14,13 @@ from collections.abc import Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from titan.api.backups import NoteBackup
 from titan.consensus.api import Raft
-from titan.errors import TitanError, Unavailable
+from titan.errors import TitanError, Unavailable, UserError
 from titan.fsm.state.backups import BackupPlan
 from titan.ids import Digest
 from titan.limits import BACKUP_RETRY_MS_FIRST, BACKUP_RETRY_MS_LAST, BACKUP_STILL_S
@@ -31,6 +31,7 @@ from titan.master.state.backup_place import name_of
 from titan.master.state.backup_process import BROUGHT, Answer, Order
 from titan.spec import secrets as references
 from titan.spec.backups import next_ms
+from titan.spec.stores import scrubbed, typed_options
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +81,8 @@ class BackupScheduler(LeaderService):
             )
         except TitanError as error:
             problem = f"{error}; {error.hint}" if error.hint else str(error)
+        except OSError as error:
+            problem = f"the leader cannot prepare it: {error.strerror}"
         except Exception as error:  # a defect must stop neither the master nor later backups
             log.exception("backup to %s: a defect", plan.to)
             problem = f"internal error: {type(error).__name__}"
@@ -135,13 +138,16 @@ class BackupScheduler(LeaderService):
                 async for _ in pieces:
                     pass
 
-    async def _options(self, plan: BackupPlan) -> tuple[dict[str, str], list[str]]:
+    async def _options(self, plan: BackupPlan) -> tuple[dict[str, Any], list[str]]:
         """What the store wants, and what of it nobody may read."""
         values = {
             name: await self.secrets.value(name, user=USER)
             for name in references.names_in(plan.options)
         }
-        return references.filled_in(plan.options, values.__getitem__), list(values.values())
+        try:
+            return typed_options(plan.options, values.__getitem__), list(values.values())
+        except ValueError as error:
+            raise UserError(str(error)) from None
 
     async def _order(self, order: Order, confidential: list[str]) -> Answer:
         """Have it done. Raises `Unavailable` that says why not."""
@@ -171,10 +177,7 @@ class BackupScheduler(LeaderService):
             raise Unavailable("the process that makes it has ended; the master's log may say why")
         answer = msgspec.json.decode(line, type=Answer)
         if answer.problem:
-            problem = answer.problem
-            for value in confidential:
-                problem = problem.replace(value, "***")
-            raise Unavailable(problem)
+            raise Unavailable(scrubbed(answer.problem, confidential))
         return answer
 
 

@@ -57,6 +57,7 @@ class CurrentLeadership:
         self._trace_of = trace_of
         self._secrets = secrets
         self._services = services
+        self._running: Sequence[LeaderService] = ()
         self._changed = asyncio.Event()
         self.current: Leadership | None = None
         raft.on_status(lambda _: self._changed.set())
@@ -91,14 +92,15 @@ class CurrentLeadership:
             trace_of=self._trace_of,
             secrets=self._secrets,
         )
+        self._running = self._services(leadership)
         reigning = asyncio.create_task(
-            leadership.run(address=self._address, services=self._services(leadership)),
+            leadership.run(address=self._address, services=self._running),
             name=f"leadership {status.term}",
         )
         try:
             await self._until_over(status.term, reigning)
         finally:
-            self.current = None
+            self.current, self._running = None, ()
             reigning.cancel()
             await asyncio.wait([reigning])
             self._proposer.close_epoch()
@@ -118,6 +120,10 @@ class CurrentLeadership:
             changed = asyncio.create_task(self._changed.wait(), name="leadership change")
             await asyncio.wait({changed, reigning}, return_when=asyncio.FIRST_COMPLETED)
             changed.cancel()
+
+    def service_errors(self) -> tuple[str, ...]:
+        """The unexpected errors of the current term's services."""
+        return tuple(one.error for one in self._running if one.error)
 
     def foresee(self, command: Command) -> None:
         """A command of somebody else's was just proposed; see `Leadership.foresee`."""

@@ -8,8 +8,12 @@ often. Owns no state.
 from __future__ import annotations
 
 import asyncio
+import logging
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
+
+import msgspec
 
 from titan.api.triggers import TakeEvent
 from titan.fsm.state.model import State
@@ -17,7 +21,9 @@ from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers.told import event_of, id_of
 from titan.limits import NAME_CHARS_MAX
 from titan.master.leader.services import LeaderService
-from titan.spec.triggers import SKIPPED, Verdict, judge
+from titan.spec.triggers import FAILED, SKIPPED, Event, Verdict, judge
+
+log = logging.getLogger(__name__)
 
 AT_ONCE: Final = 20  # events of one trigger that share a round
 
@@ -40,11 +46,7 @@ class EventTriggers(LeaderService):
 
 def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
     """What the event comes to, for the state machine to carry out."""
-    event = event_of(state, trigger, subject)
-    if event is None:
-        verdict = Verdict(SKIPPED, {}, "the run is no longer remembered")
-    else:
-        verdict = judge(trigger.spec, event)
+    verdict = evaluate(trigger, lambda: event_of(state, trigger, subject))
     return TakeEvent(
         name=trigger.name,
         revision=trigger.revision,
@@ -54,3 +56,17 @@ def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
         what=f"{trigger.spec.on} {subject}"[:NAME_CHARS_MAX],
         why=verdict.why,
     )
+
+
+def evaluate(trigger: Trigger, read: Callable[[], Event | None]) -> Verdict:
+    """An event that cannot be evaluated fails alone, instead of blocking those behind it."""
+    try:
+        event = read()
+        if event is None:
+            return Verdict(SKIPPED, {}, "the run is no longer remembered")
+        verdict = judge(trigger.spec, event)
+        msgspec.msgpack.encode(verdict)
+    except Exception as error:
+        log.exception("cannot evaluate an event of %s", trigger.name)
+        return Verdict(FAILED, {}, f"internal error: {type(error).__name__}")
+    return verdict

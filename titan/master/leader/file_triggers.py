@@ -9,111 +9,43 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
-from hashlib import blake2b
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any
+from urllib.parse import quote
 
 from titan.api.triggers import NoteTrigger, TakeEvent
-from titan.errors import TitanError
+from titan.errors import TitanError, Unavailable
 from titan.fsm.state.triggers import Trigger
 from titan.limits import (
-    EVENT_ID_CHARS_MAX,
+    ERROR_TEXT_BYTES_MAX,
     NAME_CHARS_MAX,
+    STORE_TIMEOUT_S,
     TRIGGER_FILES_MAX,
     TRIGGER_FILES_PER_LOOK,
     TRIGGER_LOOK_MS,
+    TRIGGER_LOOK_SLOT_S,
     TRIGGER_LOOKS_AT_ONCE,
 )
+from titan.master.leader.event_triggers import evaluate
+from titan.master.leader.file_listing import File, Look, look
 from titan.master.leader.services import LeaderService
 from titan.master.outbound import in_thread
-from titan.master.state.stores import reached
-from titan.spec.namespaces import spelt
-from titan.spec.triggers import FILES, Event, judge
+from titan.master.secrets import Secrets
+from titan.spec import secrets as references
+from titan.spec.namespaces import namespace_of, plain, spelt
+from titan.spec.stores import redacted, scrubbed
+from titan.spec.triggers import FILES, Event
+from titan.spec.version_gates import Since
 
 log = logging.getLogger(__name__)
-
-_WHOLE: Final = ("s3", "s3a", "gs", "gcs", "az", "abfs", "abfss", "adl")  # stores of whole objects
-_UNDER_WAY: Final = (".part", ".partial", ".tmp", ".crdownload", ".filepart")
-_TIMES: Final = ("mtime", "LastModified", "last_modified", "updated", "modified", "created")
-_TAGS: Final = ("ETag", "etag")
-
-
-class File(NamedTuple):
-    """A file as it was when somebody looked. `mark` changes with what is in it."""
-
-    path: str
-    size: int
-    modified_ms: int
-    mark: str
-
-    @property
-    def id(self) -> str:
-        """How its arrival is called."""
-        text = f"{self.path}@{self.mark}"
-        if len(text) <= EVENT_ID_CHARS_MAX:
-            return text
-        return f"blake2b:{blake2b(text.encode(), digest_size=32).hexdigest()}"
-
-
-class Look(NamedTuple):
-    """What lies there. `is_whole`: the store shows whole files only."""
-
-    files: dict[str, File]
-    is_whole: bool
-
-
-def look(where: str) -> Look:
-    """List the files of a folder or pattern. Blocks; raises `UserError`, `Unavailable`."""
-    with reached(where):
-        import fsspec.core
-
-        store, pattern = fsspec.core.url_to_fs(where, use_listings_cache=False)
-        store.invalidate_cache()
-        if not any(sign in pattern for sign in "*?["):
-            pattern = f"{pattern.rstrip('/')}/*"
-        found = store.glob(pattern, detail=True)
-        protocol = store.protocol if isinstance(store.protocol, str) else store.protocol[0]
-        is_local = protocol in ("file", "local")
-        if is_local and not found:
-            _need_folder(pattern)
-        elif not found and protocol in _WHOLE and not store.exists(pattern.partition("/")[0]):
-            raise FileNotFoundError(f"there is no bucket {pattern.partition('/')[0]}")
-        files = {}
-        for name, info in found.items():
-            last = name.rpartition("/")[2]
-            if (
-                info["type"] == "file"
-                and not last.startswith(".")
-                and not last.endswith(_UNDER_WAY)
-            ):
-                path = name if is_local else store.unstrip_protocol(name)
-                files[path] = _file(path, info)
-    return Look(files, protocol in _WHOLE)
-
-
-def _need_folder(pattern: str) -> None:
-    """An empty folder is one thing, a missing one another: it may not be mounted."""
-    fixed = re.split(r"[^/]*[*?[]", pattern, maxsplit=1)[0]
-    if not Path(fixed).is_dir():
-        raise FileNotFoundError(f"there is no folder {fixed} on the machine of the leading master")
-
-
-def _file(path: str, info: Mapping[str, Any]) -> File:
-    size = int(info.get("size") or 0)
-    time = next((info[name] for name in _TIMES if info.get(name)), 0)
-    seconds = time.timestamp() if isinstance(time, datetime) else time
-    modified_ms = int(seconds * 1000) if isinstance(seconds, int | float) else 0
-    tag = next((str(info[name]).strip('"') for name in _TAGS if info.get(name)), "")
-    return File(path, size, modified_ms, f"{tag}-{modified_ms}-{size}".lstrip("-"))
 
 
 @dataclass
 class FileTriggers(LeaderService):
     """Runs one polling task per trigger."""
+
+    secrets: Secrets
 
     def __post_init__(self) -> None:
         self._room = asyncio.Semaphore(TRIGGER_LOOKS_AT_ONCE)
@@ -135,8 +67,7 @@ class FileTriggers(LeaderService):
         before: dict[str, File] = {}
         while True:
             try:
-                async with self._room:
-                    found = await in_thread(lambda: look(trigger.spec.what), name="file trigger")
+                found = await self._list(trigger)
                 problem = await self._settle(trigger, found, before)
                 before = found.files
             except TitanError as error:
@@ -144,9 +75,43 @@ class FileTriggers(LeaderService):
             except Exception as error:  # a defect must not stop the other triggers
                 log.exception("looking for files of %s: a defect", spelt(trigger.name))
                 problem = f"internal error: {type(error).__name__}"
-            if problem != trigger.problem:
-                await self._note(trigger, problem=problem)
+            await self._report(trigger, problem[:ERROR_TEXT_BYTES_MAX])
             await asyncio.sleep((trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000)
+
+    async def _list(self, trigger: Trigger) -> Look:
+        """List in a thread. One that hangs is reported and awaited, so threads cannot pile up."""
+        pipeline, namespace, where = (
+            plain(trigger.pipeline),
+            namespace_of(trigger.name),
+            trigger.spec.what,
+        )
+        values = {
+            name: await self.secrets.value(
+                name, user=pipeline, pipeline=pipeline, namespace=namespace
+            )
+            for name in references.names_in({"": where})
+        }
+        quoted = {name: quote(value.rstrip("\r\n"), safe="") for name, value in values.items()}
+        url = references.filled_in({"": where}, quoted.__getitem__)[""]
+        async with self._room:
+            listing = in_thread(lambda: look(url), name="file trigger")
+            listing.add_done_callback(lambda done: done.cancelled() or done.exception())
+            await asyncio.wait([listing], timeout=TRIGGER_LOOK_SLOT_S)
+        await asyncio.wait([listing], timeout=STORE_TIMEOUT_S)
+        if not listing.done():
+            await self._report(
+                trigger, f"listing {redacted(where)} takes more than {STORE_TIMEOUT_S:g} s"
+            )
+        try:
+            return await listing
+        except TitanError as error:
+            text = scrubbed(str(error), [*values.values(), *quoted.values()])
+            raise Unavailable(text, hint=error.hint) from None
+
+    async def _report(self, trigger: Trigger, problem: str) -> None:
+        predates_upgrade = self.term.state.version >= Since.LAST_ERRORS and not trigger.last_error
+        if problem != trigger.problem or (problem and predates_upgrade):
+            await self._note(trigger, problem=problem)
 
     async def _settle(self, trigger: Trigger, found: Look, before: Mapping[str, File]) -> str:
         """Start runs for complete files that are new. Returns the trigger's error, if any."""
@@ -155,20 +120,22 @@ class FileTriggers(LeaderService):
             return (
                 f"{len(files)} files lie there, at most {TRIGGER_FILES_MAX}: move away what is done"
             )
+        runs = await asyncio.to_thread(
+            lambda: {trigger.run_of(one.id): one for one in files.values()}
+        )
         fresh = [
             file
-            for path, file in sorted(files.items(), key=lambda each: each[1].modified_ms)
-            if (found.is_whole or before.get(path) == file)
-            and trigger.run_of(file.id) not in trigger.seen
+            for run, file in runs.items()
+            if run not in trigger.seen and (found.is_whole or before.get(file.path) == file)
         ]
+        fresh.sort(key=lambda file: file.modified_ms)
         if len(trigger.seen) + len(fresh) > TRIGGER_FILES_MAX:
-            there = {trigger.run_of(file.id) for file in files.values()}
-            gone = tuple([run for run in trigger.seen if run not in there])
-            await self._note(trigger, gone=gone)
+            gone = tuple([run for run in trigger.seen if run not in runs])
+            await self._note(trigger, problem=found.problem, gone=gone)
         for start in range(0, len(fresh), TRIGGER_FILES_PER_LOOK):
             some = fresh[start : start + TRIGGER_FILES_PER_LOOK]
             await asyncio.gather(*[self.term.submit(_command(trigger, file)) for file in some])
-        return ""
+        return found.problem
 
     async def _note(
         self, trigger: Trigger, *, problem: str = "", gone: tuple[Any, ...] = ()
@@ -186,7 +153,7 @@ def _command(trigger: Trigger, file: File) -> TakeEvent:
         "size": file.size,
         "modified_ms": file.modified_ms,
     }
-    verdict = judge(trigger.spec, Event(data))
+    verdict = evaluate(trigger, lambda: Event(data))
     return TakeEvent(
         name=trigger.name,
         revision=trigger.revision,

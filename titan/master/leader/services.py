@@ -2,7 +2,7 @@
 
 `Master._leader_services` lists them. Each term gets new instances, so a service never checks whether it
 leads and carries nothing over. Services share the event loop with Raft: whatever may block, including
-the import of a large library, goes through `titan.master.outbound.in_thread`.
+the import of a large library, goes through `in_thread` or `in_process` of `titan.master.outbound`.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ class LeaderService(ABC):
     term: Leadership
     tasks: dict[Hashable, asyncio.Task[None]] = field(default_factory=dict, init=False)
     period_s = 0.2
+    error = ""  # an unexpected exception in the last tick, for `titan doctor`
 
     @abstractmethod
     async def tick(self) -> None:
@@ -60,10 +61,12 @@ class LeaderService(ABC):
         while self.term.is_on:
             try:
                 await self.tick()
+                self.error = ""
             except TitanError as error:
                 log.info("%s will retry: %s", type(self).__name__, error)
                 await asyncio.sleep(RETRY_S)
-            except Exception:  # exiting would let the same input stop every leader in turn
+            except Exception as error:  # exiting would let one input stop every leader in turn
+                self.error = f"{type(self).__name__}: {type(error).__name__}"
                 log.exception("%s failed", type(self).__name__)
                 await asyncio.sleep(RETRY_S)
             await asyncio.sleep(self.period_s)

@@ -54,7 +54,7 @@ class JobFigures:
         self._requirements = Names(METRIC_NAMES_MAX)
         self._jobs: Counter[tuple[str, str]] = Counter()
         self._runs: Counter[tuple[str, str]] = Counter()
-        self._revoked: Counter[str] = Counter()
+        self._revoked = Counter(lost=0)  # exported from the start, so that the first increase shows
         self._waits: dict[str, Histogram] = {}
         self._took = Histogram()
         self._commits = Histogram()

@@ -5,10 +5,12 @@ Pure: the same notice gives the same message, whoever sends it.
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Final
+from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -54,6 +56,10 @@ def compose(notice: NoticeView, *, pages: str = "") -> Message:
     title = (_ENDS if notice.over else _BEGINNINGS)[notice.kind](notice)
     command = "" if notice.over else _COMMANDS[notice.kind](notice) + as_option(notice.namespace)
     link = "" if not pages else f"{pages}runs/{notice.run}" if notice.run else pages
+    if notice.is_trigger and not notice.over:
+        title = f"Trigger {notice.name} failed"
+        command = f"titan triggers show {shlex.quote(notice.name)}{as_option(notice.namespace)}"
+        link = pages and f"{pages}triggers/{quote(notice.name, safe='')}"
     link = link and in_address(link, notice.namespace)
     about = f"run {notice.run}" if notice.run else ""
     owner = f"owner {notice.owner}" if notice.owner else ""

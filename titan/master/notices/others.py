@@ -1,18 +1,21 @@
 """All other kinds of channels, by the library Apprise where it is installed: Telegram, Teams, Discord, …
 
-Its addresses are documented by the library itself. It says no more than whether a message was taken.
+Its addresses are documented by the library itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-from typing import Any
+import time
+from importlib.util import find_spec
 
-from titan.limits import NOTICE_TRY_TIMEOUT_S
+from titan.errors import Unavailable
+from titan.limits import APPRISE_TIMEOUT_S
+from titan.master.notices import apprise_process
+from titan.master.notices.apprise_process import Request, Result
 from titan.master.notices.carrier import Fill
 from titan.master.notices.message import Message
-from titan.master.outbound import DeliveryError, in_thread
+from titan.master.outbound import RETRYABLE, DeliveryError, in_process, retry_after_s
 from titan.spec.channels import scheme_of
 
 MISSING = "needs the library apprise on every master: pip install 'titan-cluster[notify]'"
@@ -23,23 +26,26 @@ class Others:
 
     async def send(self, address: str, message: Message, *, fill: Fill) -> str:
         """Try once. Raises `DeliveryError`."""
+        scheme = scheme_of(address)
+        if find_spec("apprise") is None:
+            raise DeliveryError(f"{scheme}: {MISSING}", is_final=True)
+        request = Request(fill(address), message.title, message.body, message.next)
         try:
-            async with asyncio.timeout(2 * NOTICE_TRY_TIMEOUT_S):
-                return await in_thread(lambda: _notify(fill(address), message), name="apprise")
+            async with asyncio.timeout(APPRISE_TIMEOUT_S):
+                result = await in_process(apprise_process.__name__, request, returns=Result)
         except TimeoutError:
-            raise DeliveryError(f"{scheme_of(address)} did not answer in time") from None
-
-
-def _notify(address: str, message: Message) -> str:
-    try:
-        import apprise
-    except ImportError:
-        raise DeliveryError(f"{scheme_of(address)}: {MISSING}", is_final=True) from None
-    sender = apprise.Apprise()
-    if not sender.add(address):
-        raise DeliveryError(f"apprise knows no such address of {scheme_of(address)}", is_final=True)
-    capture: Any = apprise.LogCapture  # it has no types
-    with capture(level=logging.WARNING, fmt="%(message)s") as said:
-        if sender.notify(title=message.title, body=message.body):
-            return "taken"
-        raise DeliveryError(said.getvalue().strip().rpartition("\n")[2] or "not taken")
+            raise DeliveryError(f"{scheme} did not answer in time") from None
+        except (Unavailable, OSError) as error:
+            raise DeliveryError(str(error)) from None
+        if not result.is_valid_address:
+            hint = "; use workflows:// for Microsoft Teams" if scheme == "msteams" else ""
+            raise DeliveryError(
+                f"Apprise does not accept this {scheme}:// address{hint}", is_final=True
+            )
+        if result.error:
+            raise DeliveryError(
+                result.error,
+                is_final=bool(result.status) and result.status not in RETRYABLE,
+                after_s=retry_after_s(result.retry_after, now_s=time.time()),
+            )
+        return "taken"

@@ -12,13 +12,18 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from titan.api.channels import SettleNotice
+from titan.api.channels import DeferNotices, SettleNotice
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.channels import Notice
-from titan.limits import NOTICE_CHARS_MAX, NOTICE_KEEP_TRYING_MS, NOTICES_SENT_AT_ONCE
+from titan.limits import (
+    NOTICE_BLOCKING_TRIES,
+    NOTICE_CHARS_MAX,
+    NOTICE_KEEP_TRYING_MS,
+    NOTICES_SENT_AT_ONCE,
+)
 from titan.master.leader.services import LeaderService
 from titan.master.notices.carrier import Carrier
 from titan.master.notices.mail import Mailer
@@ -28,16 +33,28 @@ from titan.master.notices.web import WebHook
 from titan.master.outbound import DeliveryError
 from titan.master.secrets import Secrets
 from titan.spec import secrets as references
-from titan.spec.channels import MAIL, SLACK, WEB, scheme_of
+from titan.spec.channels import MAIL, SLACK, WEB, is_secret, scheme_of, why_not_address
 from titan.spec.namespaces import namespace_of, plain, spelt
 from titan.spec.notify import TEST
 from titan.spec.pace import release_ms
+from titan.spec.stores import scrubbed
+from titan.spec.version_gates import Since
 
 log = logging.getLogger(__name__)
 
 _PAUSE_FIRST_S: Final = 1.0
 _PAUSE_LAST_S: Final = 300.0
 _Batch: TypeAlias = tuple[Notice, ...]  # one message, which goes by the number of the first
+
+
+class _Retry(NamedTuple):
+    """The backoff of one message. It ends early when the channel is changed."""
+
+    notice: Notice
+    failures: int
+    at_s: float  # by the event loop's clock
+    set_ms: int  # of the channel
+    is_blocking: bool  # later messages of the channel wait for it
 
 
 def carriers() -> dict[str, Carrier]:
@@ -55,23 +72,37 @@ class Notifier(LeaderService):
     pages: str = ""
 
     def __post_init__(self) -> None:
-        self._failures: dict[int, int] = {}  # by notice
-        self._rests: dict[int, float] = {}  # notice → when it is tried again, by the loop's clock
+        self._retries: dict[int, _Retry] = {}  # by notice
 
     async def tick(self) -> None:
         """Start the deliveries that are due."""
-        taken = set(self.tasks)
+        self._retries = {n: one for n, one in self._retries.items() if self._is_current(one)}
+        taken, now_s = set(self.tasks), asyncio.get_running_loop().time()
+        overtaken = set[tuple[str, str, str, bool]]()
         for batch in self._due():
             if len(self.tasks) >= NOTICES_SENT_AT_ONCE:
                 return
             notice = batch[0]
             is_test = notice.subject.kind == TEST  # nobody who tests waits for older ones
             lane = f"test {notice.number}" if is_test else notice.channel
-            if lane in taken:
+            topic = (lane, notice.subject.kind, notice.subject.name)
+            if lane in taken or (len(batch) == 1 and (*topic, not notice.is_over) in overtaken):
+                continue  # an alert and its resolution stay in order
+            retry = self._retries.get(notice.number)
+            if retry is None or retry.at_s <= now_s:
+                self.spawn(lane, self._deliver(batch))
+            elif not retry.is_blocking:
+                overtaken.add((*topic, notice.is_over))
                 continue
             taken.add(lane)
-            if self._rests.get(notice.number, 0.0) <= asyncio.get_running_loop().time():
-                self.spawn(lane, self._deliver(batch))
+
+    def _is_current(self, retry: _Retry) -> bool:
+        is_pending = retry.notice.number in self.term.state.notices and not retry.notice.settled_ms
+        return is_pending and self._set_ms(retry.notice) == retry.set_ms
+
+    def _set_ms(self, notice: Notice) -> int:
+        channel = self.term.state.channels.get(notice.channel)
+        return channel.set_ms if channel else 0
 
     def _due(self) -> Iterator[_Batch]:
         """What is to be sent now."""
@@ -110,7 +141,9 @@ class Notifier(LeaderService):
             answer = await self._send(batch)
         except DeliveryError as error:
             if not self._is_last_try(notice, error):
-                self._rest(notice, error)
+                self._back_off(notice, error)
+                if self.term.state.version >= Since.LAST_ERRORS:
+                    await self.commit(DeferNotices(numbers=(number, *others), problem=str(error)))
                 return
             problem = str(error)
         except Exception as error:  # a defect must not stop the master, nor what else is to be told
@@ -118,8 +151,6 @@ class Notifier(LeaderService):
             problem = f"internal error: {type(error).__name__}"
         if problem:
             log.warning("notice %d to %s is given up: %s", number, spelt(notice.channel), problem)
-        self._failures.pop(number, None)
-        self._rests.pop(number, None)
         await self.commit(
             SettleNotice(number=number, answer=answer, problem=problem, others=others)
         )
@@ -128,11 +159,24 @@ class Notifier(LeaderService):
         is_old = self.now_ms() - self._release_ms(notice) >= NOTICE_KEEP_TRYING_MS
         return error.is_final or is_old or notice.subject.kind == TEST
 
-    def _rest(self, notice: Notice, error: DeliveryError) -> None:
-        failures = self._failures.get(notice.number, 0)
-        self._failures[notice.number] = failures + 1
-        pause_s = max(error.after_s, min(_PAUSE_FIRST_S * 2 ** min(failures, 20), _PAUSE_LAST_S))
-        self._rests[notice.number] = asyncio.get_running_loop().time() + pause_s
+    def _back_off(self, notice: Notice, error: DeliveryError) -> None:
+        known = self._retries.pop(notice.number, None)
+        failures = known.failures + 1 if known else 1
+        pause_s = min(_PAUSE_FIRST_S * 2 ** min(failures - 1, 20), _PAUSE_LAST_S)
+        pause_s = max(pause_s, min(error.after_s, NOTICE_KEEP_TRYING_MS / 1000))
+        # If a message fails after overtaking another, the receiver is down: restore their order.
+        earlier = [
+            one.at_s
+            for number, one in self._retries.items()
+            if number < notice.number and one.notice.channel == notice.channel
+        ]
+        self._retries[notice.number] = _Retry(
+            notice,
+            failures,
+            at_s=max([asyncio.get_running_loop().time() + pause_s, *earlier]),
+            set_ms=self._set_ms(notice),
+            is_blocking=failures < NOTICE_BLOCKING_TRIES or error.after_s > 0,
+        )
         log.info("notice %d to %s waits: %s", notice.number, spelt(notice.channel), error)
 
     async def _send(self, batch: _Batch) -> str:
@@ -141,7 +185,6 @@ class Notifier(LeaderService):
         if channel is None:
             raise DeliveryError("the channel was removed", is_final=True)
         address = channel.address
-        carrier = self.carriers.get(scheme_of(address)) or self.carriers[""]
         values = await self._values(address, channel=notice.channel)
         message = gathered(
             [compose(notice_view(state, one), pages=self.pages) for one in batch],
@@ -151,21 +194,27 @@ class Notifier(LeaderService):
         def fill(text: str) -> str:
             return references.filled_in({"": text}, values.__getitem__)[""]
 
+        if is_secret(address):
+            address = fill(address).strip()
+            if why_not_address(address) or references.refers(address):
+                raise DeliveryError(
+                    f"the secret {next(iter(values))} is not a valid channel address"
+                )
+        carrier = self.carriers.get(scheme_of(address)) or self.carriers[""]
         try:
             return await carrier.send(address, message, fill=fill)
         except DeliveryError as error:
-            text = str(error)
-            for value in values.values():
-                text = text.replace(value, "***")
+            text = scrubbed(str(error), values.values())
             raise DeliveryError(
                 text[:NOTICE_CHARS_MAX], is_final=error.is_final, after_s=error.after_s
             ) from None
 
     async def _values(self, address: str, *, channel: str) -> dict[str, str]:
+        user, namespace = plain(channel), namespace_of(channel)
         try:
             return {
-                name: await self.secrets.value(
-                    name, user=plain(channel), namespace=namespace_of(channel)
+                name: (await self.secrets.value(name, user=user, namespace=namespace)).rstrip(
+                    "\r\n"
                 )
                 for name in references.names_in({"": address})
             }

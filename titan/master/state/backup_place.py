@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import datetime
 import os
+import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -16,7 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from titan.errors import NotFound, UserError
 from titan.ids import Digest, is_digest
-from titan.master.state.stores import reached
+from titan.master.state.stores import SFTP, open_store, reached
+from titan.spec.stores import redacted
 
 _STATE: Final = ".titan"
 _NAMES: Final = ".files"
@@ -55,16 +57,19 @@ class BackupPlace:
     """`where`: a folder, or what fsspec takes, `options` included. Raises `UserError` for an address that
     nobody can reach."""
 
-    def __init__(self, where: str, *, options: Mapping[str, str] = MappingProxyType({})) -> None:
-        self.where = where
-        with reached(self.where):
-            import fsspec.core
+    def __init__(self, where: str, *, options: Mapping[str, Any] = MappingProxyType({})) -> None:
+        self.where = redacted(where)
+        with reached(where):
             import fsspec.implementations.local
 
-            found = fsspec.core.url_to_fs(where, **options)
+            found = open_store(where, options)
             self._files: Any = found[0]
             self._root = str(found[1]).rstrip("/")
         self._is_folder = isinstance(self._files, fsspec.implementations.local.LocalFileSystem)
+        # Unlike an object store, a file server has folders, shows partial files and uses one connection.
+        self._is_file_server = where.startswith((*SFTP, "ftp://", "smb://"))
+        self._connection = threading.Lock()
+        self._failure: Exception | None = None
 
     # --- looking ------------------------------------------------------------------------------
 
@@ -145,6 +150,9 @@ class BackupPlace:
     def _bring(self, file: Path, name: str) -> None:
         """Nobody sees half of it."""
         path = f"{self._root}/{name}"
+        if self._is_file_server:
+            self._upload(file, path)
+            return
         if not self._is_folder:
             self._files.put_file(str(file), path)
             return
@@ -157,10 +165,27 @@ class BackupPlace:
             os.fsync(target.fileno())
         part.replace(path)
 
+    def _upload(self, file: Path, path: str) -> None:
+        with self._connection:
+            if self._failure is not None:  # do not wait for one timeout per queued upload
+                raise self._failure
+            try:
+                self._make_parent(path)
+                self._files.put_file(str(file), f"{path}.part")
+                self._files.mv(f"{path}.part", path)
+            except Exception as error:
+                self._failure = error
+                raise
+
+    def _make_parent(self, path: str) -> None:
+        parent = path.rpartition("/")[0]
+        if parent and not self._files.exists(parent):
+            self._files.mkdir(parent, create_parents=True)
+
     def _write(self, name: str, text: bytes) -> None:
         path = f"{self._root}/{name}"
-        if self._is_folder:
-            Path(path).parent.mkdir(parents=True, exist_ok=True)
+        if self._is_folder or self._is_file_server:
+            self._make_parent(path)
         self._files.pipe_file(path, text)
 
     # --- reading ------------------------------------------------------------------------------

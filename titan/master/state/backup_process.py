@@ -14,7 +14,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -30,7 +30,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """What to bring where."""
 
     to: str
-    options: dict[str, str]
+    options: dict[str, Any]
     keep: int
     cluster_id: str
     name: str  # of the backup

@@ -69,6 +69,7 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
     holds_version: bool = False  # it was told to keep the cluster there
     memory_bytes: int = 0  # that it may use; older masters do not say
     untraced: str = ""  # why the traces that it should send do not arrive
+    service_errors: tuple[str, ...] = ()  # of leader services that fail unexpectedly
 
 
 class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):

@@ -1,0 +1,119 @@
+"""Lists the files that match the pattern of a file trigger. Everything here blocks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+from datetime import datetime
+from fnmatch import fnmatchcase
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
+
+from titan.limits import (
+    EVENT_ID_CHARS_MAX,
+)
+from titan.master.state.stores import SFTP, open_store, reached
+
+_WHOLE: Final = ("s3", "s3a", "gs", "gcs", "az", "abfs", "abfss", "adl")  # stores of whole objects
+_UNDER_WAY: Final = (".part", ".partial", ".tmp", ".crdownload", ".filepart")
+_TIMES: Final = ("mtime", "LastModified", "last_modified", "updated", "modified", "created")
+_TAGS: Final = ("ETag", "etag")
+
+
+class File(NamedTuple):
+    """A file as it was when somebody looked. `mark` changes with what is in it."""
+
+    path: str
+    size: int
+    modified_ms: int
+    mark: str
+
+    @property
+    def id(self) -> str:
+        """How its arrival is called."""
+        text = f"{self.path}@{self.mark}"
+        if len(text) <= EVENT_ID_CHARS_MAX:
+            return text
+        return f"blake2b:{blake2b(text.encode(), digest_size=32).hexdigest()}"
+
+
+class Look(NamedTuple):
+    """What lies there. `is_whole`: the store shows whole files only."""
+
+    files: dict[str, File]
+    is_whole: bool
+    problem: str = ""  # about files that had to be left out
+
+
+def look(where: str) -> Look:
+    """List the files of a folder or pattern. Blocks; raises `UserError`, `Unavailable`."""
+    with reached(where), ExitStack() as stack:
+        is_sftp = where.startswith(SFTP)
+        store, pattern = open_store(where, {} if is_sftp else {"use_listings_cache": False})
+        protocol = store.protocol if isinstance(store.protocol, str) else store.protocol[0]
+        if is_sftp:
+            stack.callback(store.close)
+        files, invalid = {}, []
+        for name, info in _matches(store, pattern, is_bucket=protocol in _WHOLE).items():
+            if is_sftp:
+                path = f"sftp://{where.split('/')[2].rpartition('@')[2]}{name}"
+            else:
+                path = name if protocol in ("file", "local") else store.unstrip_protocol(name)
+            if (
+                shown := path.encode(errors="surrogateescape").decode(errors="backslashreplace")
+            ) == path:
+                files[path] = _file(path, info)
+            else:
+                invalid.append(shown)
+    more = f" and {len(invalid) - 1} more" if len(invalid) > 1 else ""
+    problem = (
+        f"skipped {min(invalid)}{more}: the name is not valid UTF-8; rename it" if invalid else ""
+    )
+    return Look(files, protocol in _WHOLE, problem)
+
+
+def _matches(store: Any, pattern: str, *, is_bucket: bool) -> dict[str, Mapping[str, Any]]:
+    """Regular files and links to them, except hidden and partial ones."""
+    if not any(sign in pattern for sign in "*?["):
+        pattern = f"{pattern.rstrip('/')}/*"
+    base = re.split(r"[^/]*[*?[]", pattern, maxsplit=1)[0]
+    named = [part for part in pattern[len(base) :].split("/")[:-1] if part.startswith(".")]
+    store.invalidate_cache()
+    found = store.glob(pattern, detail=True)
+    if not found:
+        _check_readable(store, base, is_bucket=is_bucket)
+    files = {}
+    for name, listed in found.items():
+        *folders, last = name.removeprefix(base).split("/")
+        hidden = [one for one in folders if one.startswith(".")]
+        if last.startswith(".") or last.endswith(_UNDER_WAY):
+            continue
+        if not all(any(fnmatchcase(one, part) for part in named) for one in hidden):
+            continue
+        with suppress(OSError, UnicodeError):  # a broken link
+            info = store.info(name) if listed["type"] in ("link", "other") else listed
+            if info["type"] == "file":
+                files[name] = info
+    return files
+
+
+def _check_readable(store: Any, base: str, *, is_bucket: bool) -> None:
+    """`glob` hides errors: a missing or forbidden folder would look empty."""
+    try:
+        store.ls(base)
+    except FileNotFoundError:
+        if not is_bucket:
+            where = " on the machine of the leading master" if "file" in store.protocol else ""
+            raise FileNotFoundError(f"there is no folder {base}{where}") from None
+        if not store.exists(bucket := base.partition("/")[0]):  # an empty prefix is normal
+            raise FileNotFoundError(f"there is no bucket {bucket}") from None
+
+
+def _file(path: str, info: Mapping[str, Any]) -> File:
+    size = int(info.get("size") or 0)
+    time = next((info[name] for name in _TIMES if info.get(name)), 0)
+    seconds = time.timestamp() if isinstance(time, datetime) else time
+    modified_ms = int(seconds * 1000) if isinstance(seconds, int | float) else 0
+    tag = next((str(info[name]).strip('"') for name in _TAGS if info.get(name)), "")
+    return File(path, size, modified_ms, f"{tag}-{modified_ms}-{size}".lstrip("-"))
