@@ -50,6 +50,7 @@ export type StorageView = Schemas["StorageView"];
 export type TeamView = Schemas["TeamView"];
 export type LimitsView = Schemas["LimitsView"];
 export type Claimant = Schemas["Claimant"];
+export type BackupPlanView = Schemas["BackupPlanView"];
 export type ChannelView = Schemas["ChannelView"];
 export type NoticeView = Schemas["NoticeView"];
 export type PauseView = Schemas["PauseView"];

@@ -8,6 +8,7 @@ import { useAnswer } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
+import { LastError } from "../ui/last-error";
 import { Empty } from "../ui/parts";
 import { SetForm, type Field } from "../ui/set-form";
 import { RelativeTime } from "../ui/relative-time";
@@ -59,6 +60,7 @@ export function Channels() {
               <th>on</th>
               <th>when</th>
               <th>last told</th>
+              <th>last error</th>
               <td />
             </tr>
           </thead>
@@ -72,6 +74,9 @@ export function Channels() {
                 <td data-label="on">{rulesOf(one.on)}</td>
                 <td data-label="when">{paceOf(one)}</td>
                 <td data-label="last told">{one.told_ms === 0 ? "never" : <RelativeTime ms={one.told_ms} />}</td>
+                <td data-label="last error">
+                  <LastError of={one} />
+                </td>
                 <td>
                   <Allowed to="operate">
                     <button type="button" disabled={act.isBusy} onClick={() => void change("POST", `${pathOf(one.name)}/test`)}>
@@ -120,7 +125,7 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
               <td data-label="to">{one.channel}</td>
               <td data-label="when"><RelativeTime ms={one.at_ms} /></td>
               <td data-label="answer" className={one.problem === "" ? undefined : "problem"}>
-                {one.settled_ms === 0 ? "on its way" : one.problem || one.answer}
+                {one.settled_ms !== 0 ? one.problem || one.answer : one.problem === "" ? "on its way" : `retrying: ${one.problem}`}
               </td>
             </tr>
           ))}

@@ -1,6 +1,7 @@
 // The cluster at a glance: masters, throughput, workers with what they run, what waits, and what happened last.
 
 import type { Fleet, MasterView } from "../api/types";
+import { Backups } from "../fleet/backups";
 import { Pools } from "../fleet/pools";
 import { Pulse } from "../fleet/pulse";
 import { Queues } from "../fleet/queues";
@@ -30,6 +31,7 @@ export function Cluster() {
       <Pulse />
       <Workers fleet={fleet} />
       <Pools />
+      <Backups />
       <div className="panel-pair">
         <Queues fleet={fleet} />
         <Recent />

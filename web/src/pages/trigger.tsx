@@ -11,6 +11,7 @@ import { useAnswer } from "../state/refetched";
 import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
+import { LastError } from "../ui/last-error";
 import { Empty, Panel, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { useTitle } from "../ui/title";
@@ -47,7 +48,7 @@ export function TriggerPage({ name }: { readonly name: string }) {
       {trigger.problem !== "" && <p className="problem">{trigger.problem}</p>}
       <Facts trigger={trigger} />
       <Panel title="Recent events">
-        <Events events={trigger.events ?? []} />
+        <Events events={[...(trigger.events ?? []), ...(trigger.rejected ?? [])].sort((a, b) => a.at_ms - b.at_ms)} />
       </Panel>
       <Panel title="What would an event start?">
         <Try path={path} />
@@ -101,6 +102,14 @@ function Facts({ trigger }: { readonly trigger: TriggerView }) {
             </dd>
           </>
         )}
+        {trigger.problem === "" && (trigger.last_error ?? "") !== "" && (
+          <>
+            <dt>last error</dt>
+            <dd>
+              <LastError of={trigger} />
+            </dd>
+          </>
+        )}
         {trigger.owner !== "" && (
           <>
             <dt>set by</dt>
@@ -127,7 +136,7 @@ function Events({ events }: { readonly events: readonly EventView[] }) {
       </thead>
       <tbody>
         {[...events].reverse().map((each) => (
-          <tr key={each.id}>
+          <tr key={each.id || each.why}>
             <td title={each.id}>
               {each.what || each.id}
               {each.repeats > 0 && <small> came {each.repeats + 1} times</small>}

@@ -4,6 +4,7 @@ import { Link } from "wouter";
 import type { Page, TriggerView } from "../api/types";
 import { fares, waitsFor } from "../schedules/triggers";
 import { useAnswer } from "../state/refetched";
+import { LastError } from "../ui/last-error";
 import { Panel, StateBadge } from "../ui/parts";
 import { Last } from "./schedules";
 
@@ -27,6 +28,7 @@ export function TriggerTable({ triggers }: { readonly triggers: readonly Trigger
           <th>starts on</th>
           <th>last event</th>
           <th>state</th>
+          <th>last error</th>
         </tr>
       </thead>
       <tbody>
@@ -50,6 +52,9 @@ function Row({ trigger }: { readonly trigger: TriggerView }) {
       <td data-label="last event">{last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} />}</td>
       <td data-label="state">
         <StateBadge state={state} label={label} />
+      </td>
+      <td data-label="last error">
+        <LastError of={trigger} />
       </td>
     </tr>
   );

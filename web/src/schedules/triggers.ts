@@ -28,6 +28,6 @@ export function waitsFor({ spec }: TriggerView): string {
 /** How it fares, in a word. */
 export function fares(trigger: TriggerView): Standing {
   if (trigger.is_paused) return { state: "WAITING", label: "paused" };
-  if (trigger.problem !== "") return { state: "FAILED", label: "cannot look" };
+  if (trigger.problem !== "") return { state: "FAILED", label: "failing" };
   return { state: "COMPLETED", label: "active" };
 }

@@ -20,6 +20,7 @@ export const OUTCOMES: Readonly<Record<string, string>> = {
   started: "COMPLETED",
   queued: "WAITING",
   skipped: "SKIPPED",
+  rejected: "FAILED",
   missed: "CANCELLED",
   failed: "FAILED",
 };

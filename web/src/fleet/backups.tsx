@@ -1,0 +1,51 @@
+// Scheduled backups: when the last one succeeded, and why the latest attempt failed.
+
+import type { BackupPlanView } from "../api/types";
+import { useRefetched } from "../state/refetched";
+import { LastError } from "../ui/last-error";
+import { Panel, StateBadge } from "../ui/parts";
+import { RelativeTime } from "../ui/relative-time";
+
+export function Backups() {
+  const plans = useRefetched<BackupPlanView>("/api/v1/cluster/backups");
+  if (plans === null || plans.length === 0) return null;
+  return (
+    <Panel title="Backups">
+      <table className="rows cards-when-narrow">
+        <thead>
+          <tr>
+            <th>destination</th>
+            <th>state</th>
+            <th>last backup</th>
+            <th>last error</th>
+          </tr>
+        </thead>
+        <tbody>
+          {plans.map((plan) => (
+            <tr key={plan.to}>
+              <td>
+                <code>{plan.to}</code>
+              </td>
+              <td data-label="state">
+                <StateBadge {...standing(plan)} />
+              </td>
+              <td data-label="last backup">{plan.done_ms === 0 ? "never" : <RelativeTime ms={plan.done_ms} />}</td>
+              <td data-label="last error">
+                <LastError of={{ problem: plan.problem || leftOut(plan) }} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Panel>
+  );
+}
+
+function standing(plan: BackupPlanView) {
+  if (plan.problem !== "") return { state: "FAILED", label: "failing" };
+  return plan.done_ms === 0 ? { state: "RUNNING", label: "running" } : { state: "COMPLETED", label: "active" };
+}
+
+function leftOut(plan: BackupPlanView): string {
+  return plan.left_out_count === 0 ? "" : `Files left out because no master has them: ${plan.left_out_count}`;
+}
