@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from tests.master.one_master import one_master
 from titan.api.channels import ChannelView
 from titan.api.workers import WorkerView
-from titan.cli.checkup import machine, masters, services
+from titan.cli.checkup import integrations, machine, masters, services
 from titan.cli.checkup.findings import Finding
 from titan.cli.checkup.masters import Seen
 from titan.cli.checkup.processes import MASTER, WORKER, Process
@@ -101,7 +101,8 @@ def test_what_is_wrong_between_masters(answers: dict[str, Seen], found: dict[str
 def test_a_channel_that_does_not_take_messages_is_wrong() -> None:
     good = ChannelView(name="ops", address="", on={}, set_ms=1, waiting=0, told_ms=1, problem="")
     bad = msgspec.structs.replace(good, name="mail", problem="550 no such person")
-    answers = {A: seen(*ALL)._replace(channels=(good, bad))}
+    checked = [integrations.finding(one, namespace="default") for one in (good, bad)]
+    answers = {A: seen(*ALL)._replace(integrations=checked)}
     assert wrong(list(masters._findings(answers))) == {"channel mail": "wrong: 550 no such person"}
 
 
@@ -198,7 +199,7 @@ async def test_a_cluster_that_serves_has_nothing_wrong(tmp_path: Path) -> None:
     async with one_master(tmp_path / "m") as one:
         async with AsyncClient(one.config.listen) as client:
             await client.store_put("k", "there is a leader")
-        found = await masters.look([one.config.listen])
+        found = (await masters.look([one.config.listen])).findings
         assert [each.about for each in found][:3] == [
             f"master {one.config.listen}",
             "its clock",
@@ -214,7 +215,7 @@ async def test_a_machine_asks_by_its_own_certificate(
     async with one_master(tmp_path / "m", tls=True) as one:
         here = [Process(MASTER, tmp_path / "m")]
         assert "leader" in {
-            each.about for each in await masters.look([one.config.listen], here=here)
+            each.about for each in (await masters.look([one.config.listen], here=here)).findings
         }
 
 
@@ -227,3 +228,35 @@ def test_its_exit_code_says_whether_something_is_wrong(tmp_path: Path) -> None:
     assert said["master 127.0.0.1:1"]["state"] == "wrong"
     assert f"disk of the {WORKER} in {tmp_path}" in said
     assert said["for jobs: isolation process"]["state"] == "ok"
+
+
+async def test_other_clusters_on_the_machine_are_left_alone(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    async with one_master(tmp_path / "other", tls=True) as other, one_master(tmp_path / "m") as one:
+        async with AsyncClient(one.config.listen) as client:
+            await client.store_put("k", "there is a leader")
+        foreign = Process(MASTER, tmp_path / "other", (other.config.listen,))
+        own = Process(
+            WORKER, tmp_path / "w", (one.config.listen.replace("127.0.0.1", "localhost"),)
+        )
+        for here in ([own], []):
+            report = await masters.look([one.config.listen], here=[foreign, *here])
+            assert report.processes == here
+            assert [each for each in report.findings if each.state == "wrong"] == []
+
+
+def test_a_container_engine_is_contacted_only_when_it_is_used(tmp_path, monkeypatch) -> None:
+    (tmp_path / "podman").write_text("#!/bin/sh\nexit 1\n")
+    (tmp_path / "podman").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+
+    def is_contacted(*, by_worker: str = "", by_doctor: str = "") -> bool:
+        found = machine.look([Process(WORKER, tmp_path, engine=by_worker)], engine=by_doctor)
+        return any(one.about == "container engine" for one in found)
+
+    assert not is_contacted()
+    assert is_contacted(by_doctor="podman")
+    (tmp_path / "containers").touch()
+    assert is_contacted()
+    assert not is_contacted(by_worker="none")
+    assert not is_contacted(by_doctor="none")

@@ -24,13 +24,15 @@ _WIDTH: Final = 7  # of "wrong", and a little
 @click.option("--data", "folders", multiple=True, metavar="DIR",
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="Data of a master or worker; repeatable.  [default: those that run here]")  # fmt: skip
+@click.option("--container-engine", "engine", default="", metavar="COMMAND",
+              help="Engine to check, or none.  [default: the one that workers here use]")  # fmt: skip
 @json_option()
-def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], as_json: bool) -> None:
+def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_json: bool) -> None:
     """Look for what is wrong here and between the masters, and say what to do.
 
     Exits with 1 when something is wrong. Run it as the user of the master or worker, or as root.
     """
-    findings = _look(masters, folders)
+    findings = _look(masters, folders, engine)
     if as_json:
         output.print_json([as_printed(one) for one in findings])
     else:
@@ -39,10 +41,11 @@ def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], as_json: bool) ->
         raise click.exceptions.Exit(FOUND_WRONG)
 
 
-def _look(masters: ask.Masters, folders: tuple[Path, ...]) -> list[Finding]:
+def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[Finding]:
     from titan.cli.checkup import machine, services
     from titan.cli.checkup import masters as cluster
-    from titan.cli.checkup.processes import MASTER, WORKER, Process, running
+    from titan.cli.checkup.findings import OK, Finding
+    from titan.cli.checkup.processes import MASTER, WORKER, Process, members, running
     from titan.sdk.transport.discovery import first_masters
 
     processes = list(running())
@@ -53,11 +56,25 @@ def _look(masters: ask.Masters, folders: tuple[Path, ...]) -> list[Finding]:
             or Process(WORKER if (folder / "worker-id").exists() else MASTER, folder)
             for folder in folders
         ]
-    found = [*machine.look(processes), *services.look()]
-    addresses = masters or tuple(
-        dict.fromkeys(address for one in processes for address in one.masters)
-    )
-    return found + asyncio.run(cluster.look(addresses or first_masters(None), here=processes))
+    addresses = masters or first_masters(None)
+    if not masters and (started := [one for one in processes if one.masters]):
+        first = (members(started, addresses) or started)[0]
+        own = started if folders else members(started, (*first.masters, *first.peers))
+        addresses = tuple(address for one in own for address in one.masters)
+    report = asyncio.run(cluster.look(addresses, here=processes, are_members=bool(folders)))
+    found = [
+        *machine.look(report.processes, engine=engine),
+        *services.look(report.masters if masters else ()),
+    ]
+    if others := len(processes) - len(report.processes):
+        found.append(
+            Finding(
+                "processes of other clusters",
+                OK,
+                f"{others}, not checked; see --masters and --data",
+            )
+        )
+    return found + report.findings
 
 
 def _print(findings: list[Finding]) -> None:

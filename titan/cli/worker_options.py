@@ -25,7 +25,7 @@ _ISOLATION: Final[tuple[Decorator, ...]] = (
                  help="Show this to sandboxes too, read-only; may be repeated.",
                  type=click.Path(exists=True, resolve_path=True, path_type=Path)),
     click.option("--container-engine", default="", metavar="COMMAND",
-                 help="Engine with its own options.  [default: podman, else docker]"),
+                 help="Engine with its own options, or none.  [default: podman, else docker]"),
     click.option("--container-option", "container_options", multiple=True, metavar="OPTION",
                  help="One word for the engine's run; may be repeated."),
     click.option("--container-network", default="", metavar="NAME",

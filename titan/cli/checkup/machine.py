@@ -46,8 +46,8 @@ _REMEDIES: Final = {
 }
 
 
-def look(processes: list[Process]) -> Iterator[Finding]:
-    """What concerns the machine, then each process."""
+def look(processes: list[Process], *, engine: str = "") -> Iterator[Finding]:
+    """What concerns the machine, then each process. `engine` overrides that of the workers."""
     yield Finding(
         "Titan", OK, f"{__version__}, Python {platform.python_version()}, {platform.platform()}"
     )
@@ -55,8 +55,9 @@ def look(processes: list[Process]) -> Iterator[Finding]:
     for process in processes:
         yield from _folder(process)
         yield from _certificate(process)
-    if any(process.kind == WORKER for process in processes):
-        yield from _for_jobs()
+    if workers := [process for process in processes if process.kind == WORKER]:
+        yield from _engines(workers, engine)
+        yield from _for_jobs(engine or workers[0].engine)
 
 
 def _files(process: Process | None) -> Finding:
@@ -132,21 +133,32 @@ def _certificate(process: Process) -> Iterator[Finding]:
     )
 
 
-def _for_jobs() -> Iterator[Finding]:
-    from titan.exec.config import WorkerConfig
+def _engines(workers: list[Process], chosen: str) -> Iterator[Finding]:
+    """Contact only engines that were named, or in which a worker has run a job."""
     from titan.exec.isolation.container import find_engine
+
+    used = [
+        one.engine for one in workers if one.engine or os.access(one.data / "containers", os.F_OK)
+    ]
+    for command in dict.fromkeys([chosen] if chosen else used):
+        engine, _ = find_engine(command)
+        if engine and (why := _silent(engine)):
+            yield Finding(
+                "container engine", WRONG, why,
+                "jobs in containers fail here: start the engine, or name another by --container-engine",
+            )  # fmt: skip
+
+
+def _for_jobs(engine: str) -> Iterator[Finding]:
+    from titan.exec.config import WorkerConfig
     from titan.exec.isolation.detect import detect, report
 
     with tempfile.TemporaryDirectory() as folder:
-        config = WorkerConfig(masters=("127.0.0.1:9090",), data_dir=Path(folder))
+        config = WorkerConfig(
+            masters=("127.0.0.1:9090",), data_dir=Path(folder), container_engine=engine
+        )
         techniques = detect(config, worker="doctor", data_dir=config.data_dir)
         techniques.cgroups.close()
-    engine, _ = find_engine("")
-    if engine and (why := _silent(engine)):
-        yield Finding(
-            "container engine", WRONG, why,
-            "jobs in containers fail here: start the engine, or name another by --container-engine",
-        )  # fmt: skip
     for name, available, how in report(techniques):
         is_there = available == "yes"
         yield Finding(

@@ -7,26 +7,21 @@ import os
 import ssl
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, TypeVar
+from contextlib import suppress
+from typing import Final, NamedTuple
 
-import msgspec
-
-from titan.api.backups import BackupPlanView, ListBackupPlans
-from titan.api.base import Query
-from titan.api.channels import ChannelView, ListChannels
 from titan.api.workers import ListWorkers, WorkerView
-from titan.cli import ask, output
+from titan.cli import ask
+from titan.cli.checkup import integrations
 from titan.cli.checkup.findings import OK, WRONG, Finding, judged
-from titan.cli.checkup.processes import WORKER, Process
+from titan.cli.checkup.processes import WORKER, Process, members
 from titan.errors import TimedOut, TitanError
-from titan.limits import BACKUP_LATE_MS
 from titan.sdk.transport.discovery import namespace_of_process
+from titan.security.certificates import digests_of
 from titan.security.credentials import Credentials
 from titan.security.login import find
 from titan.spec.data_folders import CREDENTIALS
-from titan.spec.version_gates import Since
-from titan.wire.connection import Connection
-from titan.wire.endpoint import dial
+from titan.wire.endpoint import ask_roots, dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import (
     ROLE_CLIENT,
@@ -34,16 +29,12 @@ from titan.wire.messages import (
     GetCluster,
     Hello,
     MasterInfo,
-    Read,
-    ReadDone,
 )
 
 TIMEOUT_S: Final = 5.0
 CLOCK_WRONG_MS: Final = 30_000  # what masters take for a wrong clock, too
 CLOCK_NOTE_MS: Final = 2_000
 SLOW_S: Final = 0.3  # to connect, which takes some round trips
-
-T = TypeVar("T")
 
 
 class Seen(NamedTuple):
@@ -52,18 +43,28 @@ class Seen(NamedTuple):
     info: ClusterInfo
     took_s: float
     ahead_ms: float
-    channels: tuple[ChannelView, ...] = ()
-    backups: tuple[BackupPlanView, ...] = ()
+    integrations: tuple[Finding, ...] = ()
     workers: tuple[WorkerView, ...] = ()
 
 
-async def look(addresses: Iterable[str], *, here: Sequence[Process] = ()) -> list[Finding]:
-    """Ask the masters at these addresses, and all that they know of, also about workers among `here`."""
+class Report(NamedTuple):
+    """`masters`: all addresses of the cluster. `processes`: its masters and workers on this machine."""
+
+    findings: list[Finding]
+    masters: list[str]
+    processes: list[Process]
+
+
+async def look(
+    addresses: Iterable[str], *, here: Sequence[Process] = (), are_members: bool = False
+) -> Report:
+    """Ask these masters and all that they know. `here` can span clusters, unless `are_members`."""
     seen: dict[str, Seen | TitanError] = {}
     wanted = set(addresses)
-    held = find(sorted(wanted)) or _of_machine(
-        here
-    )  # by what people typed; they count at every master
+    own = list(here) if are_members else members(here, wanted)
+    held = find(sorted(wanted)) or next(_credentials(own), None)
+    if held is None and here and not own:
+        held = await _of_same_ca(here, sorted(wanted))
     tls = None if held is None else held.client
     has_workers = any(one.kind == WORKER for one in here)
     while missing := sorted(wanted - seen.keys()):
@@ -73,15 +74,24 @@ async def look(addresses: Iterable[str], *, here: Sequence[Process] = ()) -> lis
         seen.update(zip(missing, answers, strict=True))
         infos = [each.info for each in answers if isinstance(each, Seen)]
         wanted |= {master.address for info in infos for master in info.masters if master.address}
-    return [*_findings(seen, is_client=not here), *_workers(seen, here)]
+    own = own if are_members else members(here, wanted)
+    return Report([*_findings(seen, is_client=not own), *_workers(seen, own)], sorted(wanted), own)
 
 
-def _of_machine(here: Iterable[Process]) -> Credentials | None:
-    """The certificate of a master or worker here, where nobody has signed in."""
-    for process in here:
+def _credentials(processes: Iterable[Process]) -> Iterator[Credentials]:
+    """Their certificates. Those of masters come first, because they can read more."""
+    for process in sorted(processes, key=lambda one: one.kind == WORKER):
         folder = process.data / CREDENTIALS
         if os.access(folder, os.X_OK) and (held := Credentials(folder)).exist:
-            return held
+            yield held
+
+
+async def _of_same_ca(here: Sequence[Process], addresses: Iterable[str]) -> Credentials | None:
+    """A local certificate from the CA of masters that no local command line names."""
+    for address in addresses:
+        with suppress(TitanError):
+            roots = digests_of((await ask_roots(address)).certificates)
+            return next((one for one in _credentials(here) if any(map(one.trusts, roots))), None)
     return None
 
 
@@ -99,15 +109,14 @@ async def _ask(
             answered_ms = time.time() * 1000
             assert isinstance(info, ClusterInfo)
             its_own = next((each for each in info.masters if each.address == address), None)
-            told: tuple[ChannelView, ...] = ()
-            kept: tuple[BackupPlanView, ...] = ()
-            if its_own is not None and its_own.version >= Since.CHANNELS:
-                told = await _read(connection, ListChannels(), tuple[ChannelView, ...])
-            if its_own is not None and its_own.cluster_version >= Since.BACKUPS:
-                kept = await _read(connection, ListBackupPlans(), tuple[BackupPlanView, ...])
+            up = [each for each in info.masters if each.role != "down"]
+            versions = its_own or min(up, key=lambda one: one.version, default=None)  # via an alias
+            checked = await integrations.look(connection, versions) if versions else ()
             workers: tuple[WorkerView, ...] = ()
             if about_workers:
-                workers = await _read(connection, ListWorkers(), tuple[WorkerView, ...])
+                workers = await integrations.read(
+                    connection, ListWorkers(), tuple[WorkerView, ...], namespace_of_process()
+                )
         finally:
             connection.close()
     except TitanError as error:
@@ -116,15 +125,7 @@ async def _ask(
         return error
     now_ms = its_own.now_ms if its_own is not None else 0
     ahead_ms = now_ms - (asked_ms + answered_ms) / 2 if now_ms else 0.0
-    return Seen(info, took_s, ahead_ms, told, kept, workers)
-
-
-async def _read(connection: Connection, query: Query, answer: type[T]) -> T:
-    """From this master's own state; an older one would not know the question."""
-    asked = Read(query=msgspec.msgpack.encode(query), stale=True, namespace=namespace_of_process())
-    done = await connection.call(asked, timeout_s=TIMEOUT_S)
-    assert isinstance(done, ReadDone)
-    return msgspec.msgpack.decode(done.value, type=answer)
+    return Seen(info, took_s, ahead_ms, checked, workers)
 
 
 def _findings(seen: dict[str, Seen | TitanError], *, is_client: bool = False) -> Iterator[Finding]:
@@ -150,11 +151,12 @@ def _findings(seen: dict[str, Seen | TitanError], *, is_client: bool = False) ->
     views = {address: one.info for address, one in seen.items() if isinstance(one, Seen)}
     if views:
         yield from _together(views)
-        lists = [one.channels for one in seen.values() if isinstance(one, Seen)]
-        known = max(lists, key=len)
-        yield from _untold(known)
-        plans = max((one.backups for one in seen.values() if isinstance(one, Seen)), key=len)
-        yield from _backups(plans, now_ms=int(time.time() * 1000))
+        newest = seen[max(views, key=lambda address: _applied_index(views[address], address))]
+        yield from newest.integrations if isinstance(newest, Seen) else ()
+
+
+def _applied_index(info: ClusterInfo, address: str) -> int:
+    return next((one.applied_index for one in info.masters if one.address == address), -1)
 
 
 def _silent(address: str, error: TitanError, *, is_up: bool, is_client: bool) -> Finding:
@@ -233,6 +235,11 @@ def _together(views: dict[str, ClusterInfo]) -> Iterator[Finding]:
             )  # fmt: skip
     yield from _versions(masters)
     for each in masters:
+        for error in each.service_errors:
+            remedy = (
+                f"this is a bug in Titan: report it with the traceback in the log of {each.address}"
+            )
+            yield Finding("leader service", WRONG, error, remedy)
         if each.untraced:
             yield Finding(
                 f"traces of {each.address}", WRONG, each.untraced,
@@ -245,39 +252,6 @@ def _together(views: dict[str, ClusterInfo]) -> Iterator[Finding]:
         note=len(voters) % 2 == 0,
         remedy="an even number survives no more than one fewer does: add or remove one",
     )
-
-
-def _untold(channels: Iterable[ChannelView]) -> Iterator[Finding]:
-    for one in channels:
-        yield judged(
-            f"channel {one.name}",
-            one.problem or "its last message arrived",
-            wrong=bool(one.problem),
-            remedy=f"see to that, then try it: titan channels test {one.name}",
-        )
-
-
-def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Finding]:
-    for one in plans:
-        late_ms = now_ms - one.next_ms if one.next_ms else 0
-        found = (
-            f"the last one was made {output.ago(one.done_ms)} ago" if one.done_ms else "none yet"
-        )
-        if one.problem:
-            found = f"{found}; {one.problem}"
-        elif late_ms > BACKUP_LATE_MS:
-            found = f"{found}; the next was due {output.ago(one.next_ms)} ago"
-        elif one.left_out_count:
-            found = f"{found}, without {one.left_out_count} files that no master has any more"
-        yield judged(
-            f"backups to {one.to}",
-            found,
-            wrong=bool(one.problem) or late_ms > BACKUP_LATE_MS,
-            note=bool(one.left_out_count),
-            remedy="titan cluster backups show"
-            if not one.problem
-            else "see to that; it is tried again by itself, and at once after `titan cluster backups set`",
-        )
 
 
 def _versions(masters: tuple[MasterInfo, ...]) -> Iterator[Finding]:

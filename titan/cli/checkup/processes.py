@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+import os
+import socket
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import psutil
+
+from titan.config import DEFAULT_LISTEN
 
 MASTER: Final = "master"
 WORKER: Final = "worker"
@@ -23,6 +27,8 @@ class Process(NamedTuple):
     data: Path
     masters: tuple[str, ...] = ()
     pid: int = 0
+    peers: tuple[str, ...] = ()  # of a master, from --peers and --join
+    engine: str = ""  # of a worker, from --container-engine
 
 
 def running() -> Iterator[Process]:
@@ -37,8 +43,59 @@ def running() -> Iterator[Process]:
             folder = Path(process.cwd()) / data
         except psutil.Error:  # it has ended, or is somebody else's
             folder = Path(data)
-        told = _value(words, "--masters" if kind == WORKER else "--listen") or _told(process)
-        yield Process(kind, folder, tuple(filter(None, told.split(","))), process.pid)
+        own = (
+            _value(words, "--masters") or _told(process)
+            if kind == WORKER
+            else _value(words, "--listen")
+        )
+        peers = _split(f"{_value(words, '--peers')},{_value(words, '--join')}")
+        engine = _engine(process, _value(words, "--container-engine"))
+        yield Process(kind, folder, _split(own or DEFAULT_LISTEN), process.pid, peers, engine)
+
+
+def _engine(process: psutil.Process, command: str) -> str:
+    """Doctor may run this command, so it takes none from the command line of another user."""
+    if command in ("", "none", "podman", "docker"):
+        return command
+    try:
+        return command if set(process.uids()) == {os.geteuid()} else ""
+    except psutil.Error:
+        return ""
+
+
+def members(processes: Iterable[Process], masters: Iterable[str]) -> list[Process]:
+    """The processes whose command line names one of these masters."""
+    known = _endpoints(masters)
+    return [one for one in processes if known & _endpoints((*one.masters, *one.peers))]
+
+
+def names_other_cluster(words: Sequence[str], masters: Iterable[str]) -> bool:
+    """Whether a command line names masters, but none of these."""
+    named = ",".join(_value(words, one) for one in ("--masters", "--listen", "--peers", "--join"))
+    return (
+        bool(_split(named))
+        and "$" not in named
+        and not _endpoints(_split(named)) & _endpoints(masters)
+    )
+
+
+def _endpoints(addresses: Iterable[str]) -> set[tuple[str, str]]:
+    """IP addresses and ports, so that localhost:9090 matches 127.0.0.1:9090 and 0.0.0.0:9090."""
+    found = set()
+    for address in addresses:
+        host, _, port = address.rpartition(":")
+        try:
+            ips = {str(one[4][0]) for one in socket.getaddrinfo(host.strip("[]"), None)}
+        except (OSError, UnicodeError):
+            ips = {host}
+        if ips & {"0.0.0.0", "::"}:  # noqa: S104 - compared, not bound
+            ips |= {one.address for each in psutil.net_if_addrs().values() for one in each}
+        found |= {(ip, port) for ip in ips}
+    return found
+
+
+def _split(addresses: str) -> tuple[str, ...]:
+    return tuple(addresses.replace(",", " ").split())
 
 
 def _is_contained(pid: int) -> bool:

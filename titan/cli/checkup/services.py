@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from titan.cli.checkup.findings import Finding, judged
+from titan.cli.checkup.processes import names_other_cluster
 
 TIMEOUT_S: Final = 5.0
-_ASKED: Final = "Id,ActiveState,SubState,UnitFileState,ExecMainStatus"
+_ASKED: Final = "Id,ActiveState,SubState,UnitFileState,ExecMainStatus,ExecStart"
 
 
-def look() -> Iterator[Finding]:
-    """Those of the machine, then those of this user."""
+def look(masters: Collection[str] = ()) -> Iterator[Finding]:
+    """Those of the machine, then those of this user, except for those of other clusters."""
     if shutil.which("systemctl") is None:
         return
     for manager in ((), ("--user",)):
@@ -27,7 +28,8 @@ def look() -> Iterator[Finding]:
             continue
         for block in said.stdout.split("\n\n") if said.returncode == 0 else ():
             unit = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
-            if unit.get("Id"):
+            command = unit.get("ExecStart", "").split()
+            if unit.get("Id") and not (masters and names_other_cluster(command, masters)):
                 yield _finding(unit, " ".join((*manager, "-u")))
 
 

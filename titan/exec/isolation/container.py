@@ -289,6 +289,8 @@ def _note_sweep(done: asyncio.Task[int]) -> None:
 
 def find_engine(command: str) -> tuple[list[str], str]:
     """The engine's program and options, or nothing and why. "" takes the first engine there is."""
+    if command == "none":
+        return [], "disabled by --container-engine none"
     name, *options = shlex.split(command) or [""]
     for candidate in (name,) if name else ENGINES:
         found = shutil.which(candidate)

@@ -1,0 +1,120 @@
+"""Checks of triggers, notification channels and backups, in every namespace that the caller can view."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeVar
+
+import msgspec
+
+from titan.api.backups import BackupPlanView, ListBackupPlans
+from titan.api.base import Query
+from titan.api.channels import ChannelView, ListChannels
+from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan.api.triggers import ListTriggers, TriggerView
+from titan.cli import output
+from titan.cli.checkup.findings import NOTE, Finding, judged
+from titan.errors import AccessDenied
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import BACKUP_LATE_MS
+from titan.sdk.transport.discovery import namespace_of_process
+from titan.spec.namespaces import as_option
+from titan.spec.version_gates import Since
+from titan.wire.connection import Connection
+from titan.wire.messages import MasterInfo, Read, ReadDone
+
+TIMEOUT_S: Final = 5.0
+RECENT_MS: Final = 86_400_000  # an error that has ended is a note for this long
+T = TypeVar("T")
+
+
+async def look(connection: Connection, master: MasterInfo) -> tuple[Finding, ...]:
+    """The findings in this master's copy of the state."""
+    found: list[Finding] = []
+    chosen = namespace_of_process()
+    namespaces = [chosen or DEFAULT_NAMESPACE]
+    try:
+        if not chosen and master.cluster_version >= Since.NAMESPACES:
+            namespaces = [
+                one.name for one in await read(connection, ListNamespaces(), list[NamespaceView])
+            ]
+        for namespace in namespaces:
+            found += await _in_namespace(connection, master, namespace)
+        if namespaces and master.cluster_version >= Since.BACKUPS:
+            plans = await read(connection, ListBackupPlans(), list[BackupPlanView], namespaces[0])
+            found += _backups(plans, now_ms=int(time.time() * 1000))
+    except AccessDenied as error:
+        about, remedy = "triggers, channels and backups", "sign in as a viewer: titan login"
+        found.append(Finding(about, NOTE, f"not checked: {error}", remedy))
+    return tuple(found)
+
+
+async def read(connection: Connection, query: Query, answer: type[T], namespace: str = "") -> T:
+    """Read the master's own state, which works without a leader."""
+    namespace = "" if namespace == DEFAULT_NAMESPACE else namespace
+    asked = Read(query=msgspec.msgpack.encode(query), stale=True, namespace=namespace)
+    done = await connection.call(asked, timeout_s=TIMEOUT_S)
+    assert isinstance(done, ReadDone)
+    return msgspec.msgpack.decode(done.value, type=answer)
+
+
+async def _in_namespace(
+    connection: Connection, master: MasterInfo, namespace: str
+) -> list[Finding]:
+    items: list[ChannelView | TriggerView] = []
+    if master.version >= Since.CHANNELS:
+        items += await read(connection, ListChannels(), list[ChannelView], namespace)
+    after = ""
+    while master.cluster_version >= Since.TRIGGERS:
+        page = await read(connection, ListTriggers(after=after), list[TriggerView], namespace)
+        if not page:
+            break
+        items += [one for one in page if not one.is_paused]
+        after = page[-1].name
+    return [finding(one, namespace=namespace) for one in items]
+
+
+def finding(item: ChannelView | TriggerView, *, namespace: str) -> Finding:
+    """Wrong while it fails, and a note for a day afterwards."""
+    is_recent = time.time() * 1000 - item.last_error_ms < RECENT_MS
+    error = output.last_error(item.problem, error=item.last_error, at_ms=item.last_error_ms)
+    if isinstance(item, TriggerView):
+        noun, healthy, remedy = "trigger", "no errors", "see its events: titan triggers show"
+    else:
+        healthy = "its last message arrived" if item.told_ms else "no errors"
+        noun, remedy = "channel", "send a test message: titan channels test"
+    return judged(
+        f"{noun} {item.name}"
+        + (
+            "" if namespace == (namespace_of_process() or DEFAULT_NAMESPACE) else f" in {namespace}"
+        ),
+        error or healthy,
+        wrong=bool(item.problem),
+        note=is_recent,
+        remedy=f"{remedy} {shlex.quote(item.name)}{as_option(namespace)}",
+    )
+
+
+def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Finding]:
+    for one in plans:
+        late_ms = now_ms - one.next_ms if one.next_ms else 0
+        found = (
+            f"the last one was made {output.ago(one.done_ms)} ago" if one.done_ms else "none yet"
+        )
+        if one.problem:
+            found = f"{found}; {one.problem}"
+        elif late_ms > BACKUP_LATE_MS:
+            found = f"{found}; the next was due {output.ago(one.next_ms)} ago"
+        elif one.left_out_count:
+            found = f"{found}, without {one.left_out_count} files that no master has any more"
+        yield judged(
+            f"backups to {one.to}",
+            found,
+            wrong=bool(one.problem) or late_ms > BACKUP_LATE_MS,
+            note=bool(one.left_out_count),
+            remedy="titan cluster backups show"
+            if not one.problem
+            else "see to that; it is tried again by itself, and at once after `titan cluster backups set`",
+        )
