@@ -14,7 +14,7 @@ ONLY ?=
 REPEAT ?= 5
 BENCH_ARGS ?=
 
-.PHONY: help compiled demo test fuzz sim mutants check format web wheel deb screenshots bench clean
+.PHONY: help compiled demo test fuzz sim mutants check format web wheel lowest deb screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
@@ -28,6 +28,7 @@ help:
 	@echo "make screenshots  look at every page of the dashboard (needs Chromium)"
 	@echo "make bench   Titan and its peers in turns (ONLY=B1,B4; REPEAT=5; BENCH_ARGS=--quick)"
 	@echo "make wheel   install Titan's wheel on each Python there is, and run a pipeline with it"
+	@echo "make lowest  test with the lowest dependency versions that pyproject.toml allows"
 	@echo "make deb     build a package for Debian with all that Titan runs on"
 	@echo "make clean   remove the environment and everything that tools left behind"
 
@@ -86,6 +87,15 @@ web: $(STAMP)
 
 wheel: $(TITAN)
 	@$(BIN)/python -m tools.try_wheel
+
+LOWEST := build/lowest
+lowest: $(STAMP)
+	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(LOWEST)
+	$(BIN)/uv pip install --quiet --python $(LOWEST) --resolution lowest-direct -e '.[notify,sftp]'
+	$(BIN)/uv pip install --quiet --python $(LOWEST) -c constraints.txt pytest-asyncio pytest-timeout hypothesis
+	PYTHONDONTWRITEBYTECODE= $(LOWEST)/bin/python -m pytest -p no:cacheprovider \
+		tests/cluster/test_integrations.py tests/security/test_provider_dialects.py \
+		tests/master/test_stores.py tests/master/test_file_triggers.py
 
 # For the Python of this system; nothing is downloaded when it is installed.
 deb: $(TITAN)

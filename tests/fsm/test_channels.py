@@ -24,7 +24,7 @@ from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import FireSchedule, SetSchedule
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
-from titan.spec.model import ScheduleSpec
+from titan.spec.model import JobSpec, ScheduleSpec
 
 HOOK = "https://hooks.example/${{ secrets.HOOK }}"
 
@@ -229,3 +229,14 @@ def test_the_outbox_has_a_bound(machine: MachineDriver, monkeypatch: Any) -> Non
     machine.do(TryChannel(name="ops"))
     machine.do(TryChannel(name="ops"))
     assert [one.number for one in told(machine)] == [3, 4, 5]  # the settled one, then the oldest
+
+
+def test_a_sub_run_notifies_the_channels_that_it_names(machine: MachineDriver) -> None:
+    listen(machine, "all", failed=0)
+    listen(machine, "team")
+    machine.do(SavePipeline(name="sub", jobs=chain("a", retries=0), notify={"failed": {"team": 0}}))
+    top = machine.submit([JobSpec(id=JobId("s"), type="pipeline", pipeline="sub", retries=0)])
+    machine.advance(1)
+    (sub,) = machine.state.families[top]
+    machine.run_job(sub, "a", exit_code=1)
+    assert [(one.channel, one.run) for one in told(machine)] == [("team", sub), ("all", top)]

@@ -19,6 +19,7 @@ from titan.api.triggers import (
     ListTriggers,
     NoteTrigger,
     PauseTrigger,
+    RejectDelivery,
     SetTriggers,
     TakeEvent,
     TryTrigger,
@@ -26,7 +27,9 @@ from titan.api.triggers import (
 from titan.fsm.views import read
 from titan.ids import RunId
 from titan.limits import TRIGGER_EVENTS_KEPT, TRIGGER_HOPS_MAX, TRIGGER_REMEMBERED_MAX
+from titan.master.http.hook_payloads import Payload, evaluate
 from titan.master.leader.event_triggers import command_for
+from titan.spec import triggers as declared
 from titan.spec.model import Input, TriggerSpec
 
 PUSH = TriggerSpec(
@@ -226,3 +229,64 @@ def test_files_are_remembered_as_long_as_they_lie_there(machine: MachineDriver) 
     assert machine.do(arrived) == ["started", run, "", True]
     machine.do(NoteTrigger(name="build.x", revision=trigger.revision, gone=(run,), problem="full"))
     assert (trigger.seen, trigger.events, trigger.problem) == ({}, (), "full")
+
+
+def test_an_event_skipped_during_a_pause_can_be_redelivered(machine: MachineDriver) -> None:
+    machine.do(PauseTrigger(name="build.push", is_paused=True))
+    assert machine.do(event(machine, "1"))[0] == "skipped"
+    machine.do(PauseTrigger(name="build.push", is_paused=False))
+    assert [machine.do(event(machine, "1"))[0] for _ in range(2)] == ["started"] * 2
+    assert len(machine.state.runs) == 1
+
+
+def test_rejections_notify_once_and_displace_no_event(machine: MachineDriver) -> None:
+    machine.do(SetChannel(name="ops", address="https://x/"))
+    machine.do(event(machine, "1"))
+    for number in range(60):
+        machine.do(RejectDelivery(name="build.push", sender="::1", why=str(number)))
+    machine.do(event(machine, "2"))
+    view = read(machine.state, GetTrigger(name="build.push"))
+    assert (len(view.events), len(view.rejected)) == (2, 10)
+    assert (view.problem, view.last_error) == ("", "a delivery was rejected: 59")
+    assert [one.is_over for one in machine.state.notices.values()] == [False, True]
+
+
+def test_the_password_of_a_url_is_not_shown(machine: MachineDriver) -> None:
+    spec = TriggerSpec(on="files", what="sftp://ann@example.org:p@ss@host:22/a@b/*")
+    machine.do(SetTriggers(pipeline="build", triggers={"in": spec}))
+    assert (
+        read(machine.state, ListTriggers())[0].spec.what
+        == "sftp://ann@example.org:***@host:22/a@b/*"
+    )
+
+
+@pytest.mark.parametrize(
+    ("when", "outcome"),
+    [
+        ("event.params.env == 'prod'", "skipped"),
+        ("event['state'] == 'FAILED'", "started"),
+        ("kind != ''", "started"),
+        ("True", "started"),
+    ],
+)
+def test_a_filter_does_not_extend_a_trigger_to_failed_runs(when: str, outcome: str) -> None:
+    failed = declared.Event({"state": "FAILED", "params": {"env": "prod"}}, "FAILED")
+    assert (
+        declared.judge(TriggerSpec(on="pipeline", what="etl", when=when), failed).outcome == outcome
+    )
+
+
+def test_a_deleted_ref_starts_a_run_only_on_request() -> None:
+    deleted = declared.Event({"after": "0" * 40, "deleted": True}, "push")
+    assert declared.judge(PUSH, deleted).outcome == "skipped"
+    form = declared.written({"a": PUSH})["a"]
+    cleanup = declared.read({"a": form | {"when": "event.deleted"}})["a"]
+    assert declared.judge(cleanup, deleted).outcome == "started"
+    with pytest.raises(ValueError, match="write False"):
+        declared.read({"a": form | {"when": "event.deleted == false"}})
+
+
+def test_a_slack_command_may_have_no_text() -> None:
+    spec = TriggerSpec(on="webhook", what="slack", parameters={"text": "${{ event.text }}"})
+    headers = {"content-type": "application/x-www-form-urlencoded"}
+    assert evaluate(Payload(spec, headers, b"command=/go&text=")).verdict.parameters == {"text": ""}

@@ -43,3 +43,18 @@ def test_what_cannot_be_listed_says_why(tmp_path: Path) -> None:
         look(f"{tmp_path}/none/*")
     with pytest.raises(UserError, match="cannot be used"):
         look("nothing://x/*")
+
+
+def test_links_count_and_hidden_folders_do_not(tmp_path: Path) -> None:
+    root = tmp_path / ".data"
+    for name in ("a/1.csv", ".trash/2.csv", "a/.git/3.csv"):
+        (root / name).parent.mkdir(parents=True)
+        (root / name).touch()
+    for name, target in {
+        "link.csv": "a/1.csv",
+        "broken.csv": "none",
+        "loop.csv": "loop.csv",
+    }.items():
+        (root / name).symlink_to(target)
+    assert list(look(f"{root}/**/*.csv").files) == [f"{root}/a/1.csv", f"{root}/link.csv"]
+    assert list(look(f"{root}/*/.git/*").files) == [f"{root}/a/.git/3.csv"]

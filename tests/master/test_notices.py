@@ -22,8 +22,10 @@ from aiosmtpd.smtp import SMTP, AuthResult, Envelope
 from tests.cluster.receiver import Receiver, receiving
 from tests.fsm.driver import MachineDriver
 from titan.api.backups import NoteBackup, PlanBackups
-from titan.api.channels import NoteTrouble, NoticeView, SetChannel
+from titan.api.channels import ListChannels, NoteTrouble, NoticeView, SetChannel
+from titan.fsm.views import read
 from titan.ids import JobId, RunId
+from titan.master.notices import outbox
 from titan.master.notices.alert_monitor import AlertMonitor
 from titan.master.notices.mail import Mailer
 from titan.master.notices.message import Message, compose, gathered
@@ -120,14 +122,18 @@ async def test_a_kind_that_needs_a_library_says_which(monkeypatch: pytest.Monkey
     assert error.is_final
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of what it imports
-async def test_a_library_brings_the_rest(hook: Receiver) -> None:
-    pytest.importorskip("apprise")
-    address = hook.url.replace("http:", "json:")
-    assert await Others().send(address, MESSAGE, fill=str) == "taken"
-    assert hook.got[0]["title"] == MESSAGE.title
-    hook.answer = answering(404)
-    assert "404" in str(await refused(Others(), address))
+async def test_apprise_splits_long_messages_and_stays_out_of_the_master(hook: Receiver) -> None:
+    address = hook.url.replace("http:", "mmost:")  # Mattermost takes 4,000 characters
+    long = msgspec.structs.replace(MESSAGE, text="§\n" * 3000)
+    assert await Others().send(address, long, fill=str) == "taken"
+    assert MESSAGE.title in hook.got[0]["text"]
+    assert max(len(one["text"]) for one in hook.got) <= 4000
+    assert sum(one["text"].count("§") for one in hook.got) == 3000
+    hook.answer = answering(400)
+    error = await refused(Others(), address)
+    assert "400" in str(error)
+    assert error.is_final
+    assert "apprise" not in sys.modules
 
 
 def test_a_digest_has_all_that_it_gathered_and_shows_the_first() -> None:
@@ -166,6 +172,8 @@ class Told:
         self.machine.do(command)
 
     async def send(self, _address: str, message: Message, *, fill: Any) -> str:
+        if "POISON" in message.text:
+            raise DeliveryError("500")
         self.got.append(message)
         return "ok"
 
@@ -254,17 +262,19 @@ class Postbox:
 
     def __init__(self) -> None:
         self.got: list[EmailMessage] = []
-        self.refuses = ""
+        self.refuses = self.only = ""
+        self.recipients: list[str] = []
 
     async def handle_RCPT(  # noqa: N802
         self, _server: Any, _session: Any, envelope: Envelope, address: str, _options: Any
     ) -> str:
-        if self.refuses:
+        if self.refuses and self.only in ("", address):
             return self.refuses
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
     async def handle_DATA(self, _server: Any, _session: Any, envelope: Envelope) -> str:  # noqa: N802
+        self.recipients += envelope.rcpt_tos
         content = envelope.content
         assert isinstance(content, bytes)
         self.got.append(message_from_bytes(content, policy=policy.default))
@@ -311,7 +321,7 @@ async def test_a_password_travels_by_tls_from_a_server_that_is_trusted(
         _server: Any, _session: Any, _envelope: Any, _mechanism: str, data: Any
     ) -> AuthResult:
         given.append((data.login, data.password))
-        is_right = data.password == b"s3&cret"
+        is_right = data.password == "s3&crät".encode()
         return AuthResult(success=is_right, handled=is_right)
 
     box = Postbox()
@@ -323,14 +333,14 @@ async def test_a_password_travels_by_tls_from_a_server_that_is_trusted(
         )
 
         def fill(text: str) -> str:
-            return text.replace("${{ secrets.SMTP }}", "s3&cret")
+            return text.replace("${{ secrets.SMTP }}", "s3&crät")
 
         with pytest.raises(DeliveryError, match="cannot be used"):
             await Mailer().send(address, MESSAGE, fill=fill)
         assert not given
         monkeypatch.setenv("SSL_CERT_FILE", str(trusted))
         await Mailer().send(address, MESSAGE, fill=fill)
-        assert given == [(b"t@example.org", b"s3&cret")]
+        assert given == [(b"t@example.org", "s3&crät".encode())]
         assert (await refused(Mailer(), address)).is_final  # a wrong password stays wrong
     assert len(box.got) == 1
 
@@ -357,3 +367,29 @@ def _server_context(folder: Path) -> tuple[ssl.SSLContext, Path]:
 def test_a_message_is_the_same_whoever_composes_it() -> None:
     assert compose(FAILED, pages="https://titan.example/") == MESSAGE
     assert isinstance(MESSAGE, Message)
+
+
+async def test_mail_is_retried_only_for_a_deferred_recipient() -> None:
+    box, mailer = Postbox(), Mailer()
+    box.refuses, box.only = "450 greylisted", "bob@example.org"
+    async with serving(box) as port:
+        address = f"mailto:ann@example.org,bob@example.org?smtp=127.0.0.1:{port}"
+        error = await refused(mailer, address)
+        assert "bob@example.org" in str(error)
+        assert not error.is_final
+        box.refuses = ""
+        await mailer.send(address, MESSAGE, fill=str)
+    assert box.recipients == ["ann@example.org", "bob@example.org"]
+
+
+async def test_a_message_that_keeps_failing_is_shown_and_overtaken(monkeypatch) -> None:
+    machine = MachineDriver()
+    told = Told(machine)
+    machine.do(SetChannel(name="ops", address="https://x/", on={"master-down": 0}))
+    for about in ("POISON", "m2"):
+        machine.do(NoteTrouble(kind="master-down", about=about))
+    for pause_s in (0, 0, 100):
+        monkeypatch.setattr(outbox, "_PAUSE_FIRST_S", pause_s)
+        assert await told.look() == []
+    assert await told.look() == ["A master is down"]
+    assert read(machine.state, ListChannels())[0].problem == "500"

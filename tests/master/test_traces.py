@@ -298,6 +298,10 @@ async def test_the_next_leader_sends_what_was_not_noted_and_a_receiver_that_is_a
         receiver.status, receiver.refuses = 200, 1
         replica.run()
         await until(lambda: traces.dropped == 4)
+        receiver.status = 308
+        replica.run()
+        await until(lambda: traces.dropped == 7)
+        assert "redirect" in traces.problem
         sending.cancel()
         await asyncio.gather(sending, return_exceptions=True)
 
@@ -322,3 +326,9 @@ def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     traces = Traces(FakeReplica(), now_ms=lambda: 0)  # type: ignore[arg-type]
     assert not traces.set_up({ENDPOINT: "http://127.0.0.1:9"})
     assert "pip install" in traces.problem
+
+
+@pytest.mark.parametrize("exporters", ["", "otlp,console", "console, OTLP"])
+def test_empty_variables_are_unset_and_exporters_are_a_list(exporters: str) -> None:
+    given = {"OTEL_TRACES_EXPORTER": exporters, "OTEL_TRACES_SAMPLER": ""}
+    assert settings.read({ENDPOINT: "http://127.0.0.1:9", **given}).ratio == 1

@@ -1,0 +1,128 @@
+"""Backups and file triggers on OpenSSH's SFTP server, and the options of stores."""
+
+import hashlib
+import os
+import select
+import socket
+import subprocess
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+import paramiko
+import pytest
+
+from tests.fsm.driver import MachineDriver
+from titan.api.backups import ListBackupPlans, PlanBackups
+from titan.errors import Unavailable
+from titan.fsm.views import read
+from titan.master.leader.file_listing import look
+from titan.master.state.backup_place import BackupPlace, name_of
+from titan.master.state.backup_process import Order, back_up
+from titan.spec.stores import typed_options
+
+SERVER = Path("/usr/lib/openssh/sftp-server")
+
+
+class Login(paramiko.ServerInterface):
+    def check_auth_password(self, username, password):
+        return paramiko.AUTH_SUCCESSFUL if password == "p@ss" else paramiko.AUTH_FAILED
+
+    def check_channel_request(self, kind, chanid):
+        return paramiko.OPEN_SUCCEEDED
+
+
+class OpenSsh(paramiko.SubsystemHandler):
+    """Connects an SSH channel to sftp-server; sshd would need a system account."""
+
+    def start_subsystem(self, name, transport, channel):
+        ours, theirs = socket.socketpair()
+        with (
+            theirs,
+            subprocess.Popen([SERVER], stdin=theirs, stdout=theirs),
+            ours,
+            suppress(OSError),
+        ):
+            while True:
+                source = select.select([ours, channel], [], [])[0][0]
+                if not (data := source.recv(65536)):
+                    return
+                (ours if source is channel else channel).sendall(data)
+
+
+@pytest.fixture
+def sftp(tmp_path, monkeypatch):
+    if not SERVER.exists():
+        pytest.skip("needs openssh-sftp-server")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
+    key, transports = paramiko.ECDSAKey.generate(), []
+
+    def accept():
+        with suppress(OSError):
+            while True:
+                transports.append(transport := paramiko.Transport(listener.accept()[0]))
+                transport.add_server_key(key)
+                transport.set_subsystem_handler("sftp", OpenSsh)
+                transport.start_server(threading.Event(), Login())
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield f"sftp://ann:p%40ss@127.0.0.1:{listener.getsockname()[1]}{tmp_path}"
+        listener.shutdown(socket.SHUT_RDWR)
+    for transport in transports:
+        transport.close()
+
+
+def test_a_backup_of_many_files_goes_to_a_new_sftp_folder(sftp, tmp_path):
+    contents = {hashlib.sha256(b"%d" % n).hexdigest(): b"%d" % n for n in range(30)}
+    for digest, content in contents.items():
+        (tmp_path / digest[:2]).mkdir(exist_ok=True)
+        (tmp_path / digest[:2] / digest).write_bytes(content)
+    sizes = {digest: len(content) for digest, content in contents.items()}
+    for at_ms, new_files in ((1000, 30), (2000, 0)):
+        order = Order(
+            to=f"{sftp}/new/place", options={}, keep=1, cluster_id="c", due_ms=at_ms, files=sizes,
+            name=name_of(written_ms=at_ms, index=1), state=__file__, blobs=str(tmp_path),
+        )  # fmt: skip
+        assert back_up(order).new_files == new_files
+    place = BackupPlace(order.to)
+    assert [one.name for one in place.backups()] == [order.name]
+    assert place.get_file(digest, tmp_path / "restored")
+    assert (tmp_path / "restored").read_bytes() == content
+
+
+def test_sftp_folders_are_listed_without_showing_the_password(sftp, tmp_path):
+    for name in ("a.csv", os.fsdecode(b"\xe9.csv")):
+        (tmp_path / name).touch()
+    (tmp_path / "b.csv").symlink_to("a.csv")
+    found = look(f"{sftp}/?.csv")
+    assert list(found.files) == [f"sftp://{sftp.partition('@')[2]}/{n}.csv" for n in "ab"]
+    assert "\\xe9.csv" in found.problem
+    with pytest.raises(Unavailable, match=r"ann:\*\*\*@.*there is no folder"):
+        look(f"{sftp}/none/*")
+    with pytest.raises(Unavailable, match=r"ann:\*\*\*@.*Authentication"):
+        look(sftp.replace("p%40ss", "wrong"))
+
+
+def test_options_get_their_types_and_secrets_stay_text():
+    given = {"anon": "False", "port": "22", "username": "1001", "password": "${{ secrets.A }}"}
+    given |= {"client_kwargs": '{"verify": false, "token": "${{ secrets.B }}"}', "x": "{'a': 1}"}
+    assert typed_options(given, {"A": "true", "B": '"'}.get) == {
+        "anon": False, "port": 22, "username": "1001", "password": "true",
+        "client_kwargs": {"verify": False, "token": '"'}, "x": {"a": 1},
+    }  # fmt: skip
+    with pytest.raises(ValueError, match="client_kwargs is not valid JSON"):
+        typed_options({"client_kwargs": "{a"}, str)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"account_key": "hunter2"}, {"client_kwargs": '{"aws_secret_access_key": "hunter2"}'}],
+)
+def test_plain_credentials_are_refused_and_older_ones_are_masked(options):
+    plan = PlanBackups(to="az://b", every_ms=60_000, options=options)
+    assert MachineDriver().refuse(plan) == "invalid"
+    older = MachineDriver(version=6)
+    older.do(plan)
+    assert "hunter2" not in repr(read(older.state, ListBackupPlans()))
