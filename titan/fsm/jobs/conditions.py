@@ -43,7 +43,7 @@ def ask(turn: Turn, key: tuple[str, ...]) -> None:
     job.not_before_ms = 0
     try:
         _go_on(turn, run, job, spec)
-    except DeliveryError as why:
+    except NotTaken as why:
         skip(turn, run, job, why)
     except ExpressionError as why:
         _end(turn, run, job, to=JobState.FAILED, reason=str(why))
@@ -66,7 +66,7 @@ def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
     if not is_known and spec.foreach_of:
         source = run.jobs[spec.foreach_of]
         if source.state is JobState.SKIPPED and source.id not in run.foreach:
-            raise DeliveryError(source, field="foreach")
+            raise NotTaken(source, field="foreach")
         foreach.go_with(turn, run, job, spec)
     elif not is_known:
         found = _items(turn, spec) if spec.foreach_items else None
@@ -97,7 +97,7 @@ def _items(turn: Turn, spec: JobSpec) -> Any:
     return (typed_json if is_typed else msgspec.json.decode)(spec.foreach_items)
 
 
-def skip(turn: Turn, run: Run, job: Job, why: DeliveryError) -> None:
+def skip(turn: Turn, run: Run, job: Job, why: NotTaken) -> None:
     """The job has nothing to go by. If that is for a failure, it counts as one."""
     job.upstream_failed = why.source.upstream_failed
     _end(turn, run, job, to=JobState.SKIPPED, reason=str(why))
@@ -119,7 +119,7 @@ def value(turn: Turn, run: Run, spec: JobSpec, *, field: str) -> Any:
         raise ExpressionError(f"{field}: {why}") from None
 
 
-class DeliveryError(ExpressionError):
+class NotTaken(ExpressionError):
     """An expression asks for the output of a job that was skipped."""
 
     def __init__(self, source: Job, *, field: str) -> None:
@@ -128,11 +128,11 @@ class DeliveryError(ExpressionError):
 
 
 def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
-    """Raise `DeliveryError` if that is why the expression has no value."""
+    """Raise `NotTaken` if that is why the expression has no value."""
     for name in expression.outputs if run.rules >= Since.UNTAKEN_BRANCHES else ():
         source = run.jobs[JobId(name)]
         if source.state is JobState.SKIPPED:
-            raise DeliveryError(source, field=field)
+            raise NotTaken(source, field=field)
 
 
 def look_up(turn: Turn, run: Run, spec: JobSpec, expression: Expression) -> Any:

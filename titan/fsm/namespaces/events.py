@@ -20,7 +20,7 @@ NAMED: Final = {
 }
 SHARED: Final = (
     *("worker.joined", "worker.changed", "worker.expired", "pool.changed", "pauses.changed"),
-    *("epoch.opened", "trust.changed", "state.replaced", "logs.tail", "spans.sent", "timer.set"),
+    *("epoch.opened", "trust.changed", "state.replaced", "spans.sent", "timer.set"),
     "team.changed",
 )
 # For the masters alone. Who knows a digest can read the file.

@@ -48,7 +48,7 @@ def start(turn: Turn, run: Run, job: Job) -> None:
     """The trigger holds and the delay is over: make the run, or fail the job with what is wrong."""
     try:
         why = _launch(turn, run, job)
-    except conditions.DeliveryError as untaken:
+    except conditions.NotTaken as untaken:
         job.not_before_ms = 0
         conditions.skip(turn, run, job, untaken)
         lifecycle.refresh_run(turn, run)
