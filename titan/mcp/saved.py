@@ -5,6 +5,7 @@ They are looked up whenever an assistant lists the tools: one that was saved a m
 
 from __future__ import annotations
 
+import logging
 import re
 import zlib
 from typing import TYPE_CHECKING, Any, Final
@@ -17,23 +18,33 @@ if TYPE_CHECKING:
     from titan.api.pipelines import PipelineView
     from titan.spec.model import Input
 
+log = logging.getLogger(__name__)
+
 PREFIX: Final = "run_pipeline_"
-_NAME_CHARS_MAX: Final = 64  # of a tool, in the clients of today
+_NAME_CHARS_MAX: Final = 64  # of a tool or an argument, in the clients of today
 _TYPES: Final = {"string": "string", "int": "integer", "float": "number", "bool": "boolean"}
 
 
 async def tools(service: Service) -> list[Tool]:
-    """One for each saved pipeline."""
-    return [_tool(view) for view in await _views(service)]
+    """One for each saved pipeline. One that cannot be described is logged and left out."""
+    found = []
+    for view in await _views(service):
+        try:
+            found.append(_tool(view))
+        except Exception:  # one pipeline must not take the other tools away
+            log.exception("pipeline %r has no tool", view.name)
+    return found
 
 
 async def run(service: Service, name: str, arguments: dict[str, Any]) -> str:
     """Start the pipeline of a tool. Raises `KeyError` when there is none of that name."""
-    known = {_name_of(view): view.name for view in await _views(service)}
-    pipeline = known[name]
+    known = {_name_of(view): view for view in await _views(service)}
+    pipeline = known[name].name
+    names = {_key_of(one): one for one in known[name].inputs}
+    parameters = {names.get(key, key): value for key, value in arguments.items()}
     begun = await service.started(
         lambda agent: service.client.submit_saved_dag(
-            pipeline, parameters=arguments, agent_run_id=agent
+            pipeline, parameters=parameters, agent_run_id=agent
         )
     )
     return f"run {begun} of {pipeline!r} has begun; wait_for_run tells how it ends"
@@ -44,9 +55,18 @@ async def _views(service: Service) -> list[PipelineView]:
 
 
 def _name_of(view: PipelineView) -> str:
-    """A name that had to be changed ends with a checksum: "a b" and "a_b" are two pipelines."""
-    name = (PREFIX + re.sub(r"[^A-Za-z0-9_-]", "_", view.name))[:_NAME_CHARS_MAX]
-    mark = "" if name == PREFIX + view.name else f"_{zlib.crc32(view.name.encode()):08x}"
+    return _identifier(PREFIX + view.name, original=view.name, invalid=r"[^A-Za-z0-9_-]")
+
+
+def _key_of(parameter: str) -> str:
+    """Model APIs reject a whole request for one argument name such as `start date`."""
+    return _identifier(parameter, original=parameter, invalid=r"[^A-Za-z0-9_.-]")
+
+
+def _identifier(wanted: str, *, original: str, invalid: str) -> str:
+    """A name that had to be changed ends with a checksum, so that "a b" and "a_b" stay distinct."""
+    name = re.sub(invalid, "_", wanted)[:_NAME_CHARS_MAX]
+    mark = "" if name and name == wanted else f"_{zlib.crc32(original.encode()):08x}"
     return name[: _NAME_CHARS_MAX - len(mark)] + mark
 
 
@@ -56,16 +76,22 @@ def _tool(view: PipelineView) -> Tool:
         description=f"Run the saved pipeline {view.name!r}, version {view.version}: {view.count} jobs.",
         input_schema={
             "type": "object",
-            "properties": {name: _schema(one) for name, one in view.inputs.items()},
-            "required": [name for name, one in view.inputs.items() if one.required],
+            "properties": {_key_of(name): _schema(name, one) for name, one in view.inputs.items()},
+            "required": [_key_of(name) for name, one in view.inputs.items() if one.required],
             "additionalProperties": False,
         },
         annotations=ToolAnnotations(read_only_hint=False, destructive_hint=True),
     )
 
 
-def _schema(one: Input) -> dict[str, Any]:
-    found: dict[str, Any] = {"type": _TYPES[one.type]}
+def _schema(name: str, one: Input) -> dict[str, Any]:
+    found: dict[str, Any] = (
+        {"type": _TYPES[one.type]}
+        if one.type in _TYPES
+        else {"anyOf": [{"type": kind} for kind in ("string", "number", "boolean")]}
+    )
+    if _key_of(name) != name:
+        found["title"] = name
     if one.help:
         found["description"] = one.help
     if one.choices:
