@@ -67,6 +67,25 @@ def test_gpus_by_nvidia_smi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     assert gpus.find_gpus({}).resources == {"gpus": 2, "gpu_memory_mb": 24_576}
 
 
+MIG = "echo 'GPU 0: A (UUID: GPU-a1)'; printf '  MIG 1g.5gb Device 0: (UUID: MIG-%s)\\n' 1 2 3"
+
+
+@pytest.mark.parametrize(
+    ("queried", "listed", "names"),
+    [
+        ("echo 'GPU-a1, [N/A]'", "true", ["GPU-a1"]),
+        ("echo 'GPU-a1, [Insufficient Permissions]'", MIG, ["MIG-1", "MIG-2", "MIG-3"]),
+        ("exit 1", MIG, ["MIG-1", "MIG-2", "MIG-3"]),
+        ("exit 1", "exit 1", ["GPU-a1"]),
+    ],
+)
+def test_gpus_of_unknown_memory_keep_uuid_and_device(tmp_path, monkeypatch, queried, listed, names):
+    smi(tmp_path, monkeypatch, f'if [ "$1" = -L ]; then {listed}; else {queried}; fi')
+    write(tmp_path / "driver/nvidia/gpus/0/information", "GPU UUID: GPU-a1\nDevice Minor: 2\n")
+    found = gpus.find_gpus({}, proc=tmp_path, dev=tmp_path).cards
+    assert [(one.name, one.node) for one in found] == [(name, "/dev/nvidia2") for name in names]
+
+
 def test_gpus_by_the_driver_and_by_devices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     smi(tmp_path, monkeypatch, "echo 'driver mismatch' >&2; exit 9")
     for name in ("nvidia0", "nvidia1", "nvidia-uvm", "nvidiactl"):

@@ -232,6 +232,7 @@ def test_limits_in_the_unified_hierarchy(tmp_path: Path) -> None:
     assert written == {
         "cpu.max": "150000 100000", "memory.max": str(3 * MIB), "pids.max": "9"
     }  # fmt: skip
+    assert not (folder / "memory.oom.group").read_text()  # the main process can outlive a child
     (folder / "memory.events").write_text("low 0\nhigh 0\nmax 9\noom 1\noom_kill 2\n")
     (folder / "memory.peak").write_text(str(3 * MIB))
     assert (group.oom_kills(), group.peak_mb()) == (2, 3)

@@ -1,6 +1,6 @@
 """The GPUs of this machine that the worker may use: which, and their memory. Asked once, when it starts.
 
-`nvidia-smi` knows them, MIG instances included; without it the driver's entries are counted, and without
+`nvidia-smi` knows them, MIG instances included; without it the driver's entries are read, and without
 those the devices. Cards of AMD are those that the kernel lists. What the worker's own CUDA_VISIBLE_DEVICES
 leaves out (or ROCR_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES) is not there. `gpu_cards.py` gives them to jobs.
 """
@@ -21,7 +21,9 @@ SMI: Final = (
     "--format=csv,noheader,nounits",
 )
 SMI_LIST: Final = ("nvidia-smi", "-L")  # has MIG instances, which no query tells
-SMI_TIMEOUT_S: Final = 5.0  # a hung driver must not keep the worker from starting
+SMI_TIMEOUT_S: Final = (
+    20.0  # a cold driver takes seconds per GPU; a hung one must not block the start
+)
 CUDA: Final = "CUDA_VISIBLE_DEVICES"
 AMD: Final = ("ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES")
 CUDA_ORDER: Final = "CUDA_DEVICE_ORDER"
@@ -65,7 +67,11 @@ def find_gpus(
     sys: Path = Path("/sys"),
 ) -> Cards:
     """The cards that a process with this environment may use."""
-    nvidia = _ask_smi(proc) or _numbered(_entries(proc / "driver/nvidia/gpus") or _devices(dev))
+    driver = proc / "driver/nvidia/gpus"
+    nodes = _nvidia_nodes(driver)
+    nvidia = (
+        _ask_smi(nodes) or _of_driver(nodes, dev) or _numbered(_entries(driver) or _devices(dev))
+    )
     if nvidia or CUDA in env:
         return Cards(CUDA, _shown(nvidia, env.get(CUDA), order=env.get(CUDA_ORDER, "")))
     variable = next((name for name in AMD if name in env), AMD[0])
@@ -78,7 +84,8 @@ def _shown(cards: tuple[Card, ...], shown: str | None, *, order: str = "") -> tu
     if shown is None:
         return cards
     # Cards that differ are numbered by their speed unless told otherwise: such a number stays one.
-    is_by_place = order == "PCI_BUS_ID" or len({card.memory_mb for card in cards}) == 1
+    sizes = {card.memory_mb for card in cards}
+    is_by_place = order == "PCI_BUS_ID" or len(cards) == 1 or (len(sizes) == 1 and 0 not in sizes)
     found: list[Card] = []
     for name in (word.strip() for word in shown.split(",")):
         if name.isdecimal() and (not cards or int(name) < len(cards)):
@@ -91,21 +98,28 @@ def _shown(cards: tuple[Card, ...], shown: str | None, *, order: str = "") -> tu
     return tuple(found)
 
 
-def _ask_smi(proc: Path) -> tuple[Card, ...]:
+def _ask_smi(nodes: Mapping[str, str]) -> tuple[Card, ...]:
     """Each GPU with its memory in MiB, or its MIG instances in its place; empty when it cannot be asked."""
-    nodes = _nvidia_nodes(proc / "driver/nvidia/gpus")
-    found: list[Card] = []
+    memory_mb: dict[str, int] = {}
     for line in _said(SMI):
         *names, memory = (word.strip() for word in line.split(","))
-        if memory.isdecimal():
-            uuid = next((name for name in names if name.startswith("GPU-")), str(len(found)))
-            found.append(Card(uuid, int(memory), nodes.get(uuid, "")))
-    if not found:
-        return ()
-    parts = _instances(_said(SMI_LIST))
+        uuid = next((name for name in names if name.startswith("GPU-")), "")
+        if uuid or memory.isdecimal():  # memory may be [N/A] or [Insufficient Permissions]
+            memory_mb[uuid or str(len(memory_mb))] = int(memory) if memory.isdecimal() else 0
+    instances = _instances(_said(SMI_LIST))
     return tuple(
-        part._replace(node=card.node) for card in found for part in parts.get(card.name) or [card]
+        card._replace(node=nodes.get(name, ""))
+        for name in memory_mb or instances
+        for card in instances.get(name) or [Card(name, memory_mb.get(name, 0))]
     )
+
+
+def _of_driver(nodes: Mapping[str, str], dev: Path) -> tuple[Card, ...]:
+    """The GPUs by the driver's UUIDs. In a container it also lists those whose device is absent."""
+    if not all(re.fullmatch(r"GPU-[0-9a-f-]+", uuid) for uuid in nodes):
+        return ()  # question marks, until a GPU is initialized
+    cards = tuple(Card(uuid, 0, node) for uuid, node in nodes.items())
+    return tuple(card for card in cards if (dev / Path(card.node).name).exists()) or cards
 
 
 def _said(command: Sequence[str]) -> list[str]:
@@ -119,7 +133,7 @@ def _said(command: Sequence[str]) -> list[str]:
 
 
 def _instances(lines: Sequence[str]) -> dict[str, list[Card]]:
-    """The MIG instances by the UUID of their card, which cannot be used as a whole any more."""
+    """The UUID of each GPU, with its MIG instances. One that has some cannot be used as a whole."""
     found: dict[str, list[Card]] = {}
     card = ""
     for line in lines:
@@ -128,6 +142,7 @@ def _instances(lines: Sequence[str]) -> dict[str, list[Card]]:
             continue
         if uuid[1].startswith("GPU-"):
             card = uuid[1]
+            found[card] = []
         else:
             size = _MIG_SIZE.search(line)  # by its profile, such as 3g.20gb
             memory_mb = int(size[1]) * _GIB if size else 0

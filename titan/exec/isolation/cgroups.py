@@ -267,7 +267,7 @@ def _settings(limits: Limits, places: Mapping[str, _Place]) -> dict[str, list[tu
     if limits.memory_mb and "memory" in places:
         size = str(limits.memory_mb * MIB)
         found["memory"] = (
-            [("memory.max", size), ("memory.swap.max", "0"), ("memory.oom.group", "1")]
+            [("memory.max", size), ("memory.swap.max", "0")]
             if places["memory"].is_unified
             else [("memory.limit_in_bytes", size), ("memory.memsw.limit_in_bytes", size)]
         )
@@ -277,8 +277,8 @@ def _settings(limits: Limits, places: Mapping[str, _Place]) -> dict[str, list[tu
 
 
 def _write(path: Path, text: str) -> None:
-    """Absent files are features of other kernels: swap accounting, killing a group as one."""
-    optional = path.name in ("memory.memsw.limit_in_bytes", "memory.swap.max", "memory.oom.group")
+    """The files for swap are absent on kernels without swap accounting."""
+    optional = path.name in ("memory.memsw.limit_in_bytes", "memory.swap.max")
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
     except FileNotFoundError:
