@@ -6,6 +6,7 @@
     │   ├── NotFound         no such run, job, key, blob or worker
     │   ├── Conflict         the state machine refused: the world is not as assumed
     │   └── LimitExceeded    larger than `titan.limits` allows
+    │       └── ReplyTooLarge  for one message; the SDK then fetches it in chunks
     ├── Unavailable          nobody could serve it now; retryable; exit 69
     │   ├── NotLeader        ask the leader instead
     │   ├── ConnectionLost   the peer went away before it answered
@@ -81,6 +82,12 @@ class LimitExceeded(UserError):
     """Larger than a limit of `titan.limits`."""
 
     code = "limit_exceeded"
+
+
+class ReplyTooLarge(LimitExceeded):
+    """The reply does not fit into one message."""
+
+    code = "reply_too_large"
 
 
 class Unavailable(TitanError):

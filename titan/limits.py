@@ -103,6 +103,12 @@ FINISHED_KEEP_MS: Final = 2_592_000_000  # a run is forgotten 30 days after its 
 FORGET_JOBS_PER_ENTRY: Final = 2000  # jobs forgotten at a time, or one run when it has more
 WORKERS_MAX: Final = 20_000
 LIST_PAGE_MAX: Final = 1000  # rows in one answer; `after` asks for the next page
+REPLY_BYTES_MAX: Final = (
+    FRAME_BYTES_MAX - 128
+)  # the value of a reply, leaving room for its envelope
+HTTP_PAGE_BYTES_MAX: Final = 16 * MIB  # of rows in one HTTP response; `next` leads to the rest
+LARGE_REPLIES_MAX: Final = 4  # replies over a frame that a master holds in memory while sending
+LARGE_REPLY_TIMEOUT_S: Final = 120.0  # a client that stops reading does not keep one for longer
 RESULTS_WATCHED_MAX: Final = 8  # results told with a run's updates; who wants more asks for them
 
 EDITS_PER_MUTATION_MAX: Final = 1000  # of one change of a run: checking them takes 20 ms

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from collections.abc import Callable
+from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
@@ -25,7 +26,15 @@ class ClientCommand(Command, frozen=True, kw_only=True, omit_defaults=True):
     client_may: ClassVar[bool] = True
 
 
+class Cursor(NamedTuple):
+    """How a paged query continues after a row: the field to set, and its value for that row."""
+
+    field: str
+    of: Callable[[Any], str | int]
+
+
 class Query(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="?"):
     """Base of every question."""
 
     permission: ClassVar[Can]
+    cursor: ClassVar[Cursor | None] = None  # of a query that returns a page of a list

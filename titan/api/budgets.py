@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, Audit, Can, Growth, Rules, named
 from titan.ids import RunId
 from titan.spec.budgets import BudgetSpec
@@ -38,6 +38,7 @@ class ListAgentRuns(Query, frozen=True, kw_only=True, tag="agents"):
     the last one of the page before."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.id)
     limit: int = 100
     after: str = ""
 
@@ -60,6 +61,7 @@ class ListBudgets(Query, frozen=True, kw_only=True, tag="budgets"):
     """Budgets by id → list[BudgetView]. `after` is the last id of the page before."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.id)
     limit: int = 1000
     after: str = ""
 

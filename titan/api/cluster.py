@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Command, Query
+from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, RUN, Audit, Can, Growth, Rules
 from titan.limits import BLOB_LEASE_MS, FINISHED_JOBS_MAX, FINISHED_KEEP_MS, FINISHED_RUNS_MAX
 from titan.spec.versions import Since7
@@ -97,6 +97,7 @@ class ListOrders(Query, frozen=True, kw_only=True, tag="orders"):
     the page before; `who` and `object` are parts, in any case; `action` is the command's exact name."""
 
     permission = Can.VIEW
+    cursor = Cursor("before", lambda row: row.number)
     limit: int = 100
     before: int = 0
     who: str = ""

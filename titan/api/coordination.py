@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, RUN, Audit, Can, Growth, Rules, named
 from titan.ids import JobId, RunId
 from titan.spec.versions import Since2
@@ -138,6 +138,7 @@ class KvList(Query, frozen=True, kw_only=True, tag="kv.list"):
     """Keys with a prefix, sorted → list[KvView] with values. `after` continues a page."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.key)
     prefix: str = ""
     limit: int = 1000
     after: str = ""
@@ -157,6 +158,7 @@ class ListLocks(Query, frozen=True, kw_only=True, tag="locks"):
     """Locks that are held, by name → list[LockView]. `after` continues a page."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.name)
     prefix: str = ""
     limit: int = 1000
     after: str = ""

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Command, Query
+from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.manifest import Manifest
@@ -101,6 +101,7 @@ class ListArtifacts(Query, frozen=True, kw_only=True, tag="artifacts"):
     """Artifact keys with a prefix, sorted → list[ArtifactView]. `after` continues a page."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.key)
     prefix: str = ""
     limit: int = 1000
     after: str = ""
@@ -113,6 +114,7 @@ class GetOutputs(Query, frozen=True, kw_only=True, tag="outputs"):
     """
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.job)
     run: RunId
     job: str = ""
     limit: int = 100

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import RUN, Audit, Can, Growth, Rules, had_effect
 from titan.ids import JobId, RunId
 from titan.spec.model import Input, Scalar
@@ -48,6 +48,7 @@ class ListGates(Query, frozen=True, kw_only=True, tag="gates"):
     """Gates that wait for people, those of the newest runs first → list[GateView]."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: f"{row.run}/{row.id}")
     run: str = ""  # "": of all runs
     limit: int = 1000
     after: str = ""  # "run/gate", the last one of the page before

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from titan.api.base import Command, Query
+from titan.api.base import Command, Cursor, Query
 from titan.api.gates import DecisionView
 from titan.api.rules import LEADER_ONLY, Can, Growth
 from titan.api.states import AttemptRecord
@@ -62,6 +62,7 @@ class ListJobs(Query, frozen=True, kw_only=True, tag="jobs"):
     """Jobs of a run in order of submission → list[JobView]. `after` is the last id of the page before."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.id)
     run: RunId
     limit: int = 1000
     after: str = ""

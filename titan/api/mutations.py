@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import RUN, Audit, Can, Rules
 from titan.ids import JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
@@ -145,6 +145,7 @@ class ListDead(Query, frozen=True, kw_only=True, tag="dead"):
     before: "died_ms/run/job", or "run/job" while that is dead."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: f"{row.died_ms}/{row.run}/{row.job}")
     limit: int = 100
     after: str = ""
     run: str = ""

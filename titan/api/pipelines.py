@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import Audit, Can, Growth, Rules, counted, had_effect, named
 from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
@@ -68,6 +68,7 @@ class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):
     """Saved pipelines by name, the latest version of each → list[PipelineView]."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.name)
     limit: int = 1000
     after: str = ""  # the last name of the page before
 

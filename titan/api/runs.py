@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.pauses import PauseView
 from titan.api.rules import RUN, Audit, Can, Growth, Rules, counted, had_effect
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
@@ -94,6 +94,7 @@ class ListRuns(Query, frozen=True, kw_only=True, tag="runs"):
     """Runs, newest first → list[RunView]. `before` is the id of the last run of the page before."""
 
     permission = Can.VIEW
+    cursor = Cursor("before", lambda row: row.id)
     limit: int = 100
     before: str = ""
     name: str = ""  # exact

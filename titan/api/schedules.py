@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Command, Query
+from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, ScheduleSpec
@@ -99,6 +99,7 @@ class ListSchedules(Query, frozen=True, kw_only=True, tag="schedules"):
     """Schedules by name → list[ScheduleView] without their firings."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.name)
     limit: int = 1000
     after: str = ""  # the last name of the page before
 

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, Can, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
 
@@ -31,6 +31,7 @@ class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):
     """The steps of a job in order → list[StepView]. `after` is the last key of the page before."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.key)
     run: RunId
     job: JobId
     limit: int = 1000

@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from titan.api.base import ClientCommand, Command, Query
+from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, TriggerSpec
@@ -98,6 +98,7 @@ class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
     """Triggers by name → list[TriggerView] without their events."""
 
     permission = Can.VIEW
+    cursor = Cursor("after", lambda row: row.name)
     limit: int = 1000
     after: str = ""  # the last name of the page before
     pipeline: str = ""  # only those of this one

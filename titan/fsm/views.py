@@ -33,6 +33,7 @@ from titan.api.jobs import GetJob, GetJobSpec, GetOutput, GetResults, JobView, L
 from titan.api.mutations import CountDead, GetGraph, ListDead, ListRevisions
 from titan.api.namespaces import ListNamespaces
 from titan.api.notes import ListNotes
+from titan.api.paging import Part, first_part
 from titan.api.pauses import ListPauses
 from titan.api.pipelines import GetPipeline, ListPipelines
 from titan.api.runs import GetRun, ListRuns, RunView
@@ -94,6 +95,13 @@ from titan.spec.namespaces import plain
 def read(state: State, query: Query) -> Any:
     """Answer a query as its docstring says. Raises `NotFound`, `UserError`."""
     return _READERS[type(query)](state, query)
+
+
+def read_part(state: State, query: Query, *, bytes_max: int) -> Part:
+    """The rows of a list query that fit into a size. Raises as `read` does."""
+    # Views of keys copy their values, so only those that fit are made.
+    rows = _kv_rows(state, query) if isinstance(query, KvList) else read(state, query)
+    return first_part(rows, bytes_max=bytes_max)
 
 
 def reason(state: State, job: Job, *, run: Run) -> str:
@@ -359,9 +367,9 @@ def _kv_get(state: State, query: KvGet) -> KvView | None:
     return None if item is None else kv_view(query.key, item)
 
 
-def _kv_list(state: State, query: KvList) -> list[KvView]:
+def _kv_rows(state: State, query: KvList) -> Iterator[KvView]:
     keys = sorted(key for key in state.kv if key.startswith(query.prefix) and key > query.after)
-    return [kv_view(key, state.kv[key]) for key in keys[: page(query.limit)]]
+    return (kv_view(key, state.kv[key]) for key in keys[: page(query.limit)])
 
 
 def _get_blob(state: State, query: GetBlob) -> BlobView | None:
@@ -403,7 +411,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     ListWorkers: _list_workers,
     ListPools: _list_pools,
     KvGet: _kv_get,
-    KvList: _kv_list,
+    KvList: lambda state, query: list(_kv_rows(state, query)),
     ListLocks: coordination.list_locks,
     GetClaim: coordination.get_claim,
     PeekSignal: coordination.peek_signal,

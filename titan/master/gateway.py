@@ -17,6 +17,7 @@ from titan.api.authorities import RotateAuthority
 from titan.api.base import ClientCommand, Query
 from titan.api.cluster import NoteSpansSent
 from titan.api.commands import decode_client_command, encode_command, refuse_unreadable
+from titan.api.coordination import KvGet
 from titan.api.files import KeepLogs
 from titan.api.fleet import FleetStatus
 from titan.api.gates import DecideGate
@@ -29,7 +30,6 @@ from titan.api.runs import SubmitRun
 from titan.api.schedules import TriggerSchedule
 from titan.api.secrets import FinishRotation
 from titan.api.triggers import SetTriggers
-from titan.api.workers import ListWorkers
 from titan.consensus.api import Raft
 from titan.errors import AccessDenied, Conflict, NotLeader, ProtocolError, Unavailable, UserError
 from titan.fsm.namespaces.reading import seen_from
@@ -46,6 +46,7 @@ from titan.master.logs.reader import LogReader
 from titan.master.membership.audit_notes import UNDECLARED
 from titan.master.membership.members import Members
 from titan.master.membership.peers import Peers
+from titan.master.replies import LargeReplies, reply
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -117,7 +118,7 @@ READ_TIMEOUT_S: Final = 5.0
 
 _encode = msgspec.msgpack.Encoder().encode
 _MARK: Final = MARK.encode()
-_BARRIER: Final = Read(query=_encode(ListWorkers()))
+_BARRIER: Final = Read(query=_encode(KvGet(key="")))
 
 
 class Gateway:
@@ -162,6 +163,7 @@ class Gateway:
         self._fleet = fleet
         self._foresee = foresee
         self._routes = routes
+        self._large_replies = LargeReplies()
         self.keys, self.secrets = keys, secrets
         self.enroll, self.authorities, self.sign_ins = enroll, authorities, sign_ins  # with TLS
 
@@ -310,18 +312,26 @@ class Gateway:
             tag = str(type(query).__struct_config__.tag)
             need(by, query.permission.right, what=f"ask for {tag}")
         if message.stale:
-            return self._answer(query, message.namespace, age_ms=self._raft.status.heard_ms_ago)
+            return self._answer(query, message, age_ms=self._raft.status.heard_ms_ago)
         return await self._routes.at_leader(
-            message, lambda: self._read_here(query, message.namespace), forwarded=forwarded
+            message, lambda: self._read_here(query, message), forwarded=forwarded
         )
 
-    async def _read_here(self, query: Query, namespace: str) -> Message:
-        await self._raft.read_index(timeout_s=READ_TIMEOUT_S)
-        return self._answer(query, namespace, age_ms=0)
+    async def read_chunked(self, message: Read, channel: Stream, *, by: Principal) -> Message:
+        """The same for a reply of any size, from this master's state once that is up to date."""
+        await self.catch_up(forwarded=False)
+        local = msgspec.structs.replace(message, stale=True)
+        return await self._large_replies.send(
+            channel, lambda: self.read(local, forwarded=False, by=by)
+        )
 
-    def _answer(self, query: Query, namespace: str, *, age_ms: int) -> ReadDone:
-        state = seen_from(self._replica.state, namespace)
-        return ReadDone(index=state.index, value=_encode(read(state, query)), age_ms=age_ms)
+    async def _read_here(self, query: Query, message: Read) -> Message:
+        await self._raft.read_index(timeout_s=READ_TIMEOUT_S)
+        return self._answer(query, message, age_ms=0)
+
+    def _answer(self, query: Query, message: Read, *, age_ms: int) -> ReadDone:
+        state = seen_from(self._replica.state, message.namespace)
+        return reply(state, query, message, age_ms=age_ms)
 
     async def explain(self, message: ExplainJob, *, forwarded: bool) -> Message:
         """Why a job waits: the planner knows, and it is the leader's."""
@@ -528,6 +538,8 @@ class ClientHandler(Refusing):
     ) -> Message:
         """Serve a channel."""
         if not self._forwarded:
+            if isinstance(message, Read):
+                return await self._gateway.read_chunked(message, channel, by=self._principal)
             message = self._gateway.admit(message, self._principal)
         return await self._gateway.channel(message, channel, forwarded=self._forwarded)
 

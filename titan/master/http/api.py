@@ -23,12 +23,14 @@ from aiohttp import web
 from titan.api.base import ClientCommand, Query
 from titan.api.commands import encode_command
 from titan.api.namespaces import NamespaceView
+from titan.api.paging import page_size
 from titan.consensus.api import Raft
 from titan.errors import TimedOut, TitanError, UserError
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
-from titan.fsm.views import read
+from titan.fsm.views import read, read_part
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
+from titan.limits import HTTP_PAGE_BYTES_MAX
 from titan.master import namespaces
 from titan.master.gateway import Gateway
 from titan.master.http.hook_limits import HookLimits
@@ -183,6 +185,13 @@ class Api:
     def read(self, query: Query) -> Any:
         """The view that the query names, from this master's own state. Raises `NotFound`."""
         return read(self.state, query)
+
+    def page(self, query: Query) -> tuple[list[Any], str | None]:
+        """The rows of a paged query, bounded in bytes, and the cursor of the next page if there is one."""
+        assert query.cursor is not None
+        rows, _, is_cut = read_part(self.state, query, bytes_max=HTTP_PAGE_BYTES_MAX)
+        has_more = is_cut or len(rows) == page_size(query)
+        return rows, str(query.cursor.of(rows[-1])) if has_more else None
 
     async def catch_up(self) -> None:
         """Until this master has applied all that was committed before."""

@@ -8,7 +8,6 @@ import msgspec
 
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.rules import Can
-from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 
@@ -30,10 +29,9 @@ class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
 async def list_orders(api: Api, call: Call) -> Page[OrderView]:
     """Newest first. Who it was is what the client says of itself."""
     asked: AuditQuery = call.query
-    limit = max(1, min(asked.limit, LIST_PAGE_MAX))
-    items: list[OrderView] = api.read(
+    items, cursor = api.page(
         ListOrders(
-            limit=limit,
+            limit=asked.limit,
             before=asked.before,
             who=asked.who,
             object=asked.object,
@@ -43,7 +41,7 @@ async def list_orders(api: Api, call: Call) -> Page[OrderView]:
             until_ms=asked.until_ms,
         )
     )
-    return Page(items, str(items[-1].number) if len(items) == limit else None)
+    return Page(items, cursor)
 
 
 ENDPOINTS: Final = (

@@ -18,7 +18,7 @@ from titan.api.budgets import (
 )
 from titan.api.rules import Can
 from titan.errors import UserError
-from titan.limits import DURATION_MS_MAX, LIST_PAGE_MAX
+from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import ReadQuery
@@ -51,15 +51,10 @@ class BudgetSet(msgspec.Struct, frozen=True):
     done: str
 
 
-def _limit(query: PageQuery) -> int:
-    return max(1, min(query.limit, LIST_PAGE_MAX))
-
-
 async def list_agents(api: Api, call: Call) -> Page[AgentRunView]:
     """With their totals, without their stages."""
-    limit = _limit(call.query)
-    items = api.read(ListAgentRuns(limit=limit, after=call.query.after))
-    return Page(items, items[-1].id if len(items) == limit else None)
+    items, cursor = api.page(ListAgentRuns(limit=call.query.limit, after=call.query.after))
+    return Page(items, cursor)
 
 
 async def get_agent(api: Api, call: Call) -> AgentRunView:
@@ -70,9 +65,8 @@ async def get_agent(api: Api, call: Call) -> AgentRunView:
 
 async def list_budgets(api: Api, call: Call) -> Page[BudgetView]:
     """By id."""
-    limit = _limit(call.query)
-    items = api.read(ListBudgets(limit=limit, after=call.query.after))
-    return Page(items, items[-1].id if len(items) == limit else None)
+    items, cursor = api.page(ListBudgets(limit=call.query.limit, after=call.query.after))
+    return Page(items, cursor)
 
 
 async def get_budget(api: Api, call: Call) -> BudgetView:

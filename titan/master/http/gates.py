@@ -54,9 +54,8 @@ class Decided(msgspec.Struct, frozen=True):
 async def list_gates(api: Api, call: Call) -> Page[GateView]:
     """Those of the newest runs first."""
     query: GatesQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    items = api.read(ListGates(run=query.run, limit=limit, after=query.after))
-    return Page(items, f"{items[-1].run}/{items[-1].id}" if len(items) == limit else None)
+    items, cursor = api.page(ListGates(run=query.run, limit=query.limit, after=query.after))
+    return Page(items, cursor)
 
 
 async def get_gate(api: Api, call: Call) -> GateView:

@@ -137,10 +137,9 @@ async def get_graph(api: Api, call: Call) -> GraphView:
 async def list_dead(api: Api, call: Call) -> Page[DeadView]:
     """The latest first."""
     query: DeadQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    items = api.read(
+    items, cursor = api.page(
         ListDead(
-            limit=limit,
+            limit=query.limit,
             after=query.after,
             run=query.run,
             name=query.name,
@@ -149,8 +148,7 @@ async def list_dead(api: Api, call: Call) -> Page[DeadView]:
             text=query.text,
         )
     )
-    last = items[-1] if len(items) == limit else None
-    return Page(items, last and f"{last.died_ms}/{last.run}/{last.job}")
+    return Page(items, cursor)
 
 
 async def count_dead(api: Api, call: Call) -> Counted:

@@ -76,9 +76,8 @@ class Deleted(msgspec.Struct, frozen=True):
 async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
     """The latest version of each, by name."""
     query: PipelinesQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    items = api.read(ListPipelines(limit=limit, after=query.after))
-    return Page(items, items[-1].name if len(items) == limit else None)
+    items, cursor = api.page(ListPipelines(limit=query.limit, after=query.after))
+    return Page(items, cursor)
 
 
 async def get_pipeline(api: Api, call: Call) -> PipelineView:

@@ -63,17 +63,12 @@ def state_named(word: str, states: type[JobState | RunState]) -> str:
     return word.upper()
 
 
-def _page_size(asked: int) -> int:
-    return max(1, min(asked, LIST_PAGE_MAX))
-
-
 async def list_runs(api: Api, call: Call) -> Page[RunView]:
     """Newest first."""
     query: RunsQuery = call.query
-    limit = _page_size(query.limit)
-    items = api.read(
+    items, cursor = api.page(
         ListRuns(
-            limit=limit,
+            limit=query.limit,
             before=query.before,
             name=query.name,
             state=state_named(query.state, RunState),
@@ -81,7 +76,7 @@ async def list_runs(api: Api, call: Call) -> Page[RunView]:
             labels=query.label,
         )
     )
-    return Page(items, items[-1].id if len(items) == limit else None)
+    return Page(items, cursor)
 
 
 async def get_run(api: Api, call: Call) -> RunView:
@@ -98,12 +93,13 @@ async def cancel_run(api: Api, call: Call) -> Changed:
 async def list_jobs(api: Api, call: Call) -> Page[JobView]:
     """In the order of submission."""
     query: JobsQuery = call.query
-    limit = _page_size(query.limit)
     run = RunId(call.path["run"])
-    items = api.read(
-        ListJobs(run=run, limit=limit, after=query.after, state=state_named(query.state, JobState))
+    items, cursor = api.page(
+        ListJobs(
+            run=run, limit=query.limit, after=query.after, state=state_named(query.state, JobState)
+        )
     )
-    return Page(items, items[-1].id if len(items) == limit else None)
+    return Page(items, cursor)
 
 
 async def get_job(api: Api, call: Call) -> JobView:
@@ -131,9 +127,8 @@ async def list_steps(api: Api, call: Call) -> Page[StepView]:
     """In the order in which they ended."""
     query: StepsQuery = call.query
     run, job = api.job_named(call.path)
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    items: list[StepView] = api.read(ListSteps(run=run, job=job, limit=limit, after=query.after))
-    return Page(items, items[-1].key if len(items) == limit else None)
+    items, cursor = api.page(ListSteps(run=run, job=job, limit=query.limit, after=query.after))
+    return Page(items, cursor)
 
 
 async def cancel_job(api: Api, call: Call) -> Changed:

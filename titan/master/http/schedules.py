@@ -19,7 +19,6 @@ from titan.api.schedules import (
     GetSchedule,
     ListSchedules,
     PauseSchedule,
-    ScheduleView,
     SetSchedule,
     TriggerSchedule,
 )
@@ -123,10 +122,9 @@ class Triggered(msgspec.Struct, frozen=True):
 async def list_schedules(api: Api, call: Call) -> Page[Scheduled]:
     """By name, each with its last firing and its next time."""
     query: SchedulesQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    found: list[ScheduleView] = api.read(ListSchedules(limit=limit, after=query.after))
+    found, cursor = api.page(ListSchedules(limit=query.limit, after=query.after))
     items = [scheduled(one, count=1, now_ms=_now_ms()) for one in found]
-    return Page(items, found[-1].name if len(found) == limit else None)
+    return Page(items, cursor)
 
 
 async def get_schedule(api: Api, call: Call) -> Scheduled:

@@ -66,9 +66,8 @@ class Answer(msgspec.Struct, frozen=True):
 async def list_keys(api: Api, call: Call) -> Page[KvView]:
     """Sorted by key."""
     query: KeysQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    items = api.read(KvList(prefix=query.prefix, limit=limit, after=query.after))
-    return Page(items, items[-1].key if len(items) == limit else None)
+    items, cursor = api.page(KvList(prefix=query.prefix, limit=query.limit, after=query.after))
+    return Page(items, cursor)
 
 
 async def get_key(api: Api, call: Call) -> KvView:

@@ -206,20 +206,20 @@ class _Stream:
             return
         await self._send("runs", [view])
         after = ""
-        while page := self._api.read(ListJobs(run=run, limit=LIST_PAGE_MAX, after=after)):
+        while page := self._api.page(ListJobs(run=run, limit=LIST_PAGE_MAX, after=after))[0]:
             await self._send("jobs", page)
             after = page[-1].id
             await asyncio.sleep(0)  # a large run has many pages, and others are waiting too
 
     async def _send_pages(self, kind: str, prefix: str) -> None:
         after = ""
-        while page := self._api.read(KvList(prefix=prefix, limit=LIST_PAGE_MAX, after=after)):
+        while page := self._api.page(KvList(prefix=prefix, limit=LIST_PAGE_MAX, after=after))[0]:
             await self._send(kind, page)
             after = page[-1].key
 
     async def _send_schedules(self) -> None:
         after = ""
-        while page := self._api.read(ListSchedules(after=after)):
+        while page := self._api.page(ListSchedules(after=after))[0]:
             await self._send(
                 "schedules", [scheduled(one, count=1, now_ms=_now_ms()) for one in page]
             )
@@ -228,7 +228,7 @@ class _Stream:
 
     async def _send_triggers(self) -> None:
         after = ""
-        while page := self._api.read(ListTriggers(after=after)):
+        while page := self._api.page(ListTriggers(after=after))[0]:
             await self._send("triggers", page)
             after = page[-1].name
 

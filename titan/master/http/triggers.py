@@ -60,9 +60,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 async def list_triggers(api: Api, call: Call) -> Page[TriggerView]:
     """By name, each with its last event."""
     query: TriggersQuery = call.query
-    limit = max(1, min(query.limit, LIST_PAGE_MAX))
-    found = api.read(ListTriggers(limit=limit, after=query.after, pipeline=query.pipeline))
-    return Page(found, found[-1].name if len(found) == limit else None)
+    found, cursor = api.page(
+        ListTriggers(limit=query.limit, after=query.after, pipeline=query.pipeline)
+    )
+    return Page(found, cursor)
 
 
 async def get_trigger(api: Api, call: Call) -> TriggerView:

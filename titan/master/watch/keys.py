@@ -13,9 +13,9 @@ import msgspec
 from titan.api.coordination import KvList, KvView
 from titan.fsm.kernel.events import AnyEvent, KeyChanged, StateReplaced
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.views import read_part
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import LIST_PAGE_MAX, REPLY_BYTES_MAX
 from titan.master.state.replica import Replica
 from titan.master.watch.key_history import KeyHistory
 from titan.master.watch.watcher import Admission, Watcher
@@ -97,10 +97,11 @@ class KeyWatches:
         after = ""
         while True:
             query = KvList(prefix=message.prefix, limit=LIST_PAGE_MAX, after=after)
-            page = read(seen_from(self._replica.state, message.namespace), query)
+            state = seen_from(self._replica.state, message.namespace)
+            page, _, is_cut = read_part(state, query, bytes_max=REPLY_BYTES_MAX)
             for view in page:
                 await _send(channel, view.key, view, index=self._replica.state.index)
-            if len(page) < LIST_PAGE_MAX:
+            if len(page) < LIST_PAGE_MAX and not is_cut:
                 break
             after = page[-1].key
         if message.after >= 0:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from titan.api.jobs import GetJob, GetResults
+from titan.api.paging import first_part
 from titan.api.runs import GetRun
 from titan.errors import NotFound
 from titan.fsm.kernel.events import (
@@ -27,7 +28,7 @@ from titan.fsm.kernel.events import (
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
-from titan.limits import LIST_PAGE_MAX, RESULTS_WATCHED_MAX
+from titan.limits import CHUNK_BYTES, LIST_PAGE_MAX, RESULTS_WATCHED_MAX
 from titan.master.state.replica import Replica
 from titan.master.watch.keys import KeyWatches
 from titan.master.watch.queries import QueryWatches
@@ -129,21 +130,23 @@ class RunWatches:
 
     async def _send_jobs(self, message: WatchRun, jobs: list[JobId], channel: Stream) -> bool:
         """Send pages of jobs, the run with each; whether the run was over in the last one."""
-        run, over = message.run, False
-        for at in range(0, max(1, len(jobs)), LIST_PAGE_MAX):
+        run, at = message.run, 0
+        while True:
             state = seen_from(self._replica.state, message.namespace)
             view = read(state, GetRun(run=run))
-            page = [read(state, GetJob(run=run, job=job)) for job in jobs[at : at + LIST_PAGE_MAX]]
+            views = (read(state, GetJob(run=run, job=job)) for job in jobs[at : at + LIST_PAGE_MAX])
+            page = first_part(views, bytes_max=CHUNK_BYTES)
+            at += len(page.rows)
             update = RunUpdate(
                 index=state.index,
                 run=_encode(view),
-                jobs=_encode(page),
+                jobs=page.encoded,
                 results=self._results(message),
             )
-            over = view.over
             await channel.send(encode(update))
             await asyncio.sleep(0)  # a large run has many pages, and others are waiting too
-        return over
+            if at >= len(jobs):
+                return bool(view.over)
 
     def _results(self, message: WatchRun) -> bytes:
         if not message.results:

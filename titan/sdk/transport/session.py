@@ -7,13 +7,14 @@ import contextlib
 import os
 from collections.abc import AsyncGenerator, Coroutine, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
-from titan.errors import NotLeader, ProtocolError
+from titan.api.paging import rest_of
+from titan.errors import NotLeader, ProtocolError, ReplyTooLarge
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
@@ -144,8 +145,30 @@ class ClientCore:
 
     async def _read(self, query: Query, answer: type[T]) -> T:
         """Ask one question, linearizable; `answer` is the type of the view."""
-        reply = await self._transport.call(Read(query=msgspec.msgpack.encode(query)))
-        return msgspec.msgpack.decode(_expect(reply, ReadDone).value, type=answer)
+        rows: list[Any] = []
+        while True:
+            asked = Read(query=msgspec.msgpack.encode(query), may_cut=query.cursor is not None)
+            try:
+                done = _expect(await self._transport.call(asked), ReadDone)
+            except ReplyTooLarge:
+                done = await self._read_chunked(asked)
+            value: Any = msgspec.msgpack.decode(done.value, type=answer)
+            if not done.is_cut:
+                return cast("T", rows + value if rows else value)
+            rows += value  # callers take a short page for the last, so it is completed here
+            query = rest_of(query, value)
+
+    async def _read_chunked(self, asked: Read) -> ReadDone:
+        chunks: list[bytes] = []
+
+        def request() -> Read:
+            chunks.clear()  # after a failover the reply starts again
+            return msgspec.structs.replace(asked, chunked=True)
+
+        async with contextlib.aclosing(self._transport.stream(request)) as pieces:
+            while isinstance(piece := await anext(pieces), bytes):
+                chunks.append(piece)
+        return msgspec.structs.replace(_expect(piece, ReadDone), value=b"".join(chunks))
 
     async def _follow(self, query: Query, answer: type[T]) -> AsyncGenerator[T, None]:
         """The answer to a question now and whenever it is another, through failovers, without end.

@@ -40,6 +40,8 @@ class Read(Scoped, frozen=True, kw_only=True, tag="read"):
 
     query: bytes  # titan.api.queries, msgpack
     stale: bool = False
+    may_cut: bool = False  # the client continues a page that was cut by size
+    chunked: bool = False  # sent as a channel: the value comes as pieces, before the `ReadDone`
 
 
 class ReadDone(Message, frozen=True, kw_only=True, tag="read.done"):
@@ -49,6 +51,7 @@ class ReadDone(Message, frozen=True, kw_only=True, tag="read.done"):
     index: int
     value: bytes
     age_ms: int = 0
+    is_cut: bool = False  # the page ended at the size limit, and more rows follow
 
 
 class ExplainJob(Scoped, frozen=True, kw_only=True, tag="job.explain"):
