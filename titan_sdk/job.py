@@ -7,6 +7,7 @@ from typing import Any
 
 from titan import sdk
 from titan.sdk.jobs.shared_folder import python_script, shell_script
+from titan.spec.text_files import read_text
 
 
 class TitanJob(sdk.TitanJob):
@@ -32,4 +33,4 @@ class TitanJob(sdk.TitanJob):
                 python_script(script.name, script.read_bytes()),
             )
         elif script.suffix == ".sh":
-            self.filename, self.script_content = None, shell_script(script.read_text("utf-8"))
+            self.filename, self.script_content = None, shell_script(read_text(script))

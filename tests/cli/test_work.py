@@ -7,14 +7,18 @@ import json
 import sys
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from titan.cli import main as cli_main
-from titan.cli.many import items_of
+from titan.cli import process
+from titan.cli.embedded import embedded
+from titan.cli.many import download_outputs, items_of
 from titan.cli.run import run as run_command
 from titan.cli.work import Asked, Words, folder_that_travels, work_of
 from titan.errors import UserError
+from titan.sdk.artifacts import JobFile
 
 PIPELINE = "project: false\njobs: [{id: a, command: 'true'}]\n"
 
@@ -126,6 +130,32 @@ def test_lines_keep_their_numbers_and_their_bytes(
 
 def test_numbers_come_in_ranges_and_steps() -> None:
     assert list(items_of("", "1-3,7,0-90:45")) == ["1", "2", "3", "7", "0", "45", "90"]
+    assert items_of("", "008-010") == {"8": b"008", "9": b"009", "10": b"010"}
+
+
+def test_patterns_may_be_absolute_or_recursive(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(here))
+    for pattern in (f"{here}/*.py", "~/*.py", f"{here.parent}/**.py"):
+        assert items_of(pattern, "") == {"1": bytes(here / "train.py")}
+
+
+@pytest.mark.parametrize(("digests", "together"), [("aa", True), ("ab", False)])
+async def test_copies_do_not_overwrite_each_others_files(digests, together, capsys) -> None:
+    client = AsyncMock()
+    client.run_artifacts.return_value = [JobFile("x.1", "r.txt", 1, 0, one) for one in digests]
+    await download_outputs(client, "r-1")
+    assert client.download_artifacts.call_args.kwargs["together"] is together
+    assert ("r.txt" in capsys.readouterr().err) is not together
+
+
+def test_servers_say_that_they_need_linux(here, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(process, "sys", SimpleNamespace(platform="darwin"))
+    for command in ("up", "node", "worker"):
+        assert cli_main.run([command, "--data", "data"]) == 2
+        assert f"titan {command} needs Linux" in capsys.readouterr().err
+    with pytest.raises(UserError, match="embedded cluster needs Linux"), embedded():
+        pass
+    assert not (here / "data").exists()
 
 
 def test_a_first_pipeline_is_written_and_sound(

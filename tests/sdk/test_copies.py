@@ -86,6 +86,7 @@ def test_an_item_comes_last_unless_it_has_a_place() -> None:
 
 def test_what_bash_evaluates_has_to_be_a_number() -> None:
     assert printed(made(b"4", command="echo $(( {} * 2 ))")) == b"8\n"
+    assert printed(made(b"010", command="echo {} $(( {} * 2 ))")) == b"010 20\n"
     with pytest.raises(InvalidSpec, match="has to be a number"):
         made(b"a[$(id)]", command="echo $(( {} * 2 ))")
     with pytest.raises(InvalidSpec, match="code"):

@@ -100,7 +100,7 @@ def test_folders_in_titans_own_ignore_file_may_be_written_as_on_windows(tmp_path
 
 def test_an_ignore_file_that_is_no_text_is_refused(tmp_path: Path) -> None:
     (tmp_path / ".gitignore").write_bytes("secret".encode("utf-16-le"))
-    with pytest.raises(InvalidSpec, match=r"\.gitignore is no text"):
+    with pytest.raises(InvalidSpec, match=r"\.gitignore, line 1, contains NUL"):
         names(tmp_path)
 
 

@@ -36,7 +36,7 @@ def test_a_file_of_powershell_is_read(tmp_path: Path, encoding: str) -> None:
     (tmp_path / "p.yaml").write_text(f"project: false\njobs: [{job}]")
     assert load_pipeline(tmp_path / "p.yaml").spec.jobs[0].requirements == ("six", "rich>=1")
     (tmp_path / "requirements.txt").write_bytes("six".encode("utf-16-le"))
-    with pytest.raises(InvalidSpec, match="no text that can be read"):
+    with pytest.raises(InvalidSpec, match="line 1, contains NUL"):
         load_pipeline(tmp_path / "p.yaml")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -10,6 +10,7 @@ from titan.cli import ask, output
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.spec import scalars
 from titan.spec.durations import seconds_in
+from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.api.security import TrustView
@@ -92,7 +93,7 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @click.option("--sso/--no-sso", default=None,
               help="Whether whom the provider of sign-ins calls so is this person.")  # fmt: skip
 @click.option("--password", "wants_password", is_flag=True, help="Ask for a new password.")
-@click.option("--password-file", type=click.File(), metavar="FILE",
+@click.option("--password-file", type=click.File("rb"), metavar="FILE",
               help="Take the new password from a file; - for what is piped in.")  # fmt: skip
 @masters_option(with_namespace=False)
 def set_user(
@@ -104,13 +105,13 @@ def set_user(
     namespaces: tuple[str, ...],
     sso: bool | None,
     wants_password: bool,
-    password_file: TextIO | None,
+    password_file: BinaryIO | None,
     masters: ask.Masters,
 ) -> None:
     """Add a person, or change one. A new password ends all sessions of theirs."""
     password = None
     if password_file is not None:
-        password = password_file.read().rstrip("\r\n")
+        password = read_stream(password_file).rstrip("\r\n")
     elif wants_password:
         password = click.prompt("New password", hide_input=True, confirmation_prompt=True)
 

@@ -17,8 +17,10 @@ from titan.cli import output
 def embedded() -> Iterator[tuple[str, ...]]:
     """One master and one worker for one run; their data goes when it ends."""
     from titan.cli.local import LocalCluster, quiet_ports
+    from titan.cli.process import require_linux
     from titan.cli.up import wait_ready
 
+    require_linux("no cluster is reachable, and the embedded cluster")
     output.say("no cluster is reachable: starting an embedded one for this run", err=True)
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
     cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))

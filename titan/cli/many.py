@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import sys
 import time
@@ -18,6 +19,7 @@ from titan.cli.text import Styled, Text, is_screen, log_line
 from titan.errors import LimitExceeded, UserError
 from titan.ids import JobId, RunId
 from titan.limits import JOBS_PER_RUN_MAX, MIB
+from titan.spec.text_files import numbered_items
 from titan.wire.log_streams import STDERR
 
 if TYPE_CHECKING:
@@ -57,20 +59,28 @@ def items_of(each: str, array: str) -> dict[str, bytes]:
 
 
 def _lines(each: str) -> dict[str, bytes]:
-    """Lines that are not empty, or what `find -print0` writes; or the files that a pattern names."""
+    """The items of a list, or the files that match a pattern."""
+    each = os.path.expanduser(each)  # noqa: PTH111 - never raises
     if each == "-":
-        data = sys.stdin.buffer.read()
+        items = numbered_items(sys.stdin.buffer.read(), name="standard input")
     elif not Path(each).exists() and any(sign in each for sign in "*?["):
-        return {str(n): bytes(path) for n, path in enumerate(sorted(Path().glob(each)), start=1)}
+        items = dict(enumerate(map(bytes, _matching(each)), start=1))
     else:
         from titan.cli.paths import EXISTING_FILE
 
-        data = Path(EXISTING_FILE.convert(each, None, None)).read_bytes()
-    if b"\0" in data:
-        lines = data.split(b"\0")
-    else:
-        lines = [line.removesuffix(b"\r") for line in data.split(b"\n")]
-    return {str(number): line for number, line in enumerate(lines, start=1) if line}
+        items = numbered_items(
+            Path(EXISTING_FILE.convert(each, None, None)).read_bytes(), name=each
+        )
+    return {str(number): item for number, item in items.items()}
+
+
+def _matching(pattern: str) -> list[Path]:
+    """`**` inside a name searches subfolders too: `in/**.png` is `in/**/*.png`."""
+    parts = [
+        "**/" + re.sub(r"\*+", "*", part) if "**" in part and part != "**" else part
+        for part in pattern.lstrip("/").split("/")
+    ]
+    return sorted(Path(Path(pattern).anchor).glob("/".join(parts)))
 
 
 def _numbers(array: str) -> dict[str, bytes]:
@@ -85,8 +95,25 @@ def _numbers(array: str) -> dict[str, bytes]:
         last, step = int(read[2] or first), int(read[3] or 1)
         if (last - first) // step >= JOBS_PER_RUN_MAX:
             raise LimitExceeded(f"--array {part}: at most {JOBS_PER_RUN_MAX:,} jobs are in one run")
-        found |= {str(number): b"%d" % number for number in range(first, last + 1, step)}
+        width = len(read[1]) if re.match(r"-?0[0-9]", read[1]) else 0  # 008-010 keeps its zeros
+        found |= {str(number): b"%0*d" % (width, number) for number in range(first, last + 1, step)}
     return found
+
+
+async def download_outputs(client: AsyncClient, run: RunId) -> None:
+    """Download the `--out` files of all copies. If their paths collide, each copy gets a folder."""
+    digests: dict[str, str] = {}
+    files = await client.run_artifacts(run)
+    clash = next(
+        (one for one in files if digests.setdefault(one.path, one.digest) != one.digest), None
+    )
+    await client.download_artifacts(run, together=clash is None)
+    if clash is not None:
+        output.say(
+            f"several jobs wrote {clash.path}, so each job's files are in its own folder, "
+            f"such as {clash.job}/; put {{}} in the file name to avoid this",
+            err=True,
+        )
 
 
 async def follow_copies(

@@ -74,6 +74,7 @@ def node(
     titan node --listen 10.0.0.1:9090 --http 10.0.0.1:9080 --data /var/lib/titan \\
                --peers 10.0.0.1:9090,10.0.0.2:9090,10.0.0.3:9090 --insecure
     """
+    process.require_linux("titan node")
     from titan.master.config import MasterConfig
     from titan.security.own_files import given
 

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from titan.cli import supervision
+from titan.errors import UserError
 
 PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>
 _YOUNG_OBJECTS_MAX: Final = 2000  # as Python 3.13 has it; `main` has raised it for the imports
@@ -28,6 +29,16 @@ class Stop(asyncio.Event):
 
 
 Service = Callable[[Stop], Awaitable[None]]
+
+
+def require_linux(what: str) -> None:
+    """Raise `UserError` on systems where masters and workers cannot run."""
+    if sys.platform != "linux" or not hasattr(os, "sched_getaffinity"):
+        raise UserError(
+            f"{what} needs Linux",
+            hint="start the cluster on a Linux machine, VM or container, and set TITAN_MASTERS to its "
+            "address; the CLI and the SDK work from here",
+        )
 
 
 def die_with_parent(parent: int) -> None:

@@ -192,7 +192,9 @@ class _Submission:
             staying = follow_job(client, handle.id, JobId(self._job), gate)
         code = await watched(client, handle.id, staying, gate=gate, outlives=outlives_us)
         if self._brings_files and code != EXIT_LEFT:
-            await client.download_artifacts(handle.id, together=True)
+            from titan.cli.many import download_outputs
+
+            await download_outputs(client, handle.id)
         return code
 
 

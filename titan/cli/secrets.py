@@ -16,6 +16,7 @@ from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
 from titan.limits import SECRET_BYTES_MAX, SECRET_BYTES_MIN
 from titan.spec.secrets import why_not_name, why_not_value
+from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -29,7 +30,7 @@ def secrets() -> None:
 @secrets.command("set")
 @click.argument("name")
 @click.option("--from-file", "file", type=click.Path(dir_okay=False, path_type=Path),
-              help="Take what a file holds, as it is.")  # fmt: skip
+              help="Read the value from a text file, including a final newline.")  # fmt: skip
 @click.option("--for", "patterns", multiple=True, metavar="PATTERN",
               help="Only pipelines of such a name may use it, as 'etl-*'; may be repeated.")  # fmt: skip
 @masters_option()
@@ -65,8 +66,7 @@ def _value(name: str, file: Path | None) -> str:
 
 
 def _text(source: BinaryIO) -> str:
-    """What it holds, as far as a secret goes; bytes that are no text are refused by `why_not_value`."""
-    return source.read(SECRET_BYTES_MAX + 3).decode(errors="surrogateescape")
+    return read_stream(source, bytes_max=4 * (SECRET_BYTES_MAX + 3))  # UTF-32, mark and CRLF
 
 
 @secrets.command("list")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TextIO
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
@@ -12,6 +12,7 @@ from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
 from titan.security.permissions import ROLES
+from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.api.sign_in import Provider
@@ -45,7 +46,7 @@ def sign_in() -> None:
 @click.option(
     "--client-id", required=True, metavar="ID", help="What the provider calls this cluster."
 )
-@click.option("--client-secret", type=click.File(), metavar="FILE",
+@click.option("--client-secret", type=click.File("rb"), metavar="FILE",
               help="Where it is kept; - for what is piped in.  [default: as before]")  # fmt: skip
 @click.option("--no-client-secret", is_flag=True, help="The provider has given none.")
 @click.option("--grant", "grants", multiple=True, metavar="ROLE[:CLAIM=VALUE]", callback=_grants,
@@ -59,7 +60,7 @@ def set_provider(
     *,
     issuer: str,
     client_id: str,
-    client_secret: TextIO | None,
+    client_secret: BinaryIO | None,
     no_client_secret: bool,
     grants: list[Grant],
     name_claim: str,
@@ -74,7 +75,7 @@ def set_provider(
     """
     secret = "" if no_client_secret else None
     if client_secret is not None:
-        secret = client_secret.read().strip()
+        secret = read_stream(client_secret).strip()
 
     async def work(client: AsyncClient) -> list[str]:
         await client.set_sign_in(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -12,6 +12,7 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.cli.targets import among
+from titan.spec.text_files import read_stream
 from titan.spec.triggers import STARTED, in_words
 
 if TYPE_CHECKING:
@@ -126,10 +127,10 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
 @masters_option()
 @json_option()
 def try_trigger(
-    *, name: str, file: IO[bytes], kind: str, masters: ask.Masters, as_json: bool
+    *, name: str, file: BinaryIO, kind: str, masters: ask.Masters, as_json: bool
 ) -> None:
     """Say what an event would start, without starting anything; exits with 1 when it is no run."""
-    event = file.read()
+    event = read_stream(file).encode()
 
     async def work(client: AsyncClient) -> TrialView:
         return await client.test_trigger(name, event, kind=kind)

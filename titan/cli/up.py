@@ -69,6 +69,7 @@ def up(
     Masters take ports 9090, 9092, 9094 and, for HTTP, 9080, 9082, 9084, or the next free ones; with the
     data of an earlier cluster, its own.
     """
+    process.require_linux("titan up")
     if masters and masters % 2 == 0:
         raise UserError(
             f"{masters} masters survive no more losses than {masters - 1}",

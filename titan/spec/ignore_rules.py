@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from pathspec import GitIgnoreSpec
 
-from titan.spec.text_files import read_text
+from titan.spec.text_files import decode, split_lines
 
 IGNORE_FILES: Final = (".gitignore", ".titanignore")  # the later wins
 _SPECIAL: Final = re.compile(r"([\\*?\[\] ])")  # to be written behind a backslash
@@ -62,13 +62,12 @@ def leads_to_wanted(folder: str, rules: Iterable[Rules]) -> bool:
 def lines_of(path: Path) -> list[str]:
     """The lines of an ignore file, [] when there is none."""
     try:
-        text = read_text(path)
+        text = decode(path.read_bytes(), name=str(path), keep_bytes=True)
     except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
         return []
-    lines = [line.removesuffix("\r") for line in text.split("\n")]
     if path.name == IGNORE_FILES[-1]:  # git's own files mean what git makes of them
-        return [_WINDOWS_PATH.sub("/", line) for line in lines]
-    return lines
+        return [_WINDOWS_PATH.sub("/", line) for line in split_lines(text)]
+    return [line.removesuffix("\r") for line in text.split("\n")]
 
 
 def spec_of(lines: Iterable[str]) -> GitIgnoreSpec:

@@ -22,7 +22,7 @@ _LOCAL: Final = re.compile(
 
 def read(path: str | os.PathLike[str]) -> tuple[str, ...]:
     """The requirements in a file. Raises `OSError`, and `InvalidSpec` for what is no text."""
-    return lines_of(readable(read_text(path)))
+    return lines_of(readable(read_text(path, keep_bytes=True)))
 
 
 def lines_of(text: str) -> tuple[str, ...]:

@@ -1,39 +1,90 @@
-"""Text files that people bring: decoded by their byte order mark, and UTF-8 without one.
+"""The one reader for text that users bring: pipelines, lists, `.env` files, passwords, JSON.
 
-Editors on Windows write such marks, and PowerShell writes UTF-16. Bytes that are not UTF-8 are kept as
-surrogates, as in names of files.
+The encoding comes from the byte order mark, and is UTF-8 without one. Windows editors write such marks,
+and PowerShell 5 writes UTF-16. Data that jobs receive, such as project files, never passes through here.
 """
 
 from __future__ import annotations
 
 import codecs
 import os
+import re
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from titan.errors import InvalidSpec
 
 _MARKS: Final = (  # the longer ones first: UTF-32's begins as UTF-16's does
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
+    (codecs.BOM_UTF32_LE, "UTF-32-LE"),
+    (codecs.BOM_UTF32_BE, "UTF-32-BE"),
+    (codecs.BOM_UTF8, "UTF-8"),
+    (codecs.BOM_UTF16_LE, "UTF-16-LE"),
+    (codecs.BOM_UTF16_BE, "UTF-16-BE"),
 )
+_LINE_END: Final = re.compile("(?:\r{0,2}\n|\r)\ufeff?")  # concatenated files keep their marks
+_NOT_NAMES: Final = re.compile(rb"\0\n(?:\0|\Z)|\r\0\n|[\x01-\x06]")  # UTF-16, or a binary format
 
 
-def read_text(path: str | os.PathLike[str]) -> str:
-    """The text of a file. Raises `OSError`, and `InvalidSpec` for what is no text."""
-    return decode(Path(path).read_bytes(), name=str(path))
+class NotText(ValueError):
+    """The bytes cannot be decoded. The message never quotes them."""
+
+    def __init__(self, why: str, *, before: str) -> None:
+        super().__init__(why)
+        lines = split_lines(before)
+        self.line, self.column = len(lines), len(lines[-1]) + 1
 
 
-def decode(data: bytes, *, name: str) -> str:
-    """The text that these bytes are; `name` is for the message of `InvalidSpec`."""
+def text_of(data: bytes, *, keep_bytes: bool = False) -> str:
+    """Decode the bytes, without their byte order mark. Raises `NotText`.
+
+    `keep_bytes`: invalid UTF-8 becomes surrogates, for text that holds file names.
+    """
     encoding = next((one for mark, one in _MARKS if data.startswith(mark)), "")
+    errors = "surrogateescape" if keep_bytes and not encoding else "strict"
+    encoding = encoding or "UTF-8"
     try:
-        text = data.decode(encoding) if encoding else data.decode("utf-8", "surrogateescape")
-    except UnicodeDecodeError:
-        text = "\0"
+        text = data.decode(encoding, errors).lstrip("\ufeff")
+    except UnicodeDecodeError as error:
+        before = data[: error.start].decode(encoding).lstrip("\ufeff")
+        raise NotText(f"is not {encoding[:6]} text", before=before) from None
     if "\0" in text:
-        raise InvalidSpec(f"{name} is no text that can be read", hint="save it as UTF-8")
+        why = "contains NUL bytes: it is binary, or UTF-16 without a byte order mark"
+        raise NotText(why, before=text.partition("\0")[0])
     return text
+
+
+def decode(data: bytes, *, name: str, keep_bytes: bool = False) -> str:
+    """Like `text_of`, but raises `InvalidSpec` with the name of the source."""
+    try:
+        return text_of(data, keep_bytes=keep_bytes)
+    except NotText as why:
+        raise InvalidSpec(f"{name}, line {why.line}, {why}", hint="save it as UTF-8") from None
+
+
+def read_text(path: str | os.PathLike[str], *, keep_bytes: bool = False) -> str:
+    """The text of a file, with `\\n` for every line end. Raises `OSError` and `InvalidSpec`."""
+    text = decode(Path(path).read_bytes(), name=str(path), keep_bytes=keep_bytes)
+    return "\n".join(split_lines(text))
+
+
+def read_stream(stream: BinaryIO, *, bytes_max: int = -1) -> str:
+    """The text of an open file or of stdin, with its line ends unchanged. Raises `InvalidSpec`."""
+    name = str(getattr(stream, "name", "the input"))
+    data = stream.read(bytes_max)
+    if len(data) == bytes_max and stream.read(1):
+        raise InvalidSpec(f"{name} is too large")
+    return decode(data, name=name)
+
+
+def split_lines(text: str) -> list[str]:
+    """Split at LF, CRLF and CR. Unlike `str.splitlines`, form feeds and U+2028 stay in their line."""
+    return _LINE_END.split(text)
+
+
+def numbered_items(data: bytes, *, name: str) -> dict[int, bytes]:
+    """The non-blank lines of a list, or what `find -print0` wrote, by position. Raises `InvalidSpec`."""
+    has_mark = data.startswith(tuple(mark for mark, _ in _MARKS))
+    if b"\0" in data and not has_mark and not _NOT_NAMES.search(data):
+        return {number: item for number, item in enumerate(data.split(b"\0"), start=1) if item}
+    lines = enumerate(split_lines(decode(data, name=name, keep_bytes=True)), start=1)
+    return {number: line.encode(errors="surrogateescape") for number, line in lines if line.strip()}

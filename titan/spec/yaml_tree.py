@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import base64
 import binascii
-import codecs
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -18,7 +17,7 @@ from typing import Any, Final
 import yaml
 
 from titan.limits import YAML_BYTES_MAX, YAML_DEPTH_MAX, YAML_NODES_MAX
-from titan.spec import scalars
+from titan.spec import scalars, text_files
 from titan.spec.problems import Place, Problems
 
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -298,14 +297,10 @@ def read_tree(source: SourceText, *, problems: Problems) -> Node | None:
 
 
 def _decoded(data: bytes, problems: Problems) -> str | None:
-    is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return data.decode("utf-16" if is_utf_16 else "utf-8-sig")
-    except UnicodeDecodeError as why:
-        line = data.count(b"\n", 0, why.start) + 1
-        column = why.start - (data.rfind(b"\n", 0, why.start) + 1) + 1
-        encoding = "UTF-16" if is_utf_16 else "UTF-8"
-        problems.add(f"is not {encoding} text; save it as UTF-8", place=Place(line, column))
+        return text_files.text_of(data)
+    except text_files.NotText as why:
+        problems.add(f"{why}; save it as UTF-8", place=Place(why.line, why.column))
         return None
 
 

@@ -6,7 +6,6 @@ what does not: of a name that is there twice one value would be lost.
 
 from __future__ import annotations
 
-import codecs
 import json
 from collections.abc import Iterator
 from typing import Any, Final
@@ -14,14 +13,8 @@ from typing import Any, Final
 import msgspec
 
 from titan.errors import UserError
+from titan.spec.text_files import NotText, text_of
 
-_MARKS: Final = (  # UTF-32 first: its mark begins with that of UTF-16
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1  # what travels between masters, and lies on disk
 _EXACT_MAX: Final = 2**53  # above it a fraction may have been another whole number
 
@@ -29,13 +22,13 @@ _EXACT_MAX: Final = 2**53  # above it a fraction may have been another whole num
 def decode(raw: bytes, kind: Any) -> Any:
     """The body as a `kind`. Raises `UserError` that names the place."""
     try:
-        raw = _as_utf8(raw) or b"{}"
+        raw = text_of(raw).encode() or b"{}"
         _refuse_repeats(raw)
         try:
             value = msgspec.json.decode(raw, type=kind)
         except msgspec.ValidationError:
             value = _with_whole_numbers(raw, kind)
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+    except (msgspec.DecodeError, NotText, UnicodeError, RecursionError) as error:
         raise UserError(f"body: {error}") from None
     check_range(value, where="body")
     return value
@@ -46,14 +39,6 @@ def check_range(value: Any, *, where: str) -> None:
     place = next(_out_of_range(msgspec.to_builtins(value), "$"), "")
     if place:
         raise UserError(f"{where}: a whole number has at most 64 bits - at `{place}`")
-
-
-def _as_utf8(raw: bytes) -> bytes:
-    """Without its byte order mark, as editors and shells of Windows write one."""
-    for mark, encoding in _MARKS:
-        if raw.startswith(mark):
-            return raw.decode(encoding).removeprefix("\ufeff").encode()
-    return raw
 
 
 def _refuse_repeats(raw: bytes) -> None:

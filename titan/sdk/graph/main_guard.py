@@ -11,6 +11,7 @@ import ast
 import os
 import sys
 import threading
+from importlib.util import decode_source
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -26,7 +27,7 @@ _CONDITIONS: Final = (ast.BoolOp, ast.IfExp, ast.comprehension)
 def check(script: Path) -> None:
     """Raise `UserError` when importing the script would submit what it submits now."""
     frame = _submitting(script)
-    if frame is None or not is_done_on_import(script.read_text(), frame.f_lineno):
+    if frame is None or not is_done_on_import(decode_source(script.read_bytes()), frame.f_lineno):
         return
     raise UserError(
         f"{script.name}, line {frame.f_lineno}, submits functions of this file whenever the file is "

@@ -32,6 +32,7 @@ _PARTS: Final[Mapping[str, Callable[[str], str]]] = {
     "{//}": lambda path: posixpath.dirname(path.rstrip("/")) or ".",
     "{/.}": lambda path: posixpath.splitext(posixpath.basename(path.rstrip("/")))[0],
 }
+_PADDING: Final = re.compile(r"(?<![^-])0+(?=[0-9]+$)")  # would make 010 octal in $(( ))
 _PLACEHOLDER: Final = re.compile("|".join(map(re.escape, _PARTS)))
 
 
@@ -79,7 +80,10 @@ class _Copier:
         # Expressions are the template's alone.
         escape = templates.escaped if spec.expressions else str
         prefix = _VARIABLE if readable(item) == item else None  # a job's environment is UTF-8
-        values = [part(item) for part in self._parts]
+        values = [
+            _PADDING.sub("", part(item)) if slot.is_number else part(item)
+            for part, slot in zip(self._parts, self._template.slots, strict=True)
+        ]
         words, variables = self._template.fill(values, prefix=prefix, escape=escape)
         if not spec.argv:
             words += [_substituted(word, item, escape) for word in self._words]

@@ -117,7 +117,11 @@ def _between_raw(value: str, *, prefix: str, quote: str) -> str:
 
 def _literal(language: str) -> Guard:
     why = f"{language} would run it as code: put it in a string literal, or pass it as an argument"
-    return Guard(partial(_is_literal, language=language), f"{why}. Here it has to be a number")
+    return Guard(
+        partial(_is_literal, language=language),
+        f"{why}. Here it has to be a number",
+        is_numeric=True,
+    )
 
 
 def _is_literal(value: str, *, language: str) -> bool:

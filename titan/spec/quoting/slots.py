@@ -33,11 +33,13 @@ class Guard(NamedTuple):
 
     allows: Callable[[str], object]
     why: str
+    is_numeric: bool = False
 
 
 NUMBER: Final = Guard(
     lambda value: value.isascii() and wanted_number(value) is not None,
     "the shell evaluates it as arithmetic, so it has to be a number",
+    is_numeric=True,
 )
 NO_SUBSTITUTION: Final = Guard(
     lambda value: not (re.search(r"[\[(]", value) and re.search(r"\$[({]|`|[<>]\(", value)),
@@ -70,7 +72,8 @@ _REFERENCES: Final = {
 }
 
 
-class ShellLayer(NamedTuple):
+@dataclass(frozen=True)
+class ShellLayer:
     """One shell's view of a value. Calling it escapes a text for that place."""
 
     place: Place
@@ -115,6 +118,11 @@ class Slot:
     is_nested: bool = False  # in code that the command passes to another interpreter
     _expanding: ShellLayer | None = None  # the layer that gets the variable
 
+    @property
+    def is_number(self) -> bool:
+        """Whether digits are read as a number here, not as text."""
+        return any(guard.is_numeric for guard in self.guards)
+
     def add(self, layer: Callable[[str], str]) -> None:
         """Add a layer inside the known ones."""
         self.layers.append(layer)
@@ -134,8 +142,8 @@ class Slot:
         if self.is_nested and _PLAIN.fullmatch(value):
             export = None  # so it also works where variables do not, as in {1..N}
         for layer in reversed(self.layers):
-            if export and self._expanding and layer is self._expanding:
-                value = self._expanding.reference(export(value))
+            if export and layer is self._expanding and isinstance(layer, ShellLayer):
+                value = layer.reference(export(value))
             else:
                 value = layer(value)
             if len(value) > room:  # each layer can multiply the length
