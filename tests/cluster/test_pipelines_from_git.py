@@ -88,3 +88,42 @@ def _file(folder: Path, text: str) -> Path:
     file = folder / "file.yaml"
     file.write_text(text)
     return file
+
+
+async def test_sync_and_deploy_check_first_and_repair_drift(
+    single: Cluster, tmp_path: Path
+) -> None:
+    masters, client, repo = ("--masters", single.addresses[0]), single.client, tmp_path / "repo"
+    repo.mkdir()
+    git("init", at=repo)
+    sync = ("pipelines", "sync", str(repo), "--path", "./f", "--prune", "--yes", *masters)
+    daily, hook = "schedule: '0 0 29 2 *'\n", "triggers: {h: {webhook: github, secret: HOOK}}\n"
+
+    async def active() -> list[str]:
+        return [one.name for one in (*await client.list_schedules(), *await client.list_triggers())]
+
+    async def deploy(text: str) -> int:
+        return (await titan("deploy", str(_file(tmp_path, text + HOLD)), *masters))[0]
+
+    large = {f"f/large{n}.yaml": HOLD.replace("one", "x" * 30_000) for n in range(10)}  # staged
+    commit(repo, {"f/a.yaml": HOLD, "f/b.yaml": daily + hook + HOLD, **large})
+    code, _, err = await titan(*sync, "--dry-run")
+    assert (code, "f/b.yaml" in err, "HOOK" in err) == (5, True, True), err
+    assert await deploy(daily + hook) == 5
+    assert (await client.list_saved_dags(), await active()) == ([], [])
+
+    await client.set_secret("HOOK", "of the sender")
+    assert await deploy(f"name: a\n{daily}") == 0
+    code, out, err = await titan(*sync)
+    assert code == 0, err
+    assert "a: replaces a version that was not synced" in out
+    assert (len(await client.list_saved_dags()), await active()) == (12, ["b", "b.h"])
+
+    await client.delete_schedule("b")
+    await client.set_schedule("a", "0 0 29 2 *")  # by hand, so it stays
+    commit(repo, dict.fromkeys(large))
+    assert "b: schedule added" in (await titan(*sync))[1]
+    assert (len(await client.list_saved_dags()), await active()) == (2, ["a", "b", "b.h"])
+
+    assert [await deploy(daily + hook), await deploy("")] == [0, 0]
+    assert await active() == ["a", "b", "b.h"]

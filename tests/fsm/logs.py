@@ -60,6 +60,7 @@ from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
 from titan.api.notes import AddNote, RemoveNote
 from titan.api.pauses import PauseRun, PauseStarts
+from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.api.schedules import (
@@ -860,6 +861,7 @@ def _save(state: State, dice: Dice) -> Command:
         concurrency=_concurrency(dice),
         jobs=jobs,
         inputs=inputs,
+        source_file=dice.choice(DIGESTS) if state.version >= 7 else "",
         budget=budget,
         labels=dice.choice(LABELS),
         source=dice.choice(
@@ -943,6 +945,26 @@ def _schedule(state: State, dice: Dice) -> Command:
     )
     parameters = dice.choice([{}, {}, {"p": 1}])
     return SetSchedule(name=name, spec=spec, pipeline=dice.choice(PIPELINES), parameters=parameters)
+
+
+def _change_pipelines(state: State, dice: Dice) -> Command:
+    name = dice.choice(PIPELINES)
+    possible = [
+        _save(state, dice),
+        SavePipeline(name=name, jobs=(JobSpec(id=JOBS[0], shell=b"true"),)),
+        SetSchedule(name=name, pipeline=name, spec=ScheduleSpec(cron="* * * * *")),
+        SetTriggers(pipeline=name, triggers={"a": TriggerSpec(on="key", what="k*")}),
+        DeleteSchedule(name=name),
+        DeletePipeline(name=name),
+    ]
+    steps = tuple(dice.choices(possible, k=dice.randrange(1, 4)))
+    staged = len(state.pipeline_batches["b"].parts) if "b" in state.pipeline_batches else 0
+    if dice.random() < 0.3:
+        return StagePipelineChanges(batch="b", part=staged, steps=steps)
+    batch = dice.choice([{}, {"batch": "b", "parts": staged}])
+    return ApplyPipelineChanges(
+        steps=steps, base_versions=dice.choice([{}, {}, {name: 1}]), **batch
+    )
 
 
 def _fire(state: State, dice: Dice) -> Command:
@@ -1095,6 +1117,7 @@ _MOVES: tuple[tuple[int, Callable[[State, Dice], Command]], ...] = (
     (6, _time),
     (3, _decide),
     (2, _save),
+    (2, _change_pipelines),
     (1, _forget_saved),
     (2, _submit_saved),
     (2, _describe),

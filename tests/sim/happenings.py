@@ -11,6 +11,7 @@ import random
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import SavePipeline
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import TitanError
@@ -57,13 +58,14 @@ class Happenings:
     async def _set(self, client: AsyncClient) -> None:
         await client.set_secret("HOOK", "of the sender")
         idle = JobSpec(id=JobId("a"), argv=(b"/bin/true",), when="False")
-        await client._write(SavePipeline(name=PIPELINE, jobs=(idle,), inputs={"n": Input("any")}))
+        save = SavePipeline(name=PIPELINE, jobs=(idle,), inputs={"n": Input("any")})
         taken = {"n": "${{ event.value }}"}
         triggers = {
             "told": TriggerSpec(on="webhook", what="github", secret="HOOK"),
             "key": TriggerSpec(on="key", what=KEY, parameters=taken),
         }
-        await client._write(SetTriggers(pipeline=PIPELINE, triggers=triggers))
+        steps = (save, SetTriggers(pipeline=PIPELINE, triggers=triggers))
+        await client._write(ApplyPipelineChanges(steps=steps))
         self._is_set = True
 
     async def _tell(self, client: AsyncClient) -> None:

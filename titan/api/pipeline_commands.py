@@ -8,6 +8,7 @@ Everything is checked before anything is sent. What is too large for one entry i
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from titan.api.commands import encode_command
 from titan.api.pipelines import SavePipeline
@@ -23,6 +24,8 @@ from titan.spec.inputs import fill_typed
 from titan.spec.model import Concurrency, GitSource, Input, PipelineSpec, Scalar
 from titan.spec.notify import Rules
 
+_NO_FILE: Final = Digest("")
+
 
 def run_command(
     spec: PipelineSpec,
@@ -34,6 +37,7 @@ def run_command(
     labels: Mapping[str, str] | None = None,
     agent_run_id: str = "",
     owner: str = "",
+    source_file: Digest = _NO_FILE,
 ) -> SubmitRun:
     """The command that runs it. `budget` is instead of the declared one, `labels` go over its labels.
 
@@ -51,6 +55,7 @@ def run_command(
         labels=_labels(spec, labels),
         notify=spec.notify,
         concurrency=spec.concurrency,
+        source_file=source_file,
     )
 
 
@@ -66,6 +71,7 @@ def save_command(
     concurrency: tuple[Concurrency, ...] = (),
     owner: str = "",
     source: GitSource | None = None,
+    source_file: Digest = _NO_FILE,
 ) -> SavePipeline:
     """The command that keeps it under a name; `inputs` and `labels` go over the declared ones, `notify` and
     `concurrency` are instead of them.
@@ -85,6 +91,7 @@ def save_command(
         concurrency=concurrency or spec.concurrency,
         undeclared=tuple(one for one in spec.undeclared if one not in (inputs or {})),
         source=source,
+        source_file=source_file,
     )
     size = len(encode_command(command))
     if size > COMMAND_BYTES_MAX:
@@ -112,6 +119,7 @@ def deploy_command(
     wait_ms: int,
     parameters: Mapping[str, Scalar] | None = None,
     owner: str = "",
+    source_file: Digest = _NO_FILE,
 ) -> DeployServices:
     """The command that puts its services in place of those of the same names.
 
@@ -131,6 +139,7 @@ def deploy_command(
         wait_ms=wait_ms,
         bundle=bundle,
         parameters={**given, **_filled(spec, declared)},
+        source_file=source_file,
         owner=owner,
     )
     if len(encode_command(command)) > COMMAND_BYTES_MAX:

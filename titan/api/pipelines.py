@@ -12,7 +12,7 @@ from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since3, Since4, Since5, Since6
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
 
 
 class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"):
@@ -33,6 +33,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     notify: Since4[NotifyRules] = {}  # who is told what of each of its runs
     source: Since5[GitSource | None] = None  # where it comes from
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
 
 
 class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.delete"):

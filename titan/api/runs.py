@@ -11,7 +11,7 @@ from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since2, Since4, Since5, Since6
+from titan.spec.versions import Since2, Since4, Since5, Since6, Since7
 
 
 class StageJobs(ClientCommand, frozen=True, kw_only=True, tag="run.stage"):
@@ -44,6 +44,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     labels: Since2[dict[str, str]] = {}
     notify: Since4[NotifyRules] = {}  # who is told what of it
     concurrency: Since6[tuple[Concurrency, ...]] = ()
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):

@@ -10,6 +10,7 @@ from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
 from titan.spec.model import Scalar, ScheduleSpec
+from titan.spec.versions import Since7
 
 
 class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
@@ -28,6 +29,9 @@ class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
     version: int = 0  # 0: the latest at each firing
     parameters: dict[str, Scalar] = {}
     owner: str = ""
+    if_revision: Since7[int | None] = (
+        None  # refuse unless it has this revision; 0: unless it is new
+    )
 
 
 class DeleteSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.delete"):
@@ -140,3 +144,5 @@ class ScheduleView(msgspec.Struct, frozen=True, kw_only=True):
     backfill_done_ms: int
     firings: tuple[FiringView, ...] = ()  # the newest last
     last: FiringView | None = None  # the newest, in a list too
+    revision: int = 0  # changes whenever it is set
+    from_file: bool = False  # declared by its pipeline's file

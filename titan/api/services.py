@@ -10,6 +10,7 @@ from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_effect
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
+from titan.spec.versions import Since7
 
 
 def _service_names(cmd: DeployServices, _: object) -> str:
@@ -34,6 +35,7 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     bundle: Digest = Digest("")
     parameters: dict[str, str | int | float | bool | None] = {}
     owner: str = ""
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
 
 
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):

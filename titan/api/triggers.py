@@ -150,6 +150,7 @@ class TriggerView(msgspec.Struct, frozen=True, kw_only=True):
     last_error: str = ""  # kept after the trigger has recovered
     last_error_ms: int = 0
     rejected: tuple[EventView, ...] = ()  # the latest webhook request for each reason, newest last
+    from_file: bool = False  # declared by its pipeline's file
 
 
 class TrialView(msgspec.Struct, frozen=True, kw_only=True):

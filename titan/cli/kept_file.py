@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import msgspec
-
-from titan.cli import ask, output
-from titan.errors import UserError
+from titan.api.pipeline_commands import save_command
+from titan.api.schedules import DeleteSchedule
+from titan.cli import ask, output, pipeline_changes
+from titan.errors import AccessDenied, NotFound
+from titan.sdk.caller import owner
 from titan.sdk.runs import Parameter
-from titan.spec.model import GitSource, PipelineSpec, ScheduleSpec
+from titan.spec.model import PipelineSpec
 from titan.spec.triggers import in_words
+from titan.spec.yaml_file import LoadedPipeline
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -24,58 +25,80 @@ def starts_by_itself(spec: PipelineSpec) -> bool:
     return spec.schedule is not None or bool(spec.triggers)
 
 
-async def keep(
+async def _deploy(
     client: AsyncClient,
-    spec: PipelineSpec,
-    file: Path,
+    loaded: LoadedPipeline,
+    before: pipeline_changes.Deployed,
     *,
-    parameters: Mapping[str, Parameter] | None = None,
-    labels: Mapping[str, str] | None = None,
-    source: GitSource | None = None,
+    parameters: Mapping[str, Parameter],
+    labels: Mapping[str, str],
 ) -> int:
-    """Save the pipeline and let it start as the file says. Answers its version."""
-    given = dict(parameters or {})
-    version = await client.save_dag(spec.name, file, labels=labels, source=source)
-    if spec.schedule is not None:
-        await client.set_schedule(spec.name, _fields(spec.schedule), parameters=given)
-    if spec.triggers or await _has_triggers(client, spec.name):
-        triggers = {
-            name: msgspec.structs.replace(one, parameters={**given, **one.parameters})
-            for name, one in spec.triggers.items()
-        }
-        await client.set_triggers(spec.name, triggers)
-    return version
+    """Save the pipeline with its schedule and triggers as one change. Returns its version."""
+    spec = loaded.spec
+    async with client._bundled(loaded) as bundle:
+        save = save_command(
+            spec,
+            name=spec.name,
+            bundle=bundle,
+            labels=labels,
+            owner=owner(),
+            source_file=loaded.source.digest,
+        )
+    steps = list(before.steps_to_save(save, spec, parameters))
+    versions = await pipeline_changes.apply(client, steps, revisions={})
+    removed = [f"schedule {step.name}" for step in steps if isinstance(step, DeleteSchedule)]
+    for trigger in before.triggers.get(spec.name, ()):
+        if trigger.name.rpartition(".")[2] not in spec.triggers:
+            removed.append(f"trigger {trigger.name}")
+    if removed:
+        output.say(f"removed {', '.join(removed)}: not in {loaded.path}", err=True)
+    if note := before.note_on(spec):
+        output.say(note, err=True)
+    return versions[spec.name]
 
 
-async def _has_triggers(client: AsyncClient, pipeline: str) -> bool:
+async def remove_old_starts(
+    client: AsyncClient, loaded: LoadedPipeline, labels: Mapping[str, str]
+) -> None:
+    """For a file without a schedule or triggers: remove those that an earlier deploy of it has set."""
+    name = loaded.spec.name
     try:
-        return bool(await client.list_triggers(pipeline))
-    except UserError:  # the masters are older than triggers
-        return False
-
-
-def _fields(when: ScheduleSpec) -> dict[str, Any]:
-    fields = {**msgspec.structs.asdict(when), "jitter": when.jitter_ms / 1000}
-    del fields["jitter_ms"]
-    return fields
+        await client.get_saved_dag(name)
+        before = await pipeline_changes.deployed(client)
+    except (NotFound, AccessDenied):
+        return
+    saved = before.pipelines.get(name)
+    triggers = before.triggers.get(name, [])
+    if saved is None or not (triggers or name in before.schedules):
+        return
+    is_from_file = before.has_file_schedule(name) or any(one.from_file for one in triggers)
+    if is_from_file and saved.source is None:
+        try:
+            await _deploy(client, loaded, before, parameters={}, labels=labels)
+        except AccessDenied as error:
+            output.say(f"note: {name} keeps its schedule and triggers: {error}", err=True)
+    else:
+        note = f"note: the saved pipeline {name} keeps its schedule and triggers, which were set separately"
+        output.say(note, err=True)
 
 
 def keep_file(
-    spec: PipelineSpec,
-    file: Path,
+    loaded: LoadedPipeline,
     parameters: dict[str, Parameter],
     labels: dict[str, str],
     *,
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """The same for `titan deploy`, which says what will happen now."""
+    """Deploy a file with a schedule or triggers, and print when it will start."""
     from titan.cli.schedules import explained, upcoming
 
     async def work(client: AsyncClient) -> int:
-        return await keep(client, spec, file, parameters=parameters, labels=labels)
+        before = await pipeline_changes.deployed(client)
+        return await _deploy(client, loaded, before, parameters=parameters, labels=labels)
 
     version = ask.run(masters, work)
+    spec = loaded.spec
     when = spec.schedule
     now_ms = time.time_ns() // 1_000_000
     following = [] if when is None else upcoming(when, after_ms=now_ms, count=1)

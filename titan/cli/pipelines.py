@@ -43,11 +43,19 @@ pipelines.add_command(sync)
 @pipelines.command()
 @click.argument("file", type=EXISTING_FILE)
 @click.option("--name", default="", help="Its name.  [default: the one in the file]")
+@click.option("--base-version", type=click.IntRange(min=0), default=None, metavar="N",
+              help="Fail unless N is the latest version; 0: unless the name is new.")  # fmt: skip
 @labels_option("Label its runs, beside the file's labels; may be repeated.")
 @masters_option()
 @json_option()
 def save(
-    *, file: Path, name: str, labels: dict[str, str], masters: ask.Masters, as_json: bool
+    *,
+    file: Path,
+    name: str,
+    base_version: int | None,
+    labels: dict[str, str],
+    masters: ask.Masters,
+    as_json: bool,
 ) -> None:
     """Save the pipeline in FILE as a new version, unless it is like the latest one."""
     from titan.spec.yaml_file import load_pipeline
@@ -56,7 +64,7 @@ def save(
     called = name or spec.name
 
     async def work(client: AsyncClient) -> int:
-        return await client.save_dag(called, file, labels=labels)
+        return await client.save_dag(called, file, labels=labels, base_version=base_version)
 
     number = ask.run(masters, work)
     if as_json:

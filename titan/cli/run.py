@@ -63,22 +63,31 @@ def deploy(
     """Submit what `titan run` would, and print the id of its run.
 
     A pipeline with a schedule or triggers is saved under its name, to start by them instead of at once.
+    Deploying it again without them removes them.
     """
     pipeline = checked_pipeline(ctx, file, Asked(**asked))
-    if pipeline is not None:
-        from titan.spec.yaml_file import load_pipeline
-
-        spec = load_pipeline(pipeline).spec
-        from titan.cli.kept_file import keep_file, starts_by_itself
-
-        if starts_by_itself(spec):
-            parameters = read_parameters(pipeline, pairs)
-            keep_file(spec, pipeline, parameters, labels, masters=masters, as_json=as_json)
-            return
     submission = _submission(
         pipeline, file, Asked(**asked), pairs=pairs, labels=labels, is_attached=False
     )
-    _deploy(submission, masters, as_json=as_json)
+    if pipeline is None:
+        _deploy(submission, masters, as_json=as_json)
+        return
+    from titan.cli.kept_file import keep_file, remove_old_starts, starts_by_itself
+    from titan.spec.yaml_file import load_pipeline
+
+    loaded = load_pipeline(pipeline)
+    if starts_by_itself(loaded.spec):
+        keep_file(
+            loaded, read_parameters(pipeline, pairs), labels, masters=masters, as_json=as_json
+        )
+        return
+
+    async def submit(client: AsyncClient) -> AsyncRunHandle:
+        run = await submission.submit(client)  # first: if it is refused, nothing has changed
+        await remove_old_starts(client, loaded, labels)
+        return run
+
+    _deploy(_Submission(submit), masters, as_json=as_json)
 
 
 @click.command(cls=WorkCommand)

@@ -1,16 +1,14 @@
 """`titan pipelines sync`: saved pipelines become what a commit of a git repository says.
 
-A plan first: what is new, what has changed, what is gone. Each version remembers its commit and a digest of
-all that its file declares, so what is the same is told without uploading anything.
+The cluster compares the files with what it has and checks them. After the plan is confirmed, one command
+applies all of it.
 """
 
 from __future__ import annotations
 
 import hashlib
-import re
 import sys
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -18,33 +16,34 @@ import click
 import msgspec
 
 from titan.api.commands import encode_command
-from titan.api.pipeline_commands import save_command
-from titan.api.pipelines import PipelineView
-from titan.cli import ask, output
+from titan.api.pipeline_changes import PipelinePlan, Step
+from titan.cli import ask, output, pipeline_changes
 from titan.cli.git_checkout import check_out, known_as
-from titan.cli.kept_file import keep
 from titan.cli.options import json_option, masters_option
-from titan.errors import InvalidSpec, TitanError, UserError
-from titan.ids import Digest
-from titan.spec.model import GitSource, PipelineSpec
+from titan.errors import Conflict, InvalidSpec, TitanError, UserError
+from titan.sdk.caller import owner
+from titan.spec.model import GitSource
+from titan.wire.messages import WriteDone
+from titan.wire.refusals import refusal
 
 if TYPE_CHECKING:
+    from titan.cli.repository import PipelineFile, Repository
     from titan.sdk import AsyncClient
 
-_HAS_JOBS: Final = re.compile(rb"""^\s*\{?\s*["']?(jobs|tasks)["']?\s*:""", re.MULTILINE)
 SAME: Final = "same"
 GONE: Final = "gone"
 
 
-class Step(NamedTuple):
-    """What becomes of one pipeline. `file` and `spec` are None for one that is gone."""
+class Row(NamedTuple):
+    """What happens to one pipeline. `file` is None for one that is gone."""
 
     name: str
     path: str
     change: str  # new | changed | same | gone
-    source: GitSource
-    file: Path | None = None
-    spec: PipelineSpec | None = None
+    steps: tuple[Step, ...]
+    file: PipelineFile | None = None
+    details: tuple[str, ...] = ()
+    revision: str = ""  # of what the plan was compared with
 
 
 @click.command()
@@ -73,22 +72,20 @@ def sync(
     REPO is a folder or what `git clone` takes. Shows a plan and asks. Runs go on with the version that
     they began with.
     """
+    from titan.cli.repository import Repository
+
     may_ask = sys.stdin.isatty() and not as_json
     if not (dry_run or yes or may_ask):
         raise UserError("nobody can be asked here", hint="look at --dry-run, then give --yes")
     with tempfile.TemporaryDirectory(prefix="titan-sync-") as name:
         folder = Path(name).resolve()
-        commit = check_out(repo, ref, folder)
+        checkout = check_out(repo, ref, folder)
+        commit, repository = checkout.commit, Repository(folder, checkout, below=below)
         source = GitSource(known_as(repo), ref, commit, path="", digest="")
-        declared = _declared(folder, below, source=source)
-
-        async def look(client: AsyncClient) -> list[PipelineView]:
-            return await client.list_saved_dags()
-
-        steps = list(_plan(declared, ask.run(masters, look), repo=source.repo, below=below))
-        to_do = [step for step in steps if step.change != SAME and (prune or step.change != GONE)]
+        rows = _plan(repository, source, masters=masters)
+        to_do = [row for row in rows if row.change != SAME and (prune or row.change != GONE)]
         if not as_json:
-            _show(steps, commit=commit, prune=prune)
+            _show(rows, commit=commit, prune=prune)
         is_wanted = bool(to_do) and not dry_run
         if is_wanted and not yes:
             click.confirm(
@@ -96,123 +93,139 @@ def sync(
             )
 
         async def work(client: AsyncClient) -> dict[str, int]:
-            return {step.name: await _carry_out(client, step) for step in to_do}
+            return await _apply(client, to_do)
 
         versions = ask.run(masters, work) if is_wanted else {}
     if as_json:
-        output.print_json(_printed(steps, versions, commit=commit, is_done=not dry_run))
+        output.print_json(_printed(rows, versions, commit=commit, is_done=not dry_run))
     elif is_wanted:
         output.say(f"{output.counted(len(to_do), 'pipeline')} changed")
 
 
-# --- the repository -------------------------------------------------------------------------------
+def _plan(repository: Repository, source: GitSource, *, masters: ask.Masters) -> list[Row]:
+    """Raises with everything that the loader or the cluster rejects."""
+    deployed = ask.run(masters, pipeline_changes.deployed)
+    synced = {
+        name: one.source.path
+        for name, one in deployed.pipelines.items()
+        if one.source and one.source.repo == source.repo and repository.covers(one.source.path)
+    }
+    files = repository.pipelines(synced=set(synced.values()))
+    notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
+    for note in filter(
+        None, [*notes, *(deployed.note_on(one.loaded.spec) for one in files.values())]
+    ):
+        output.say(note, err=True)
+    rows = [_row(file, source, deployed) for file in files.values()]
+    rows += [
+        Row(name, path, GONE, tuple(deployed.steps_to_delete(name)))
+        for name, path in synced.items()
+        if name not in files
+    ]
+
+    async def compare(client: AsyncClient) -> list[Row]:
+        if not await pipeline_changes.is_atomic(client):
+            return rows
+        plans = await pipeline_changes.plan(client, (step for row in rows for step in row.steps))
+        if refused := {row.path: plans[row.name] for row in rows if plans[row.name].code}:
+            raise _error(refused)
+        return [_compared(row, plans[row.name]) for row in rows]
+
+    return ask.run(masters, compare)
 
 
-def _declared(folder: Path, below: str, *, source: GitSource) -> list[Step]:
-    """Every pipeline in the files. Raises `InvalidSpec` with the problems of all of them."""
-    from titan.spec.yaml_file import load_pipeline
-
-    found: dict[str, Step] = {}
-    problems: list[str] = []
-    for file in _files(folder, below):
-        path = str(file.relative_to(folder))
-        try:
-            loaded = load_pipeline(file)
-            bundle = loaded.pack()
-            if bundle is not None:
-                bundle.close()
-        except TitanError as error:
-            told = error.problems if isinstance(error, InvalidSpec) else ()
-            problems += [one.replace(f"{folder}/", "") for one in told or (f"{path}: {error}",)]
-            continue
-        spec = loaded.spec
-        if spec.name in found:
-            problems.append(f"{path}: {found[spec.name].path} is called {spec.name!r} as well")
-            continue
-        digest = _digest(spec, bundle=Digest("") if bundle is None else bundle.digest)
-        of_file = msgspec.structs.replace(
-            source, path=path, digest=digest, is_scheduled=spec.schedule is not None
-        )
-        found[spec.name] = Step(spec.name, path, "new", of_file, file, spec)
-    if problems:
-        raise InvalidSpec(problems=tuple(problems), hint="nothing was changed")
-    return list(found.values())
+def _error(refused: dict[str, PipelinePlan]) -> TitanError:
+    """All problems, with the type and the exit code that the first one has as a refused write."""
+    problems = tuple(f"{path}: {plan.problem}" for path, plan in refused.items())
+    code = next(iter(refused.values())).code
+    error = refusal(WriteDone(index=0, rejected=code, why="; ".join(problems)))
+    if error is None or isinstance(error, InvalidSpec):
+        error = InvalidSpec(problems=problems)
+    error.hint = "nothing was changed"
+    return error
 
 
-def _files(folder: Path, below: str) -> Iterator[Path]:
-    """YAML files that declare jobs; none in hidden folders, where others keep theirs."""
-    top = (folder / below).resolve()
-    if not top.is_dir() or not top.is_relative_to(folder):
-        raise UserError(f"--path: the repository has no folder {below}")
-    for file in sorted([*top.rglob("*.yaml"), *top.rglob("*.yml")]):
-        parts = file.relative_to(folder).parts
-        is_plain = file.is_file() and not file.is_symlink()
-        is_hidden = any(part.startswith(".") for part in parts)
-        if is_plain and not is_hidden and _HAS_JOBS.search(file.read_bytes()):
-            yield file
+def _row(file: PipelineFile, source: GitSource, deployed: pipeline_changes.Deployed) -> Row:
+    """The row as far as the digest of the last sync tells, which is all that older clusters offer."""
+    spec = file.loaded.spec
+    declared = encode_command(file.save) + msgspec.msgpack.encode([spec.schedule, spec.triggers])
+    source = msgspec.structs.replace(
+        source,
+        path=file.path,
+        digest=hashlib.sha256(declared).hexdigest(),
+        is_scheduled=spec.schedule is not None,
+    )
+    save = msgspec.structs.replace(
+        file.save, source=source, source_file=file.loaded.source.digest, owner=owner()
+    )
+    row = Row(spec.name, file.path, "new", tuple(deployed.steps_to_save(save, spec, {})), file)
+    saved = deployed.pipelines.get(spec.name)
+    if saved is None:
+        return row
+    if saved.source is None:
+        return row._replace(change="changed", details=("replaces a version that was not synced",))
+    if saved.source.repo != source.repo:
+        row = row._replace(details=(f"takes over the name from {saved.source.repo}",))
+    return (
+        row._replace(change=SAME, details=())
+        if saved.source.digest == source.digest
+        else row._replace(change="changed")
+    )
 
 
-def _digest(spec: PipelineSpec, *, bundle: Digest) -> str:
-    """Of all that the file declares."""
-    saved = encode_command(save_command(spec, name=spec.name, bundle=bundle))
-    starts = msgspec.msgpack.encode([spec.schedule, spec.triggers])
-    return hashlib.sha256(saved + starts).hexdigest()
+def _compared(row: Row, plan: PipelinePlan) -> Row:
+    row = row._replace(revision=plan.revision)
+    if row.change == GONE:
+        return row
+    if not plan.changes:
+        return row._replace(change=SAME, details=())
+    change = "changed" if row.change == SAME else row.change
+    return row._replace(change=change, details=(*row.details, *plan.changes))
 
 
-# --- the plan -------------------------------------------------------------------------------------
-
-
-def _plan(
-    declared: list[Step], saved: list[PipelineView], *, repo: str, below: str
-) -> Iterator[Step]:
-    known = {one.name: one.source for one in saved}
-    for step in declared:
-        is_new = step.name not in known
-        source = known.pop(step.name, None)
-        is_same = source is not None and source.digest == step.source.digest
-        yield step._replace(change="new" if is_new else SAME if is_same else "changed")
-    folder = f"{below.strip('/')}/" if below.strip("/") else ""
-    for name, source in known.items():  # what is not of this part of this repository stays as it is
-        if source is not None and source.repo == repo and source.path.startswith(folder):
-            yield Step(name, source.path, GONE, source)
-
-
-def _show(steps: list[Step], *, commit: str, prune: bool) -> None:
+def _show(rows: list[Row], *, commit: str, prune: bool) -> None:
     words = {GONE: "gone: deleted" if prune else "gone; --prune deletes it"}
     output.say(f"commit {commit[:12]}")
     output.print_table(
         ("pipeline", "file", "change"),
-        [(step.name, step.path, words.get(step.change, step.change)) for step in steps],
+        [(row.name, row.path, words.get(row.change, row.change)) for row in rows],
         empty="the repository has no pipelines",
     )
+    for row in rows:
+        if row.details:
+            output.say(f"{row.name}: {'; '.join(row.details)}")
 
 
 def _printed(
-    steps: list[Step], versions: dict[str, int], *, commit: str, is_done: bool
+    rows: list[Row], versions: dict[str, int], *, commit: str, is_done: bool
 ) -> dict[str, Any]:
     return {
         "commit": commit,
         "done": is_done,
         "pipelines": [
             {
-                "name": step.name,
-                "path": step.path,
-                "change": step.change,
-                "version": versions.get(step.name),
+                "name": row.name,
+                "path": row.path,
+                "change": row.change,
+                "version": versions.get(row.name),
+                "details": row.details,
             }
-            for step in steps
+            for row in rows
         ],
     }
 
 
-async def _carry_out(client: AsyncClient, step: Step) -> int:
-    """Answers the version, 0 for what is deleted."""
-    before = next((one for one in await client.list_saved_dags() if one.name == step.name), None)
-    was_scheduled = before is not None and before.source is not None and before.source.is_scheduled
-    if was_scheduled and (step.spec is None or step.spec.schedule is None):
-        await client.delete_schedule(step.name)
-    if step.spec is None or step.file is None:
-        await client.set_triggers(step.name, {})
-        await client.delete_saved_dag(step.name)
-        return 0
-    return await keep(client, step.spec, step.file, source=step.source)
+async def _apply(client: AsyncClient, rows: list[Row]) -> dict[str, int]:
+    """Upload all files, then apply all steps. Returns the versions, 0 for a deleted pipeline."""
+    for row in rows:
+        if row.file is not None:
+            async with client._bundled(row.file.loaded) as bundle:
+                if bundle != row.file.save.bundle:
+                    raise Conflict(
+                        f"the files of {row.path} changed after the plan", reason="file_changed"
+                    )
+    deletions_first = sorted(rows, key=lambda row: row.change != GONE)  # they make room
+    steps = [step for row in deletions_first for step in row.steps]
+    revisions = {row.name: row.revision for row in rows if row.revision}
+    versions = await pipeline_changes.apply(client, steps, revisions=revisions)
+    return {row.name: versions.get(row.name, 0) for row in rows}

@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Iterator
 from itertools import islice, pairwise
 
+import msgspec
+
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.commands import Proposal
 from titan.fsm.kernel.outcomes import Applied
@@ -21,11 +23,22 @@ from titan.fsm.namespaces.writing import namespace_for
 from titan.fsm.state.model import State
 from titan.fsm.state.records import AuditEntry
 from titan.limits import AUDIT_CHARS_MAX, AUDIT_KEPT_PER_KIND, LIST_PAGE_MAX
-from titan.spec.namespaces import plain, qualified
+from titan.spec.namespaces import plain, plain_text, qualified
 
 
-def note(state: State, proposal: Proposal, outcome: Applied, *, index: int, now_ms: int) -> None:
+def note(
+    state: State,
+    proposal: Proposal,
+    outcome: Applied,
+    *,
+    index: int,
+    now_ms: int,
+    is_step: bool = False,
+) -> None:
     """The order of `proposal` was applied; keep it if it is one for the audit."""
+    for step, done in outcome.steps:
+        part = msgspec.structs.replace(proposal, command=step)
+        note(state, part, done, index=index, now_ms=now_ms, is_step=True)
     command = proposal.command
     rule = command.rules.audit
     if rule is None or outcome.value is False or state.version < rule.since:
@@ -38,6 +51,8 @@ def note(state: State, proposal: Proposal, outcome: Applied, *, index: int, now_
         else text(command, outcome.value)
         for text in (rule.kind, rule.name, rule.detail, rule.action)
     ]
+    if is_step and proposal.namespace:  # its names were qualified on the way in
+        name, detail = plain_text(name, proposal.namespace), plain_text(detail, proposal.namespace)
     if proposal.namespace:
         kind = qualified(namespace_for(state, proposal), kind)
     ring = state.orders.get(kind)

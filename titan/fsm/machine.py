@@ -34,6 +34,7 @@ from titan.fsm.mutations import apply as mutations
 from titan.fsm.namespaces import handlers as namespaces
 from titan.fsm.namespaces.writing import apply_inside
 from titan.fsm.pauses import handlers as pauses
+from titan.fsm.pipelines import changes as pipeline_changes
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.propagation import pending
 from titan.fsm.runs import cancel, notes, staging
@@ -80,6 +81,7 @@ HANDLER_FILES: Final = (
     outputs,
     pauses,
     notes,
+    pipeline_changes,
     pipelines,
     pools,
     reruns,

@@ -35,6 +35,7 @@ from titan.api.namespaces import ListNamespaces
 from titan.api.notes import ListNotes
 from titan.api.paging import Part, first_part
 from titan.api.pauses import ListPauses
+from titan.api.pipeline_changes import PlanPipelineChanges
 from titan.api.pipelines import GetPipeline, ListPipelines
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetSchedule, ListSchedules
@@ -70,6 +71,7 @@ from titan.fsm.mutations.views import page
 from titan.fsm.namespaces.handlers import list_namespaces
 from titan.fsm.pauses.handlers import list_pauses
 from titan.fsm.pauses.standing import pause_over, view_of
+from titan.fsm.pipelines.plan import plan_changes
 from titan.fsm.pipelines.views import get_pipeline, list_pipelines
 from titan.fsm.runs.durations import took_ms
 from titan.fsm.runs.notes import note_views
@@ -406,6 +408,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetTrigger: get_trigger,
     TryTrigger: try_trigger,
     GetPipeline: get_pipeline,
+    PlanPipelineChanges: plan_changes,
     ListServices: list_services,
     GetService: get_service,
     ListWorkers: _list_workers,

@@ -34,7 +34,7 @@ from titan.consensus.api import Raft
 from titan.errors import AccessDenied, Conflict, NotLeader, ProtocolError, Unavailable, UserError
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
-from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
+from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.limits import WHO_CHARS_MAX
 from titan.master import job_identity, namespaces, rights
 from titan.master.blobs.keeper import BlobKeeper
@@ -197,7 +197,10 @@ class Gateway:
         """The write in its namespace, and the caller with its rights there."""
         if command.rules.scope is CLUSTER:
             return msgspec.structs.replace(message, namespace=""), by
-        if isinstance(command, SetTriggers) and looks_for_files(command.triggers.values()):
+        if any(
+            isinstance(part, SetTriggers) and looks_for_files(part.triggers.values())
+            for part in rights.parts_of(command)
+        ):
             need(
                 by, OPERATE, what="let masters look for files, which they do with their own rights"
             )
@@ -244,6 +247,9 @@ class Gateway:
         version = self._replica.state.version
         if isinstance(command, SavePipeline):
             message, command = _known(message, command, version=version)
+        elif version < Since.SUBMITTED_SOURCE and getattr(command, "source_file", ""):
+            command = msgspec.structs.replace(command, source_file=Digest(""))
+            message = msgspec.structs.replace(message, command=encode_command(command))
         refuse_unreadable(command, version=version)
         if self._proposer.leads and self._storage.try_admit(message, command):
             return _when_settled(

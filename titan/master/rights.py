@@ -18,6 +18,7 @@ from titan.api.effects import CommitEffects
 from titan.api.files import DeleteArtifact, PublishArtifact
 from titan.api.gates import DecideGate
 from titan.api.mutations import Add, MutateRun
+from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, StageJobs, SubmitRun
 from titan.api.schedules import (
@@ -76,20 +77,23 @@ def runs_of(command: Command, by: Principal) -> tuple[RunId, ...]:
     """The runs that have to be known to decide whether the caller may do this."""
     if by.job is None and not by.scopes:
         return ()
-    found = (_run_of(part) for part in _parts(command))
+    found = (_run_of(part) for part in parts_of(command))
     return tuple([run for run in found if run])
 
 
 def check(state: State, command: Command, by: Principal) -> None:
     """Raise `AccessDenied` for what the caller may not do to this."""
-    for part in _parts(command):
+    for part in parts_of(command):
         if by.job is not None:
             _check_job(state, part, by, by.job)
         if by.scopes and not (by.job is not None and part.rules.permission.job == OWN):
             _check_scopes(state, part, by)
 
 
-def _parts(command: Command) -> tuple[Command, ...]:
+def parts_of(command: Command) -> tuple[Command, ...]:
+    """The command and the commands inside it. Each needs its own permissions."""
+    if isinstance(command, ApplyPipelineChanges | StagePipelineChanges):
+        return (command, *command.steps)
     return (command, *command.effects) if isinstance(command, CommitEffects) else (command,)
 
 
@@ -181,7 +185,7 @@ def _things(state: State, command: Command) -> Iterator[Thing] | None:
             return _triggered(state, command.name)
         case DeleteSchedule() | PauseSchedule() | TriggerSchedule() | BackfillSchedule():
             return _scheduled(state, command.name)
-        case CommitEffects():
+        case CommitEffects() | ApplyPipelineChanges() | StagePipelineChanges():
             return iter(())  # its parts are looked at one by one
     return _changed(state, command) if _run_of(command) else None
 

@@ -8,12 +8,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
+from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import check_count, save_command
 from titan.api.pipelines import (
     DeletePipeline,
     GetPipeline,
     ListPipelines,
     PipelineView,
+    SavePipeline,
     SubmitSaved,
 )
 from titan.errors import InvalidSpec
@@ -44,6 +46,7 @@ class PipelinesApi(RunsApi):
         notify: Mapping[str, Any] | None = None,
         source: GitSource | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        base_version: int | None = None,
     ) -> int:
         """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
 
@@ -51,6 +54,7 @@ class PipelinesApi(RunsApi):
         of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
         its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
         `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
+        `base_version`: raise `Conflict` unless this is the latest version; 0 means that none may exist.
         Answers the version: a new one, or the latest one's number when nothing has changed. Raises
         `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
         """
@@ -66,6 +70,7 @@ class PipelinesApi(RunsApi):
                     loaded.spec,
                     name=name,
                     bundle=bundle,
+                    source_file=loaded.source.digest,
                     inputs=wanted,
                     budget=limit,
                     labels=tags,
@@ -74,7 +79,7 @@ class PipelinesApi(RunsApi):
                     owner=owner(),
                     source=source,
                 )
-            return int(await self._write(command))
+            return await self._save(command, base_version)
         listed = await self._with_uploads(jobs)
         with ExitStack() as files:
             packed = await asyncio.to_thread(pack, listed)
@@ -94,7 +99,14 @@ class PipelinesApi(RunsApi):
                 spec, name=name, bundle=digest_of(packed.bundle), owner=owner(), source=source
             )
             await self._upload(packed)
-        return int(await self._write(command))
+        return await self._save(command, base_version)
+
+    async def _save(self, command: SavePipeline, base_version: int | None) -> int:
+        if base_version is None:
+            return int(await self._write(command))
+        bases = {command.name: base_version}
+        change = ApplyPipelineChanges(steps=(command,), base_versions=bases, owner=command.owner)
+        return int((await self._write(change))[0])
 
     async def submit_saved_dag(
         self,

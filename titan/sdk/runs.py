@@ -184,6 +184,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 loaded.spec,
                 run=new_run_id(),
                 bundle=bundle,
+                source_file=loaded.source.digest,
                 parameters=parameters,
                 budget=limit,
                 labels=tags,
@@ -254,10 +255,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         bundle = await asyncio.to_thread(loaded.pack)
         if bundle is None:
             yield Digest("")
-            return
-        with bundle:
-            yield bundle.digest
-            await self._put_bundle(bundle)
+        else:
+            with bundle:
+                yield bundle.digest
+                await self._put_bundle(bundle)
+        await self._put_bundle(loaded.source.blob())
 
     async def _submit(self, command: SubmitRun) -> AsyncRunHandle:
         """Send it, in parts when it is large. The run's id must be new."""

@@ -75,6 +75,7 @@ class ServicesApi(RunsApi):
                 loaded.spec,
                 run=run,
                 bundle=bundle,
+                source_file=loaded.source.digest,
                 wait_ms=max(1, round(timeout * 1000)),
                 parameters=parameters,
                 owner=owner(),

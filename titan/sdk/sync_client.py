@@ -472,6 +472,7 @@ class TitanClient(ClientBase):
         notify: Mapping[str, Any] | None = None,
         source: GitSource | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        base_version: int | None = None,
     ) -> int:
         """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
 
@@ -479,6 +480,7 @@ class TitanClient(ClientBase):
         of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
         its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
         `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
+        `base_version`: raise `Conflict` unless this is the latest version; 0 means that none may exist.
         Answers the version: a new one, or the latest one's number when nothing has changed. Raises
         `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
         """
@@ -492,6 +494,7 @@ class TitanClient(ClientBase):
                 notify=notify,
                 source=source,
                 concurrency=concurrency,
+                base_version=base_version,
             )
         )
 

@@ -146,6 +146,11 @@ def bundle_files(files: Mapping[str, Path | bytes]) -> Bundle:
     return _pack(_file_entry(name, source) for name, source in files.items())
 
 
+def bundle_entries(entries: Iterable[Entry]) -> Bundle:
+    """Pack entries as they are, for example those of another bundle. Raises `LimitExceeded`."""
+    return _pack(entries)
+
+
 def _file_entry(name: str, source: Path | bytes) -> Entry:
     parts = name.split("/")
     if not name or name.startswith("/") or {"", ".", ".."} & set(parts) or "\0" in name:

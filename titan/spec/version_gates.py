@@ -83,3 +83,5 @@ class Since:
     REDELIVERY_AFTER_PAUSE: Final = 7  # an event skipped by a paused trigger can be redelivered
     SUBRUN_NOTIFICATIONS: Final = 7  # a sub-run's own `notify` rules apply
     STORE_CREDENTIALS: Final = 7  # every known credential option of a backup must be a secret
+    SUBMITTED_SOURCE: Final = 7  # runs and saved pipelines record what was submitted
+    PIPELINE_CHANGES: Final = 7  # atomic and conditional changes to pipelines and schedules

@@ -22,6 +22,7 @@ from titan.spec.file_names import readable
 from titan.spec.ignore import how_to_include
 from titan.spec.model import SCHEDULED_TIME, Concurrency, Input, PipelineSpec
 from titan.spec.problems import Place, Problems
+from titan.spec.source_file import SourceFile
 from titan.spec.values import kind_of
 from titan.spec.yaml_checks import (
     check_conditions,
@@ -32,7 +33,7 @@ from titan.spec.yaml_checks import (
     check_truth,
 )
 from titan.spec.yaml_fields import FieldsReader
-from titan.spec.yaml_files import FilesReader
+from titan.spec.yaml_files import FilesReader, Locate
 from titan.spec.yaml_jobs import JobsReader
 from titan.spec.yaml_notes import note_jobs, note_parameters
 from titan.spec.yaml_tree import Node, SourceText, read_tree
@@ -55,6 +56,7 @@ class LoadedPipeline(NamedTuple):
     project_dir: Path | None
     files: Mapping[str, Path]
     notes: tuple[str, ...] = ()  # what need not be mended, but may not be what was meant
+    source: SourceFile = SourceFile(text="", name="")
 
     def pack(self) -> Bundle | None:
         """The bundle that the jobs need, or None when none of them names a file.
@@ -106,11 +108,17 @@ def load_pipeline(path: str | os.PathLike[str], *, open_world: bool = False) -> 
 
 
 def parse_pipeline(
-    data: bytes, *, path: Path, open_world: bool = False, problems: Problems | None = None
+    data: bytes,
+    *,
+    path: Path,
+    open_world: bool = False,
+    problems: Problems | None = None,
+    locate: Locate | None = None,
 ) -> LoadedPipeline:
     """Read a pipeline from bytes as if `path` held them: names in it are relative to its folder.
 
-    `problems` gets what is found, for who wants more than the text of `InvalidSpec`.
+    `problems` gets what is found, for who wants more than the text of `InvalidSpec`. `locate` finds
+    the files that jobs name, if they are not simply in that folder.
     """
     problems = Problems(str(path)) if problems is None else problems
     text = SourceText.of(data, problems)
@@ -123,7 +131,7 @@ def parse_pipeline(
         problems.raise_if_any()
         raise AssertionError("unreachable: a problem was just added")
     assert text is not None
-    return _Reader(problems, path, text, open_world=open_world).pipeline(tree)
+    return _Reader(problems, path, text, open_world=open_world, locate=locate).pipeline(tree)
 
 
 def _crontab_hint(when: str) -> str:
@@ -138,7 +146,13 @@ class _Reader:
     """Reads one file; every method reports into `problems` and goes on."""
 
     def __init__(
-        self, problems: Problems, path: Path, text: SourceText, *, open_world: bool
+        self,
+        problems: Problems,
+        path: Path,
+        text: SourceText,
+        *,
+        open_world: bool,
+        locate: Locate | None,
     ) -> None:
         self._text = text
         self._open_world = open_world
@@ -147,7 +161,7 @@ class _Reader:
         self._folder = Path(os.path.abspath(path)).parent  # noqa: PTH100 - keeps symlinks
         self._fields = FieldsReader(problems)
         self._jobs = JobsReader(problems, self._fields)
-        self._files = FilesReader(problems, self._folder)
+        self._files = FilesReader(problems, self._folder, locate)
 
     def pipeline(self, tree: Node) -> LoadedPipeline:
         root = dict(self._fields.known(tree, ROOT_FIELD, label="", root=True))
@@ -197,7 +211,16 @@ class _Reader:
         self._problems.raise_if_any()
         note_jobs(reads, self._problems)
         folder = None if is_project is False else self._folder
-        return LoadedPipeline(spec, self._path, folder, files, self._problems.notes)
+        source = SourceFile(
+            text=self._text.text,
+            name=readable(self._path.name),
+            paths=self._files.paths,
+            requirements=self._files.requirements,
+            labels=spec.labels,
+            schedule=spec.schedule,
+            triggers=spec.triggers,
+        )
+        return LoadedPipeline(spec, self._path, folder, files, self._problems.notes, source)
 
     @staticmethod
     def _undeclared(node: Node | None, parameters: Mapping[str, Input]) -> tuple[str, ...]:

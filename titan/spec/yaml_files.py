@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -18,11 +19,16 @@ from titan.spec.yaml_notes import note_script
 
 _PACKAGE: Final = re.compile(r"[A-Za-z0-9][\w-]*(?:\[[\w,-]+\])?(?:[=<>~!]=?.*)?")
 
+Locate = Callable[[str], Path | None]  # the local file for a written path; None if it is off limits
+
 
 class FilesReader:
     """Looks at files named relative to `folder`; every method reports into `problems` and goes on."""
 
-    def __init__(self, problems: Problems, folder: Path) -> None:
+    def __init__(self, problems: Problems, folder: Path, locate: Locate | None = None) -> None:
+        self.paths: dict[str, str] = {}  # see `SourceFile`
+        self.requirements: dict[str, tuple[str, ...]] = {}
+        self._locate = locate or folder.joinpath
         self._problems = problems
         self._folder = folder
 
@@ -49,11 +55,13 @@ class FilesReader:
             return {}
         for read in listed:
             self._read_requirements(read)
-        sources = [(self._folder / read.attrs["file"]) for read in named]
+        found = [(read, source) for read in named if (source := self._source(read, "file"))]
+        sources = [source for _, source in found]
         placed = lay_out(sources, base=self._folder)
-        for read, source in zip(named, sources, strict=True):
+        for read, source in found:
             if self._exists(read, source):
                 self._look_at(read, source)
+            self.paths[read.attrs["file"]] = placed[source]
             read.attrs["file"] = placed[source]
         return {placed[source]: source for source in sources}
 
@@ -64,8 +72,15 @@ class FilesReader:
             self._blame(read, attr, message)
             return
         read.attrs[attr] = name.replace(os.sep, "/")
-        if self._exists(read, self._folder / name, attr=attr) and attr == "file":
-            self._look_at(read, self._folder / name)
+        source = self._source(read, attr)
+        if source and self._exists(read, source, attr=attr) and attr == "file":
+            self._look_at(read, source)
+
+    def _source(self, read: JobRead, attr: str) -> Path | None:
+        source = self._locate(read.attrs[attr])
+        if source is None:
+            self._blame(read, attr, f"{read.attrs[attr]} is not among the pipeline's files")
+        return source
 
     def _exists(self, read: JobRead, source: Path, *, attr: str = "file") -> bool:
         if source.is_file():
@@ -101,11 +116,11 @@ class FilesReader:
 
     def _read_requirements(self, read: JobRead) -> None:
         """The file does not travel, so its lines do."""
-        source = self._folder / read.attrs["requirements_file"]
-        if self._exists(read, source, attr="requirements_file"):
+        name, source = read.attrs["requirements_file"], self._source(read, "requirements_file")
+        if source and self._exists(read, source, attr="requirements_file"):
             read.attrs["requirements_file"] = ""
             try:
-                read.attrs["requirements"] = requirements.read(source)
+                read.attrs["requirements"] = self.requirements[name] = requirements.read(source)
             except InvalidSpec as error:
                 self._blame(read, "requirements_file", f"{error}; {error.hint}")
 

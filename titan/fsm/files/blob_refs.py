@@ -93,6 +93,8 @@ def of_run(run: Run) -> Iterator[Digest]:
     """The bundles of a run and of its jobs."""
     if run.bundle:
         yield run.bundle
+    if run.source_file:
+        yield run.source_file
     yield from of_jobs(read_only(run.jobs).values())
 
 

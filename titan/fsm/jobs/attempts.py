@@ -276,7 +276,7 @@ def _fail(turn: Turn, run: Run, job: Job, *, cause: str, detail: str) -> None:
         jobs.end(turn, run, job, to=JobState.DEAD, reason=reason)
     else:
         job.reason = reason
-        if cause == OUT_OF_MEMORY and (more_mb := ask_for_more(job)):
+        if cause == OUT_OF_MEMORY and (more_mb := ask_for_more(run, job)):
             job.reason = f"{reason}; the next try asks for {more_mb} MiB"
         jobs.retry_later(turn, run, job, policy=policy)
         return

@@ -5,13 +5,14 @@ from __future__ import annotations
 import msgspec
 
 from titan.fsm.jobs.retry_policy import decode_spec, encode_spec
-from titan.fsm.state.model import Job
+from titan.fsm.runs import submitted
+from titan.fsm.state.model import Job, Run
 from titan.spec.more_memory import MEMORY
 
 _NAME = b"\xa6on_oom"  # as msgpack spells the name of the field
 
 
-def ask_for_more(job: Job) -> int:
+def ask_for_more(run: Run, job: Job) -> int:
     """Change what the job asks of its next worker; how many MiB, 0 when that is what it had."""
     spec = decode_spec(job) if _NAME in job.spec else None
     amounts = dict(job.demand.resources)
@@ -22,6 +23,7 @@ def ask_for_more(job: Job) -> int:
         return 0
     numbers = {name: text for name, text in spec.numbers.items() if name != f"resources.{MEMORY}"}
     resources = {**spec.resources, MEMORY: more_mb}
+    submitted.preserve(run, job)
     job.spec = encode_spec(msgspec.structs.replace(spec, resources=resources, numbers=numbers))
     amounts[MEMORY] = more_mb
     job.demand = job.demand._replace(resources=tuple(sorted(amounts.items())))

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.api.base import Command
 from titan.fsm.kernel.events import Event
 from titan.ids import RunId
 
@@ -17,6 +18,9 @@ class Applied(msgspec.Struct, frozen=True):
 
     value: Any = None  # None, bool, int, str, bytes or a list of those
     events: tuple[Event, ...] = ()
+    steps: tuple[
+        tuple[Command, Applied], ...
+    ] = ()  # commands that it consists of, for the audit log
 
 
 class Rejected(msgspec.Struct, frozen=True):
@@ -33,7 +37,7 @@ class Rejected(msgspec.Struct, frozen=True):
     signal_gone, out_of_order, unknown_gate, gate_decided, not_an_approver, invalid_answers,
     unknown_pipeline, invalid_parameters, revision_changed, unknown_revision, cannot_undo,
     nothing_failed, already_started, already_over, not_own_run,
-    unknown_budget, budget_exhausted, gate_holds.
+    unknown_budget, budget_exhausted, gate_holds, gate_changed, stale_base.
     """
 
     code: str

@@ -24,6 +24,7 @@ from titan.fsm.mutations import edges, edits, revisions
 from titan.fsm.mutations.edits import Draft
 from titan.fsm.mutations.followup import go_on
 from titan.fsm.propagation import pending
+from titan.fsm.runs import submitted
 from titan.fsm.runs.attach import grow
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.propagation import Mutating, PendingNotice
@@ -141,6 +142,7 @@ def _carry_out(turn: Turn, draft: Draft, *, reason: str) -> None:
 
 
 def _redeclare(turn: Turn, run: Run, job: Job, made: Job, *, is_back: bool) -> None:
+    submitted.preserve(run, job)
     job.spec = made.spec
     job.demand = made.demand
     job.priority = made.priority

@@ -46,7 +46,7 @@ def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Outcome:
         return msgspec.structs.replace(outcome, why=plain_text(outcome.why, namespace))
     if outcome.value is not False:  # else there was nothing to delete
         state.namespaces.setdefault(namespace, at.now_ms)
-    return Applied(_plain_value(outcome.value, namespace), outcome.events)
+    return Applied(_plain_value(outcome.value, namespace), outcome.events, outcome.steps)
 
 
 def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:

@@ -47,30 +47,43 @@ _decoder = msgspec.msgpack.Decoder(tuple[JobSpec, ...])
 @handles(SavePipeline)
 def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     """Add a version, unless it is like the latest one. Answers the version's number."""
+    refusal = why_not_declared(state, cmd) or why_not_save(state, cmd, at)
+    return refusal or apply_save(state, cmd, at)
+
+
+def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:
+    """The checks that depend only on the cluster's version."""
     refusal = _why_not(cmd) or runs.why_not_concurrency(cmd.concurrency)
     if refusal is not None:
         return refusal
     made = make_jobs(cmd.jobs, version=state.version)
-    if isinstance(made, Rejected):
-        return made
-    refusal = why_not_graph(made, known={}) or why_not_notify(
-        state, cmd.notify, namespace=at.namespace
-    )
+    return made if isinstance(made, Rejected) else why_not_graph(made, known={})
+
+
+def why_not_save(state: State, cmd: SavePipeline, at: Stamp) -> Rejected | None:
+    """The checks that depend on the state."""
+    refusal = why_not_notify(state, cmd.notify, namespace=at.namespace)
     if refusal is not None:
         return refusal
-    saved = state.pipelines.get(cmd.name) or SavedPipeline(name=cmd.name)
-    version = _version(saved, cmd, at)
-    if saved.versions and saved.latest.is_like(version):
-        latest = saved.latest
-        if cmd.source is not None:  # a later commit that has left it as it was
-            saved.versions[latest.number] = msgspec.structs.replace(latest, source=cmd.source)
-        return Applied(latest.number)
-    if not saved.versions and len(state.pipelines) >= PIPELINES_MAX:
+    saved, version = state.pipelines.get(cmd.name), next_version(state, cmd, at)
+    if saved is not None and saved.latest.is_like(version):
+        return None
+    if saved is None and len(state.pipelines) >= PIPELINES_MAX:
         return Rejected("too_large", f"there are {PIPELINES_MAX} saved pipelines; delete some")
     if state.pipelines_bytes + version.size > PIPELINES_BYTES_MAX:
         why = f"saved pipelines take at most {PIPELINES_BYTES_MAX} bytes together; delete some"
         return Rejected("too_large", why)
+    return None
+
+
+def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
+    """Save a pipeline that has passed both checks."""
     turn = Turn(state, at)
+    saved = state.pipelines.get(cmd.name) or SavedPipeline(name=cmd.name)
+    version = next_version(state, cmd, at)
+    if saved.versions and saved.latest.is_like(version):
+        _update_origin(turn, saved, version)
+        return turn.done(saved.latest.number)
     state.pipelines[cmd.name] = saved
     saved.versions[version.number] = version
     saved.next_version = version.number + 1
@@ -81,10 +94,25 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     return turn.done(version.number)
 
 
-def _version(saved: SavedPipeline, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
+def _update_origin(turn: Turn, saved: SavedPipeline, like: PipelineVersion) -> None:
+    """A later commit or text that declares the same runs replaces that of the latest version."""
+    latest = msgspec.structs.replace(saved.latest, source=like.source or saved.latest.source)
+    if like.source_file not in ("", latest.source_file):
+        digests = (*(one for one in latest.digests if one != latest.source_file), like.source_file)
+        blob_refs.hold(turn.state, digests)
+        blob_refs.release(turn, latest.digests)
+        latest = msgspec.structs.replace(latest, source_file=like.source_file, digests=digests)
+    saved.versions[latest.number] = latest
+
+
+def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
+    """The version that the command would add."""
+    saved = state.pipelines.get(cmd.name) or SavedPipeline(name=cmd.name)
+    source_file = runs.source_file_of(state, cmd.source_file)
     needs = dict.fromkeys((cmd.bundle, *(job.bundle for job in cmd.jobs)))
     for job in cmd.jobs:
         needs |= dict.fromkeys(blob.digest for blob in (job.call.blobs if job.call else ()))
+    needs[source_file] = None
     return PipelineVersion(
         number=saved.next_version,
         jobs=_encoder.encode(cmd.jobs),
@@ -100,6 +128,7 @@ def _version(saved: SavedPipeline, cmd: SavePipeline, at: Stamp) -> PipelineVers
         notify=cmd.notify,
         concurrency=cmd.concurrency,
         source=cmd.source,
+        source_file=source_file,
     )
 
 
@@ -235,6 +264,7 @@ def prepare(
     stage.run.name = stage.run.pipeline = name
     stage.run.pipeline_version = version.number
     stage.run.bundle = version.bundle
+    stage.run.source_file = version.source_file
     stage.run.parameters = values
     stage.run.labels = version.labels
     stage.run.notify = version.notify

@@ -41,7 +41,7 @@ from titan.fsm.state.model import Job, Run, StagedRun, State
 from titan.fsm.state.propagation import Starting
 from titan.fsm.state.records import Revision
 from titan.fsm.storage import allowances
-from titan.ids import JobId, RunId, is_digest
+from titan.ids import Digest, JobId, RunId, is_digest
 from titan.limits import (
     JOB_SPEC_BYTES_MAX,
     JOBS_PER_RUN_MAX,
@@ -97,8 +97,15 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.labels = cmd.labels
     run.notify = cmd.notify
     run.concurrency = cmd.concurrency
+    if cmd.source_file:
+        run.source_file = source_file_of(state, cmd.source_file)
     launch(turn, stage, made, above=above, own=cmd.budget)
     return turn.done(cmd.run)
+
+
+def source_file_of(state: State, digest: Digest) -> Digest:
+    """The source file to record. Older masters pass the field into the log without knowing it."""
+    return digest if state.version >= Since.SUBMITTED_SOURCE and is_digest(digest) else Digest("")
 
 
 def caller_of(state: State, at: Stamp) -> Run | None:
@@ -135,6 +142,10 @@ def launch(
     turn.state.runs[run.id] = run
     if run.bundle:
         references.hold(turn.state, (run.bundle,))
+    if turn.state.version >= Since.SUBMITTED_SOURCE:
+        run.submitted_jobs, run.submitted_budget = len(run.jobs), own
+        if run.source_file:
+            references.hold(turn.state, (run.source_file,))
     attempt = turn.state.attempts.get(turn.at.attempt)
     if attempt is not None:
         run.caller_run, run.caller_job = attempt.run, attempt.job

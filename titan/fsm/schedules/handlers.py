@@ -33,17 +33,33 @@ from titan.limits import (
 )
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 @handles(SetSchedule)
 def set_schedule(state: State, cmd: SetSchedule, at: Stamp) -> Outcome:
     """Declare or replace. Answers the revision."""
+    return why_not_set(state, cmd) or apply_set(state, cmd, at)
+
+
+def why_not_set(state: State, cmd: SetSchedule) -> Rejected | None:
+    """Every reason to refuse the command."""
     refusal = _why_not(state, cmd)
     if refusal is not None:
         return refusal
     known = state.schedules.get(cmd.name)
     if known is None and len(state.schedules) >= SCHEDULES_MAX:
         return Rejected("too_large", f"there are {SCHEDULES_MAX} schedules; delete some")
+    is_stale = cmd.if_revision not in (None, known.revision if known else 0)
+    if is_stale and state.version >= Since.PIPELINE_CHANGES:
+        what = "was changed or deleted in the meantime" if cmd.if_revision else "already exists"
+        return Rejected("stale_base", f"schedule '{cmd.name}' {what}")
+    return None
+
+
+def apply_set(state: State, cmd: SetSchedule, at: Stamp) -> Applied:
+    """Set a schedule that has passed `why_not_set`."""
+    known = state.schedules.get(cmd.name)
     turn = Turn(state, at)
     schedule = known or Schedule(
         name=cmd.name, spec=cmd.spec, pipeline=cmd.pipeline, created=at.index

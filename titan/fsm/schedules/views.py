@@ -29,6 +29,8 @@ def schedule_view(state: State, schedule: Schedule, *, with_firings: bool) -> Sc
         backfill_until_ms=asked.until_ms if asked else 0,
         backfill_done_ms=asked.done_ms if asked else 0,
         firings=tuple([_firing(each) for each in schedule.firings] if with_firings else []),
+        revision=schedule.revision,
+        from_file=schedule.from_file,
         last=_firing(schedule.firings[-1]) if schedule.firings else None,
     )
 

@@ -151,6 +151,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
         name=cmd.name,
         jobs=cmd.jobs,
         bundle=cmd.bundle,
+        source_file=cmd.source_file,
         parameters=cmd.parameters,
         owner=cmd.owner,
     )

@@ -32,6 +32,7 @@ from titan.fsm.state.records import (
     LogPack,
     Mailboxes,
     Pause,
+    PipelineBatch,
     Pool,
     RevisionHistory,
     RunBudget,
@@ -61,6 +62,7 @@ from titan.fsm.state.tables import (
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.waits import Loan, Suspension
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
+from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
@@ -189,6 +191,11 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # as declared
     skipped: Since6[bool] = False  # as a whole, by `on_limit`: it has achieved nothing
     is_backfill: Since7[bool] = False  # started by a backfill of its schedule
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    # What was submitted: see `runs/submitted.py`.
+    submitted_jobs: Since7[int] = 0  # the first so many of `jobs`; 0: not recorded
+    submitted_specs: Since7[dict[JobId, bytes] | None] = None  # of those that have changed since
+    submitted_budget: Since7[BudgetSpec | None] = None
 
 
 class Attempt(msgspec.Struct, kw_only=True):
@@ -345,6 +352,7 @@ class State(msgspec.Struct, kw_only=True):
     # ended runs, oldest end first: jobs
     over: Annotated[dict[RunId, int], Table(ROWS, BY_RUN)] = {}
     pipelines: Annotated[dict[str, SavedPipeline], Table(CUSTOM, BY_NAME, ("name",))] = {}
+    pipeline_batches: Annotated[dict[str, PipelineBatch], Table(ROWS, HIDDEN)] = {}
     schedules: Annotated[dict[str, Schedule], Table(ROWS, BY_NAME, ("name", "pipeline"))] = {}
     triggers: Annotated[dict[str, Trigger], Table(CUSTOM, BY_NAME, ("name", "pipeline"))] = {}
     # sub-runs to look at (`subrun_links.py`)

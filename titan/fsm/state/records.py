@@ -202,6 +202,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     notify: Since4[Rules] = {}  # of each of its runs
     source: Since5[GitSource | None] = None  # the newest commit that says the same
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
 
     @property
     def size(self) -> int:
@@ -235,6 +236,15 @@ class SavedPipeline(msgspec.Struct, kw_only=True):
     def latest(self) -> PipelineVersion:
         """What runs when nobody names a version."""
         return self.versions[next(reversed(self.versions))]
+
+
+class PipelineBatch(msgspec.Struct, frozen=True, kw_only=True):
+    """Staged steps of an `ApplyPipelineChanges` that is too large for one log entry."""
+
+    since: ClassVar[int] = 7
+    client: str
+    parts: tuple[bytes, ...]  # each is the msgpack of a tuple of steps
+    expires_ms: int
 
 
 class SubrunLink(NamedTuple):
@@ -369,6 +379,7 @@ class Schedule(msgspec.Struct, kw_only=True):
     live: tuple[RunId, ...] = ()  # runs it started that may not be over, oldest first
     firings: tuple[Firing, ...] = ()  # the newest last
     token: Since4[str] = ""  # the access token that declared it, for the runs it starts by itself
+    from_file: Since7[bool] = False  # declared by its pipeline's file, and removed with that line
 
 
 STARTING: Final = "starting"

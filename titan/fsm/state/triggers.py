@@ -56,6 +56,7 @@ class Trigger(msgspec.Struct, kw_only=True):
     last_error: Since7[str] = ""
     last_error_ms: Since7[int] = 0
     rejected: Since7[tuple[Happened, ...]] = ()  # apart from `events`: anyone can cause them
+    from_file: Since7[bool] = False  # declared by its pipeline's file
 
     def run_of(self, event: str) -> RunId:
         """The id of the run that the event starts, if it starts one."""

@@ -25,12 +25,23 @@ def name_of(pipeline: str, trigger: str) -> str:
 @handles(SetTriggers)
 def set_triggers(state: State, cmd: SetTriggers, at: Stamp) -> Outcome:
     """Declare the triggers of a pipeline, and forget those that it has no longer."""
+    return why_not_set(state, cmd) or apply_set(state, cmd, at)
+
+
+def of_pipeline(state: State, pipeline: str) -> dict[str, Trigger]:
+    """The triggers of a pipeline by name."""
+    return {name: one for name, one in state.triggers.items() if one.pipeline == pipeline}
+
+
+def why_not_set(state: State, cmd: SetTriggers) -> Rejected | None:
+    """Every reason to refuse the command."""
+    return _why_not(state, cmd, others=len(state.triggers) - len(of_pipeline(state, cmd.pipeline)))
+
+
+def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
+    """Set triggers that have passed `why_not_set`."""
     wanted = {name_of(cmd.pipeline, name): spec for name, spec in cmd.triggers.items()}
-    before = [one.name for one in state.triggers.values() if one.pipeline == cmd.pipeline]
-    others = len(state.triggers) - len(before)
-    refusal = _why_not(state, cmd, others=others)
-    if refusal is not None:
-        return refusal
+    before = of_pipeline(state, cmd.pipeline)
     turn = Turn(state, at)
     for name in before:
         if name not in wanted:

@@ -40,6 +40,7 @@ def trigger_view(trigger: Trigger, *, namespace: str, with_events: bool) -> Trig
         owner=trigger.owner,
         is_paused=trigger.is_paused,
         set_ms=trigger.set_ms,
+        from_file=trigger.from_file,
         waiting=len(trigger.waiting),
         problem=problem_of(trigger),
         last_error=trigger.last_error,

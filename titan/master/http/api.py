@@ -30,7 +30,7 @@ from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
 from titan.fsm.views import read, read_part
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
-from titan.limits import HTTP_PAGE_BYTES_MAX
+from titan.limits import EDITED_PROJECTS_MAX, HTTP_PAGE_BYTES_MAX
 from titan.master import namespaces
 from titan.master.gateway import Gateway
 from titan.master.http.hook_limits import HookLimits
@@ -84,6 +84,7 @@ class Api:
         self.feed = Feed(replica)
         self.headers: Callable[[web.Request], dict[str, str]] = lambda _: {}  # set by the server
         self.public = NOWHERE  # set by the server, too
+        self.project_slots = asyncio.Semaphore(EDITED_PROJECTS_MAX)  # see `sources.project_of`
         self._replica = replica
         self._raft = raft
         self._session = ClientSession()

@@ -22,7 +22,7 @@ from titan.limits import COMPARED_JOBS_MAX, COMPARED_OUTPUT_BYTES_MAX, ROWS_PER_
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.outputs import OutputView, shown
-from titan.master.http.redeploy import run_named
+from titan.master.http.sources import run_named
 from titan.spec.yaml_form import job_form
 
 

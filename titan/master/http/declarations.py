@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
+from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import run_command, save_command
 from titan.api.rules import Can
 from titan.api.runs import GetRun
 from titan.api.submission import addition
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.ids import Digest, RunId, new_run_id
-from titan.master.http import submitting
+from titan.limits import PIPELINE_VERSION_MAX
+from titan.master.http import saving, sources, submitting
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.runs import Changed
@@ -40,9 +42,18 @@ class Submit(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Save(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A declaration to keep."""
+    """A pipeline to save.
+
+    `deploy`: also apply the changes to its `schedule` and `triggers`. `dry_run`: only return the plan.
+    The save is refused with 409 unless the latest version is `base_version` (0: there is none), and unless
+    the pipeline still has the `revision` of a dry run. Without either, the version of `base` is expected.
+    """
 
     owner: str = ""
+    deploy: bool = False
+    dry_run: bool = False
+    base_version: Annotated[int, msgspec.Meta(ge=0, le=PIPELINE_VERSION_MAX)] | None = None
+    revision: str = ""
 
 
 class Join(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -73,11 +84,17 @@ class Submitted(msgspec.Struct, frozen=True):
     run: RunId
 
 
-class Saved(msgspec.Struct, frozen=True):
-    """The version: the latest one's number when nothing has changed."""
+class Saved(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The version: the latest one's number when nothing has changed, and after a dry run (0: none).
+
+    A dry run adds its `changes` and the `revision` that it compared with.
+    """
 
     index: int
     version: int
+    notes: list[str] = []
+    changes: list[str] = []
+    revision: str = ""
 
 
 async def schema(api: Api, call: Call) -> dict[str, Any]:
@@ -89,12 +106,15 @@ async def check(api: Api, call: Call) -> Checked:
     """Look at a declaration; nothing is kept."""
     draft: Check = call.body
     try:
-        found, noted = await asyncio.to_thread(looked_at, draft, open_world=bool(draft.run))
+        async with sources.project_of(api, draft.base) as project:
+            found, noted = await asyncio.to_thread(
+                looked_at, draft, open_world=bool(draft.run), project=project
+            )
     except LimitExceeded as error:
         return Checked([ProblemView(str(error), "", 0, 0)])
     inputs: dict[str, Input] = {}
     if draft.with_inputs and not found:
-        ready = await asyncio.to_thread(packed, draft, open_world=bool(draft.run))
+        ready = await _packed(api, draft, open_world=bool(draft.run))
         inputs = ready.loaded.spec.inputs
         if ready.bundle is not None:
             ready.bundle.close()
@@ -108,11 +128,12 @@ def _view(one: Problem) -> ProblemView:
 async def submit(api: Api, call: Call) -> Submitted:
     """Start a run. With an `Idempotency-Key` a repeat answers the same run."""
     asked: Submit = call.body
-    ready = await asyncio.to_thread(packed, asked)
+    ready = await _packed(api, asked)
     order = run_command(
         ready.loaded.spec,
         run=new_run_id(),
         bundle=await _stored(api, ready),
+        source_file=await submitting.store(api, ready.loaded.source.blob()),
         parameters=asked.parameters,
         labels=asked.labels,
         agent_run_id=asked.agent_run_id,
@@ -125,15 +146,39 @@ async def submit(api: Api, call: Call) -> Submitted:
 async def save(api: Api, call: Call) -> Saved:
     """Keep a pipeline under a name; its own name in the YAML does not matter."""
     asked: Save = call.body
-    ready = await asyncio.to_thread(packed, asked)
+    ready = await _packed(api, asked)
+    name, spec = call.path["name"], ready.loaded.spec
     order = save_command(
-        ready.loaded.spec,
-        name=call.path["name"],
+        spec,
+        name=name,
         bundle=await _stored(api, ready),
+        source_file=await submitting.store(api, ready.loaded.source.blob()),
         owner=asked.owner,
     )
-    done = await api.write(order, key=call.idempotency_key)
-    return Saved(done.index, int(done.value))
+    bases = _base_versions(asked, name)
+    if not (asked.deploy or asked.dry_run or asked.revision or asked.base or bases):
+        done = await api.write(order, key=call.idempotency_key)
+        return Saved(done.index, int(done.value), saving.inactive(api, name, spec))
+    await api.catch_up()
+    edit = await saving.edit_of(api, order, spec, deploy=asked.deploy)
+    if asked.dry_run:
+        plan = saving.dry_run(api, edit.steps)
+        return Saved(api.state.index, edit.latest, edit.notes, plan.changes, edit.revision)
+    revisions = {name: asked.revision or edit.revision}
+    change = ApplyPipelineChanges(
+        steps=edit.steps, revisions=revisions, base_versions=bases, owner=asked.owner
+    )
+    done = await saving.apply(api, change, key=call.idempotency_key)
+    return Saved(done.index, int(done.value[0]), edit.notes)
+
+
+def _base_versions(asked: Save, name: str) -> dict[str, int]:
+    base = asked.base
+    if asked.base_version is not None:
+        return {name: asked.base_version}
+    if base is not None and base.pipeline == name and base.version and not asked.revision:
+        return {name: base.version}
+    return {}
 
 
 async def add_jobs(api: Api, call: Call) -> Changed:
@@ -141,7 +186,7 @@ async def add_jobs(api: Api, call: Call) -> Changed:
     run = RunId(call.path["run"])
     await api.catch_up()  # the run may have been submitted a moment ago, at another master
     api.read(GetRun(run=run))
-    ready = await asyncio.to_thread(packed, call.body, open_world=True)
+    ready = await _packed(api, call.body, open_world=True)
     bundle = await _stored(api, ready)
     jobs = ready.loaded.spec.jobs
     if not bundle and (named := [job for job in jobs if job.file]):
@@ -149,6 +194,11 @@ async def add_jobs(api: Api, call: Call) -> Changed:
     jobs = tuple(msgspec.structs.replace(job, bundle=bundle) for job in jobs)
     done = await api.write(addition(run, jobs), key=call.idempotency_key)
     return Changed(done.index)
+
+
+async def _packed(api: Api, draft: Draft, *, open_world: bool = False) -> Packed:
+    async with sources.project_of(api, draft.base) as project:
+        return await asyncio.to_thread(packed, draft, open_world=open_world, project=project)
 
 
 async def _stored(api: Api, ready: Packed) -> Digest:

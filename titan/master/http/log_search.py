@@ -27,7 +27,7 @@ from titan.limits import (
 from titan.master.http.api import Api
 from titan.master.http.downloads import Sink
 from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.redeploy import run_named
+from titan.master.http.sources import run_named
 from titan.wire.messages import ReadLog
 
 _AT_ONCE: Final = 8

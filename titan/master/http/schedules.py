@@ -23,7 +23,7 @@ from titan.api.schedules import (
     TriggerSchedule,
 )
 from titan.api.upcoming import UPCOMING, Nominal, Scheduled, nominals, scheduled
-from titan.errors import InvalidSpec, UserError
+from titan.errors import Conflict, InvalidSpec, UserError
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api, Done
@@ -33,6 +33,7 @@ from titan.spec.cron import Calendar
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar, ScheduleSpec
 from titan.spec.schedules import schedule as read_spec
+from titan.spec.version_gates import Since
 
 RANGE_MAX: Final = 1000  # firings of a range that are counted; beyond it there are "more"
 _MS_MAX: Final = 253_402_300_799_000  # the calendar ends in the year 9999
@@ -74,7 +75,8 @@ class Explained(msgspec.Struct, frozen=True):
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What a schedule is to be, as in YAML: `jitter` in seconds, `version` 0 for the latest at each
-    firing. `paused` is how it begins; it changes nothing of a schedule that is there."""
+    firing. `paused` is how it begins; it changes nothing of a schedule that is there. With `if_revision`
+    the request is refused unless the schedule has that revision; 0 means that it must not exist."""
 
     cron: str
     timezone: str = "UTC"
@@ -86,6 +88,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     version: Annotated[int, msgspec.Meta(ge=0)] = 0
     parameters: dict[str, Scalar] = {}
     owner: str = ""
+    if_revision: Annotated[int, msgspec.Meta(ge=0, le=2**62)] | None = None
 
 
 class Span(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -158,6 +161,17 @@ def _now_ms() -> int:
 # --- changing -------------------------------------------------------------------------------------
 
 
+async def _expected(api: Api, name: str, revision: int | None) -> int | None:
+    """The condition for the command. Until every master can check it, it is checked here."""
+    if revision is None or api.state.version >= Since.PIPELINE_CHANGES:
+        return revision
+    await api.catch_up()
+    known = api.state.schedules.get(name)
+    if revision != (known.revision if known else 0):
+        raise Conflict(f"schedule '{name}' was changed in the meantime", reason="stale_base")
+    return None
+
+
 async def set_schedule(api: Api, call: Call) -> Revision:
     """Declare or replace; what it has fired stays. Without a pipeline it is that of its name."""
     asked: Timing = call.body
@@ -167,6 +181,7 @@ async def set_schedule(api: Api, call: Call) -> Revision:
         spec=_spec(asked),
         pipeline=asked.pipeline or name,
         version=asked.version,
+        if_revision=await _expected(api, name, asked.if_revision),
         parameters=_parameters(asked),
         owner=asked.owner,
     )

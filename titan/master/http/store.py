@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 import msgspec
@@ -37,11 +38,12 @@ class KeysQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 class Value(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A new value. `ttl_ms` 0 keeps it for ever. With `expected` it is set only if the key has that
-    value now; null means that the key is absent."""
+    value now; null means that the key is absent. With `keep_ttl`, the key keeps its expiry."""
 
     value: str
     ttl_ms: int = 0
     expected: str | msgspec.UnsetType | None = msgspec.UNSET
+    keep_ttl: bool = False
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -81,16 +83,23 @@ async def get_key(api: Api, call: Call) -> KvView:
 async def put_key(api: Api, call: Call) -> Answer:
     """Set a key, always or if it has the expected value."""
     key, body = call.path["key"], call.body
+    ttl_ms = (await _remaining_ms(api, key) if body.keep_ttl else 0) or body.ttl_ms
     if body.expected is msgspec.UNSET:
-        return await _write(
-            api, call, KvPut(key=key, value=body.value.encode(), ttl_ms=body.ttl_ms)
-        )
+        return await _write(api, call, KvPut(key=key, value=body.value.encode(), ttl_ms=ttl_ms))
     expected = None if body.expected is None else body.expected.encode()
     return await _write(
         api,
         call,
-        KvCas(key=key, expected=expected, value=body.value.encode(), ttl_ms=body.ttl_ms),
+        KvCas(key=key, expected=expected, value=body.value.encode(), ttl_ms=ttl_ms),
     )
+
+
+async def _remaining_ms(api: Api, key: str) -> int:
+    await api.catch_up()
+    item = api.state.kv.get(key)
+    if item is None or not item.expires_ms:
+        return 0
+    return max(1, item.expires_ms - max(api.state.now_ms, time.time_ns() // 1_000_000))
 
 
 async def delete_key(api: Api, call: Call) -> Answer:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import base64
 import binascii
+import os
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
@@ -18,20 +20,44 @@ import msgspec
 
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.limits import DRAFT_FILES_MAX, DRAFT_NAME_BYTES_MAX
-from titan.spec.bundle import Bundle
+from titan.spec.bundle import Bundle, Entry, bundle_entries
 from titan.spec.problems import Problem, Problems
+from titan.spec.source_file import SourceFile
 from titan.spec.yaml_file import LoadedPipeline, parse_pipeline
 
 _FILE: Final = "pipeline.yaml"
+_REQUIREMENTS: Final = ".titan-requirements"  # read at once, and never packed
+_LINKS_MAX: Final = 40  # as in Linux
 _BASE64: Final = msgspec.Meta(extra_json_schema={"contentEncoding": "base64"})
 
 
+class Base(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The run, or the version of a saved pipeline, that an edit starts from: `base` of its `source`."""
+
+    run: str = ""
+    pipeline: str = ""
+    version: int = 0
+    saved_ms: int = 0  # version numbers restart when a pipeline is deleted and saved again
+
+
 class Draft(msgspec.Struct, frozen=True, kw_only=True):
-    """YAML with its files: `files` as text, `binary` in base64, both by path beside the YAML."""
+    """YAML with its files: `files` as text, `binary` in base64, both by path beside the YAML.
+
+    With a `base`, these are only the added and changed files. All others are kept, except those `removed`.
+    """
 
     yaml: str
     files: dict[str, str] = {}
     binary: dict[str, Annotated[str, _BASE64]] = {}
+    base: Base | None = None
+    removed: list[str] = []
+
+
+class Project(NamedTuple):
+    """The content of a `Base`."""
+
+    entries: Mapping[str, Entry]
+    source: SourceFile
 
 
 class Packed(NamedTuple):
@@ -47,13 +73,13 @@ def problems_of(draft: Draft, *, open_world: bool = False) -> tuple[Problem, ...
 
 
 def looked_at(
-    draft: Draft, *, open_world: bool = False
+    draft: Draft, *, open_world: bool = False, project: Project | None = None
 ) -> tuple[tuple[Problem, ...], tuple[Problem, ...]]:
     """The same, and what need not be mended but may not be meant so."""
     problems = Problems(_FILE)
     with _laid_out(draft) as folder:
         try:
-            _load(draft, folder, problems=problems, open_world=open_world)
+            _load(draft, folder, project, problems=problems, open_world=open_world)
         except InvalidSpec:
             pass  # they are in `problems`
         prefix = f"{folder}/"
@@ -63,12 +89,15 @@ def looked_at(
         return found, problems.noted
 
 
-def packed(draft: Draft, *, open_world: bool = False) -> Packed:
+def packed(draft: Draft, *, open_world: bool = False, project: Project | None = None) -> Packed:
     """Read and pack it. Raises `InvalidSpec` with every problem."""
     problems = Problems(_FILE)
     with _laid_out(draft) as folder:
         try:
-            loaded = _load(draft, folder, problems=problems, open_world=open_world)
+            loaded = _load(draft, folder, project, problems=problems, open_world=open_world)
+            if project is not None:
+                entries = _edited(draft, project)
+                return Packed(loaded, bundle_entries(entries) if entries else None)
             needs_files = bool(draft.files or draft.binary)
             return Packed(loaded, loaded.pack() if needs_files else None)
         except InvalidSpec as error:
@@ -78,9 +107,67 @@ def packed(draft: Draft, *, open_world: bool = False) -> Packed:
             ) from None
 
 
-def _load(draft: Draft, folder: Path, *, problems: Problems, open_world: bool) -> LoadedPipeline:
+def _load(
+    draft: Draft, folder: Path, project: Project | None, *, problems: Problems, open_world: bool
+) -> LoadedPipeline:
     data = draft.yaml.encode("utf-8", "surrogatepass")
-    return parse_pipeline(data, path=folder / _FILE, open_world=open_world, problems=problems)
+    name = _FILE if project is None else Path(project.source.name).name  # the default pipeline name
+    locate = partial(_locate, folder=folder, project=project, removed=frozenset(draft.removed))
+    return parse_pipeline(
+        data, path=folder / name, open_world=open_world, problems=problems, locate=locate
+    )
+
+
+def _locate(
+    written: str, *, folder: Path, project: Project | None, removed: frozenset[str]
+) -> Path | None:
+    """The file that a job names, never outside `folder`. Files of the base are written there on demand."""
+    path = os.path.normpath(
+        written if project is None else project.source.paths.get(written, written)
+    )
+    is_inside = not path.startswith("/") and ".." not in path.split("/")
+    if project is None or path in removed or (is_inside and (folder / path).exists()):
+        return folder / path if is_inside else None
+    content = _content(project.entries, path) if is_inside else None
+    if content is None and written in project.source.requirements:
+        path, content = _REQUIREMENTS, "\n".join(project.source.requirements[written]).encode()
+    if content is None:
+        return None
+    _write(folder, path, content)
+    return folder / path
+
+
+def _content(entries: Mapping[str, Entry], path: str) -> bytes | None:
+    """A file of the base. Links are followed inside the base only."""
+    for _ in range(_LINKS_MAX):
+        names = (path, *map(str, Path(path).parents))
+        link = next((entries[one] for one in names if one in entries and entries[one].target), None)
+        if link is None:
+            source = entries[path].source if path in entries else None
+            return source if isinstance(source, bytes) else None
+        if link.target.startswith("/"):
+            return b""  # it exists on the workers, if anywhere
+        path = os.path.normpath(Path(link.name).parent / (link.target + path[len(link.name) :]))
+    return None
+
+
+def _edited(draft: Draft, project: Project) -> list[Entry]:
+    """The base with the draft's changes. Everything else stays as it is: modes, links, large files."""
+    removed = set(draft.removed)
+    entries = {name: one for name, one in project.entries.items() if name not in removed}
+    changed = _contents(draft)
+    if project.source.name in entries and project.source.text not in ("", draft.yaml):
+        changed[project.source.name] = draft.yaml.encode()
+    for name, content in changed.items():
+        above = [entries.pop(str(one)) for one in Path(name).parents if str(one) in entries]
+        is_folder = any(other.startswith(f"{name}/") for other in entries)
+        if is_folder or any(one.source is not None or one.target for one in above):
+            raise UserError(f"{name!r} is a file and a folder at once")
+        is_executable = (
+            entries[name].is_executable if name in entries else content.startswith(b"#!")
+        )
+        entries[name] = Entry(name, content, len(content), is_executable)
+    return list(entries.values())
 
 
 @contextmanager
@@ -89,15 +176,19 @@ def _laid_out(draft: Draft) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="titan-draft-") as name:
         folder = Path(name).resolve()
         for path, content in contents.items():
-            target = folder / path
-            try:
-                target.parent.mkdir(parents=True, exist_ok=True)
-                target.write_bytes(content)
-            except (FileExistsError, IsADirectoryError, NotADirectoryError):
-                raise UserError(f"{path!r} is a file and a folder at once") from None
-            if content.startswith(b"#!"):
-                target.chmod(0o755)
+            _write(folder, path, content)
         yield folder
+
+
+def _write(folder: Path, path: str, content: bytes) -> None:
+    target = folder / path
+    try:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(content)
+    except (FileExistsError, IsADirectoryError, NotADirectoryError):
+        raise UserError(f"{path!r} is a file and a folder at once") from None
+    if content.startswith(b"#!"):
+        target.chmod(0o755)
 
 
 def _contents(draft: Draft) -> dict[str, bytes]:

@@ -29,7 +29,7 @@ ROOT_FIELDS: Final[tuple[Field, ...]] = (
         "project",
         "project",
         values.flag,
-        {"type": "boolean"},
+        {"type": "boolean", "default": True},
         "true: the folder of this file travels with the run; false: only the named files.",
     ),
     Field(

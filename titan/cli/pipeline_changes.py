@@ -1,0 +1,161 @@
+"""What `titan deploy` and `titan pipelines sync` share: turning files into one atomic change."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from titan.api.commands import encode_command
+from titan.api.pipeline_changes import (
+    ApplyPipelineChanges,
+    PipelinePlan,
+    PlanPipelineChanges,
+    StagePipelineChanges,
+    Step,
+    name_of,
+)
+from titan.api.pipelines import DeletePipeline, PipelineView, SavePipeline
+from titan.api.schedules import DeleteSchedule, ScheduleView, SetSchedule
+from titan.api.submission import COMMAND_BYTES_MAX
+from titan.api.triggers import SetTriggers, TriggerView
+from titan.errors import UserError
+from titan.sdk.caller import owner
+from titan.spec.model import PipelineSpec, Scalar
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+class Deployed(NamedTuple):
+    """What the cluster has, by name; `triggers` by pipeline."""
+
+    pipelines: dict[str, PipelineView]
+    schedules: dict[str, ScheduleView]
+    triggers: dict[str, list[TriggerView]]
+
+    def has_file_schedule(self, name: str) -> bool:
+        """Whether the schedule of this name came from the pipeline's file, and not from a person."""
+        schedule, saved = self.schedules.get(name), self.pipelines.get(name)
+        was_synced = saved is not None and saved.source is not None and saved.source.is_scheduled
+        return (
+            schedule is not None
+            and schedule.pipeline == name
+            and (schedule.from_file or was_synced)
+        )
+
+    def note_on(self, spec: PipelineSpec) -> str:
+        """A warning about a schedule that stays active although the file has none; "" without one."""
+        schedule = self.schedules.get(spec.name)
+        if (
+            spec.schedule
+            or not schedule
+            or schedule.pipeline != spec.name
+            or self.has_file_schedule(spec.name)
+        ):
+            return ""
+        return (
+            f"note: schedule {spec.name} was set separately and stays; see `titan schedules delete`"
+        )
+
+    def steps_to_save(
+        self, save: SavePipeline, spec: PipelineSpec, parameters: Mapping[str, Scalar]
+    ) -> Iterator[Step]:
+        """Save the pipeline and make its schedule and triggers match the file."""
+        name = save.name
+        yield save
+        if spec.schedule is not None:
+            yield SetSchedule(
+                name=name,
+                spec=spec.schedule,
+                pipeline=name,
+                parameters=dict(parameters),
+                owner=owner(),
+            )
+        elif self.has_file_schedule(name):
+            yield DeleteSchedule(name=name)
+        if spec.triggers or name in self.triggers:
+            triggers = {
+                short: msgspec.structs.replace(one, parameters={**parameters, **one.parameters})
+                for short, one in spec.triggers.items()
+            }
+            yield SetTriggers(pipeline=name, triggers=triggers, owner=owner())
+
+    def steps_to_delete(self, name: str) -> Iterator[Step]:
+        """Delete the pipeline with its file's schedule and its triggers."""
+        if self.has_file_schedule(name):
+            yield DeleteSchedule(name=name)
+        if name in self.triggers:
+            yield SetTriggers(pipeline=name, triggers={}, owner=owner())
+        yield DeletePipeline(name=name)
+
+
+async def deployed(client: AsyncClient) -> Deployed:
+    """Read the pipelines, schedules and triggers of the client's namespace."""
+    pipelines = {one.name: one for one in await client.list_saved_dags()}
+    found = Deployed(pipelines, {one.name: one for one in await client.list_schedules()}, {})
+    try:
+        for one in await client.list_triggers():
+            found.triggers.setdefault(one.pipeline, []).append(one)
+    except UserError:  # the masters are older than triggers
+        pass
+    return found
+
+
+async def is_atomic(client: AsyncClient) -> bool:
+    """Whether the cluster can plan changes and apply them atomically."""
+    try:
+        return await client._read(PlanPipelineChanges(steps=()), object) is not None
+    except UserError as error:
+        if error.code != UserError.code:
+            raise
+        return False  # the masters do not know the query
+
+
+async def plan(client: AsyncClient, steps: Iterable[Step]) -> dict[str, PipelinePlan]:
+    """Compare the steps with what the cluster has. Nothing is uploaded or changed."""
+    plans: dict[str, PipelinePlan] = {}
+    for part in _parts(tuple(group) for _, group in groupby(steps, key=name_of)):
+        plans |= await client._read(PlanPipelineChanges(steps=part), dict[str, PipelinePlan])
+    return plans
+
+
+async def apply(
+    client: AsyncClient, steps: Sequence[Step], *, revisions: Mapping[str, str]
+) -> dict[str, int]:
+    """Apply the steps, whose files must be uploaded. Returns the version of each saved pipeline."""
+    results: list[Any]
+    if await is_atomic(client):
+        command = ApplyPipelineChanges(steps=tuple(steps), revisions=dict(revisions), owner=owner())
+        if len(encode_command(command)) > COMMAND_BYTES_MAX:
+            command = await _staged(client, command)
+        results = await client._write(command)
+    else:
+        results = [await client._write(step) for step in steps]
+    pairs = zip(steps, results, strict=True)
+    return {step.name: int(result) for step, result in pairs if isinstance(step, SavePipeline)}
+
+
+async def _staged(client: AsyncClient, command: ApplyPipelineChanges) -> ApplyPipelineChanges:
+    batch, parts = secrets.token_hex(16), list(_parts((step,) for step in command.steps))
+    for number, steps in enumerate(parts):
+        await client._write(StagePipelineChanges(batch=batch, part=number, steps=steps))
+    return msgspec.structs.replace(command, steps=(), batch=batch, parts=len(parts))
+
+
+def _parts(groups: Iterable[tuple[Step, ...]]) -> Iterator[tuple[Step, ...]]:
+    """Join the groups into parts of about one log entry."""
+    part: list[Step] = []
+    taken = 0
+    for group in groups:
+        size = sum(len(encode_command(step)) for step in group)
+        if part and taken + size > COMMAND_BYTES_MAX:
+            yield tuple(part)
+            part, taken = [], 0
+        part += group
+        taken += size
+    if part:
+        yield tuple(part)
