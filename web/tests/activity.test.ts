@@ -5,7 +5,7 @@ import type { FormField } from "../src/api/gates";
 import { failures, peak } from "../src/fleet/spark";
 import { ticks } from "../src/home/ribbon";
 import { expectedEnd } from "../src/home/running";
-import { filled } from "../src/pipelines/run-form";
+import { carriedOver } from "../src/ui/input-field";
 import { labelTerm, searchQuery, terms } from "../src/runs/filter";
 import { onMoves } from "../src/state/refetched";
 import { RUNS_MAX, Store } from "../src/state/store";
@@ -50,7 +50,7 @@ test("a slow master is asked one thing at a time, and again after a failure", as
 
 test("the form takes only those last values that still fit", () => {
   const form = { day: {} as FormField, region: { choices: ["eu"], default: "eu" } as FormField };
-  expect(filled(form, { day: "monday", region: "mars", gone: 1 })).toEqual({ day: "monday", region: "eu" });
+  expect(carriedOver(form, { day: "monday", region: "mars", gone: 1 })).toEqual({ day: "monday" });
 });
 
 test("the timeline is marked at round hours", () => {

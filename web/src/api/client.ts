@@ -1,6 +1,7 @@
 // Requests to the HTTP API. A read is repeated at the next master when one does not answer; a write too, with
 // the same Idempotency-Key, so that it takes effect once.
 
+import { parseJson, toJson } from "./json";
 import { inNamespace } from "./namespace";
 import { Masters } from "./masters";
 import { drawn } from "./random";
@@ -52,7 +53,7 @@ export class Client {
     headers: Record<string, string>,
   ): Promise<T> {
     const response = await this.tried(method, path, body, headers);
-    return (await response.json()) as T;
+    return parseJson(await response.text()) as T;
   }
 
   private async tried(
@@ -66,7 +67,7 @@ export class Client {
       const base = this.masters.base;
       try {
         const init: RequestInit = { method, headers: { ...headers, ...proofFor(base) }, signal: AbortSignal.timeout(TRY_TIMEOUT_MS) };
-        if (body !== undefined) init.body = JSON.stringify(body);
+        if (body !== undefined) init.body = toJson(body);
         const response = await fetch(inNamespace(base + path), init);
         if (response.ok) return response;
         noteStatus(response.status);

@@ -5,6 +5,10 @@ import { isMap, isScalar, isSeq, LineCounter, parseDocument, YAMLMap, YAMLSeq, t
 import { emptyDraft, whyNotDrawn } from "../graph/edits";
 import { hidden, mapped, shown } from "./expressions";
 import { freshId } from "./ids";
+import { EXACT_NUMBERS } from "./numbers";
+import { Literal, toJson } from "../api/json";
+import { normalized, withLineEnds } from "../ui/line-ends";
+import { mergedText } from "./merge";
 
 export interface BuildJob {
   readonly id: string;
@@ -53,7 +57,7 @@ export const EMPTY = "name: my-pipeline\njobs: []\n";
 /** Read the text. Never throws: what is wrong is in `flaws`. */
 export function parse(text: string): Pipeline {
   const counter = new LineCounter();
-  const doc = parseDocument(hidden(text), { lineCounter: counter, prettyErrors: false });
+  const doc = parseDocument(hidden(text), { ...EXACT_NUMBERS, lineCounter: counter, prettyErrors: false });
   // The first alone: the parser stumbles over what follows it.
   const flaws: Flaw[] = doc.errors.slice(0, 1).map((error) => {
     const { line, col } = counter.linePos(error.pos[0]);
@@ -108,10 +112,14 @@ function readJob(node: YAMLMap, doc: Document, counter: LineCounter): BuildJob |
   const fields: Record<string, unknown> = {};
   for (const pair of node.items) fields[proper(String(plain(pair.key, doc)), JOB_ALIASES)] = plain(pair.value, doc);
   const id = fields["id"];
-  if (typeof id !== "string" && typeof id !== "number") return null;
+  if (!isName(id)) return null;
   const spelt = String(fields["type"] ?? "run");
   const line = node.range ? counter.linePos(node.range[0]).line : 0;
   return { id: String(id), type: TYPES[spelt] ?? spelt, parents: names(fields["depends_on"]), fields, line };
+}
+
+function isName(value: unknown): boolean {
+  return typeof value === "string" || typeof value === "number" || value instanceof Literal;
 }
 
 function names(value: unknown): string[] {
@@ -148,11 +156,23 @@ function spelling(map: YAMLMap, field: string, aliases: Readonly<Record<string, 
 
 /** The text after `change`. Throws when the text is not readable. */
 export function edited(text: string, change: (editor: Editor) => void): string {
-  const doc = parseDocument(hidden(text));
+  const doc = parseDocument(hidden(normalized(text)), EXACT_NUMBERS);
   if (doc.errors.length > 0) throw new Error("the YAML cannot be read; mend it first");
+  const untouched = shown(doc.toString(STYLE));
   if (!isMap(doc.contents)) doc.contents = new YAMLMap() as never;
   change(new Editor(doc));
-  return shown(doc.toString({ lineWidth: 0, flowCollectionPadding: false }));
+  const written = shown(doc.toString(STYLE));
+  return withLineEnds(text, withLayout(normalized(text), untouched, written));
+}
+
+const STYLE = { lineWidth: 0, flowCollectionPadding: false };
+
+/** The library reformats the whole document. Keep the original's layout wherever that means the same. */
+function withLayout(original: string, untouched: string, written: string): string {
+  const kept = original === untouched ? null : mergedText(untouched, written, original, { preferMine: true });
+  if (kept === null) return written;
+  const doc = parseDocument(hidden(kept), EXACT_NUMBERS);
+  return doc.errors.length === 0 && shown(doc.toString(STYLE)) === written ? kept : written;
 }
 
 /** Changes of one document, by what people mean. */
@@ -249,8 +269,17 @@ export class Editor {
 
   private put(map: YAMLMap, key: string, value: unknown): void {
     const old = map.get(key, true);
-    if (isScalar(old) && (typeof value !== "object" || value === null)) old.value = mapped(value, hidden); // keeps its comment
+    if (isScalar(old) && (typeof value !== "object" || value === null || value instanceof Literal)) old.value = mapped(value, hidden); // keeps its comment
+    else if (isMap(old) && isRecord(value)) this.update(old, value);
     else map.set(key, this.node(value));
+  }
+
+  /** Change only the entries that differ, so that the others keep their comments and quotes. */
+  private update(map: YAMLMap, value: Readonly<Record<string, unknown>>): void {
+    map.items = map.items.filter(({ key }) => isScalar(key) && typeof key.value === "string" && Object.hasOwn(value, key.value));
+    for (const [key, each] of Object.entries(value)) {
+      if (toJson(plain(map.get(key, true), this.doc)) !== toJson(each)) this.put(map, key, each);
+    }
   }
 
   private node(value: unknown) {
@@ -267,7 +296,7 @@ export class Editor {
   private idOf(node: YAMLMap): string | null {
     const key = spelling(node, "id", JOB_ALIASES);
     const id = key === null ? null : node.get(key);
-    return typeof id === "string" || typeof id === "number" ? String(id) : null;
+    return isName(id) ? String(id) : null;
   }
 
   /** The list of parents as a node; a single name becomes a list of one. */
@@ -281,6 +310,10 @@ export class Editor {
     job.set(key, list);
     return list;
   }
+}
+
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && Object.getPrototypeOf(value) === Object.prototype;
 }
 
 function is(value: unknown, id: string): boolean {

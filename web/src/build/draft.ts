@@ -20,6 +20,13 @@ interface Stored extends Snapshot {
 
 export type Saved = { readonly kind: "saved" } | { readonly kind: "conflict" } | { readonly kind: "too large" };
 
+/** Edits that the cluster does not have, by draft. They outlive the page, and closing the tab asks first. */
+export const unsaved = new Map<string, { readonly draft: Draft; readonly snapshot: Snapshot }>();
+
+export function warnOfUnsaved(event: BeforeUnloadEvent): void {
+  if (unsaved.size > 0) event.preventDefault();
+}
+
 /** One draft as this tab knows it. */
 export class Draft {
   private known: string | null = null; // the text that the store has, as far as this tab knows
@@ -49,8 +56,7 @@ export class Draft {
   }
 
   async save(snapshot: Snapshot): Promise<Saved> {
-    const { text, spots, files, binary } = snapshot;
-    const value = JSON.stringify({ text, spots, files, binary, savedMs: Date.now() });
+    const value = JSON.stringify({ ...snapshot, savedMs: Date.now() });
     if (new TextEncoder().encode(value).length > DRAFT_BYTES_MAX) return { kind: "too large" };
     const answer = await this.client.change<{ value: boolean }>("PUT", this.path, { value, expected: this.known });
     if (!answer.value) return { kind: "conflict" };
@@ -64,6 +70,7 @@ export class Draft {
   }
 
   remove(): Promise<unknown> {
+    unsaved.delete(this.name);
     return this.client.change("DELETE", this.path);
   }
 }
@@ -78,6 +85,8 @@ export function readDraft(value: string): Snapshot | null {
       spots: texts(stored.spots, (each) => isSpot(each)),
       files: texts(stored.files, (each) => typeof each === "string"),
       binary: texts(stored.binary, (each) => typeof each === "string"),
+      removed: (stored.removed ?? []).map(String),
+      origin: stored.origin?.base && typeof stored.origin.yaml === "string" ? stored.origin : undefined,
     };
   } catch {
     return null;
@@ -97,6 +106,8 @@ export async function listDrafts(client: Client): Promise<readonly DraftName[]> 
   const page = await client.get<Page<KvView>>(`/api/v1/store?prefix=${encodeURIComponent(PREFIX)}&limit=200`);
   return page.items
     .map((item) => ({ name: item.key.slice(PREFIX.length), savedMs: savedAt(String(item.value)) }))
+    .filter(({ name }) => !unsaved.has(name))
+    .concat([...unsaved.keys()].map((name) => ({ name, savedMs: Date.now() })))
     .sort((a, b) => b.savedMs - a.savedMs);
 }
 

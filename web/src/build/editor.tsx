@@ -13,6 +13,7 @@ import { tags } from "@lezer/highlight";
 import { useEffect, useRef } from "react";
 import { completionsAt, type Names } from "./completion";
 import type { Flaw } from "./document";
+import { difference, normalized, withLineEnds } from "../ui/line-ends";
 
 interface Props {
   readonly label: string;
@@ -61,7 +62,7 @@ export default function TextEditor({ label, language, text, flaws, names, onText
   const place = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView | null>(null);
   const told = useRef(onText);
-  told.current = onText;
+  told.current = onText && ((typed) => onText(withLineEnds(text, typed)));
   const known = useRef(names);
   known.current = names;
 
@@ -102,8 +103,8 @@ export default function TextEditor({ label, language, text, flaws, names, onText
     const editor = view.current;
     if (editor === null) return;
     const old = editor.state.doc.toString();
-    if (old === text) return;
-    editor.dispatch({ changes: difference(old, text), annotations: FromOutside.of(true) });
+    if (old === normalized(text)) return;
+    editor.dispatch({ changes: difference(old, normalized(text)), annotations: FromOutside.of(true) });
   }, [text]);
 
   useEffect(() => {
@@ -132,12 +133,3 @@ function completed({ state, pos, explicit }: CompletionContext, names: Names | u
 }
 
 const FromOutside = Annotation.define<boolean>();
-
-/** The smallest single replacement that makes `now` of `old`. */
-function difference(old: string, now: string): { from: number; to: number; insert: string } {
-  let start = 0;
-  while (start < old.length && start < now.length && old[start] === now[start]) start += 1;
-  let end = 0;
-  while (end < old.length - start && end < now.length - start && old.at(-1 - end) === now.at(-1 - end)) end += 1;
-  return { from: start, to: old.length - end, insert: now.slice(start, now.length - end) };
-}

@@ -1,6 +1,8 @@
 // `${{ … }}` in a pipeline's YAML may stand without quotes, also where YAML would take its signs for its own. For the
 // time of reading and writing they are out of its sight, as the masters do it (`titan/spec/yaml_tree.py`).
 
+import { Literal } from "../api/json";
+
 const SIGNS = [..."{}[]:,#&*!|>%@"];
 const FIRST = 0xe010;
 const WHOLE = /\$\{\{[^\n]*?\}\}/g;
@@ -20,7 +22,7 @@ export function shown(text: string): string {
 export function mapped(value: unknown, change: (text: string) => string): unknown {
   if (typeof value === "string") return change(value);
   if (Array.isArray(value)) return value.map((each) => mapped(each, change));
-  if (value === null || typeof value !== "object") return value;
+  if (value === null || typeof value !== "object" || value instanceof Literal) return value;
   return Object.fromEntries(Object.entries(value).map(([key, each]) => [change(key), mapped(each, change)]));
 }
 

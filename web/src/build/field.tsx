@@ -4,6 +4,9 @@ import { useEffect, useState } from "react";
 import { parse, stringify } from "yaml";
 import { hidden, mapped, shown } from "./expressions";
 import type { FieldRow } from "./schema";
+import { EXACT_NUMBERS, numberOf } from "./numbers";
+import { toJson } from "../api/json";
+import { TextBox } from "../ui/text-box";
 
 interface Props {
   readonly row: FieldRow;
@@ -38,7 +41,9 @@ function Control({ id, row, value, onChange }: Props & { readonly id: string }) 
     );
   }
   if (row.kind === "flag") {
-    return <input {...described} type="checkbox" checked={value === true} onChange={(event) => onChange(event.target.checked || undefined)} />;
+    // Unchecking writes `false`: the default, or the pipeline's `defaults`, may be true.
+    const isOn = /^(true|yes|on|1)$/i.test(String(value ?? row.placeholder));
+    return <input {...described} type="checkbox" checked={isOn} onChange={(event) => onChange(event.target.checked)} />;
   }
   const { show, read } = FORMS[row.kind];
   return (
@@ -58,13 +63,13 @@ interface Form {
   readonly read: (text: string) => unknown;
 }
 
-const asYaml: Form = { show: (value) => shown(stringify(mapped(value, hidden), { lineWidth: 0 })).trimEnd(), read: readYaml };
+const asYaml: Form = { show: (value) => shown(stringify(mapped(value, hidden), { ...EXACT_NUMBERS, lineWidth: 0, blockQuote: false })).trimEnd(), read: readYaml };
 const FORMS: Readonly<Record<"number" | "text" | "words" | "pairs" | "any", Form>> = {
-  number: { show: String, read: (text) => (Number.isNaN(Number(text)) ? text : Number(text)) },
-  text: { show: (value) => (typeof value === "object" ? JSON.stringify(value) : String(value)), read: (text) => text },
+  number: { show: String, read: (text) => (Number.isNaN(Number(text)) ? text : numberOf(text.trim())) },
+  text: { show: (value) => (typeof value === "object" ? toJson(value) : String(value)), read: (text) => text },
   // A list is shown as YAML's `[a, b]`; text stays text, and the master splits it as a shell does.
   words: {
-    show: (value) => (Array.isArray(value) ? JSON.stringify(value) : String(value)),
+    show: (value) => (Array.isArray(value) ? toJson(value) : String(value)),
     read: (text) => (text.trimStart().startsWith("[") ? readYaml(text) : text),
   },
   pairs: asYaml,
@@ -73,7 +78,7 @@ const FORMS: Readonly<Record<"number" | "text" | "words" | "pairs" | "any", Form
 
 function readYaml(text: string): unknown {
   try {
-    return mapped(parse(hidden(text)), shown);
+    return mapped(parse(hidden(text), EXACT_NUMBERS), shown);
   } catch {
     return text; // the master's check says what it should have been
   }
@@ -97,15 +102,5 @@ function TextControl({ text, isLong, isNumber, onText, ...rest }: TextProps) {
   if (isLong) {
     return <textarea {...rest} rows={3} value={typed} spellCheck={false} onChange={(event) => setTyped(event.target.value)} onBlur={settle} />;
   }
-  return (
-    <input
-      {...rest}
-      inputMode={isNumber ? "decimal" : "text"}
-      value={typed}
-      spellCheck={false}
-      onChange={(event) => setTyped(event.target.value)}
-      onBlur={settle}
-      onKeyDown={(event) => event.key === "Enter" && settle()}
-    />
-  );
+  return <TextBox {...rest} inputMode={isNumber ? "decimal" : "text"} value={typed} onText={setTyped} onBlur={settle} onEnter={settle} />;
 }

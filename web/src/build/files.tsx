@@ -1,17 +1,16 @@
 // The files that travel with the pipeline: taken from this computer or written here.
 
 import { lazy, Suspense, useRef, useState } from "react";
+import { namesIn, type FileSet } from "./origin";
 
 const TextEditor = lazy(() => import("./editor"));
 const FILES_BYTES_MAX = 12 * 1024 * 1024; // one request carries them all; more is a project for the SDK
 
-interface Props {
-  readonly files: Readonly<Record<string, string>>;
-  readonly binary: Readonly<Record<string, string>>;
-  readonly onChange: (next: { files: Readonly<Record<string, string>>; binary: Readonly<Record<string, string>> }) => void;
-}
+const NAMES_SHOWN = 1000;
 
-export function Files({ files, binary, onChange }: Props) {
+export function Files({ all, onChange: onAll }: { readonly all: FileSet; readonly onChange: (next: FileSet) => void }) {
+  const { files, binary } = all;
+  const onChange = (next: Partial<FileSet>) => onAll({ ...all, ...next });
   const picker = useRef<HTMLInputElement>(null);
   const [open, setOpen] = useState("");
   const [problem, setProblem] = useState("");
@@ -26,7 +25,7 @@ export function Files({ files, binary, onChange }: Props) {
       delete texts[path];
       delete bytes[path];
       try {
-        texts[path] = new TextDecoder("utf-8", { fatal: true }).decode(content);
+        texts[path] = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(content);
       } catch {
         bytes[path] = base64(content);
       }
@@ -37,17 +36,17 @@ export function Files({ files, binary, onChange }: Props) {
   }
   function create() {
     const path = window.prompt("Path of the new file", "job.py")?.trim() ?? "";
-    if (path === "" || path in files) return;
+    if (path === "" || namesIn(all).includes(path)) return;
     onChange({ files: { ...files, [path]: "" }, binary });
     setOpen(path);
   }
   function remove(path: string) {
     const { [path]: _text, ...texts } = files;
     const { [path]: _bytes, ...bytes } = binary;
-    onChange({ files: texts, binary: bytes });
+    onChange({ files: texts, binary: bytes, left_out: all.left_out.filter((name) => name !== path) });
     if (open === path) setOpen("");
   }
-  const names = [...Object.keys(files), ...Object.keys(binary)].sort();
+  const names = namesIn({ ...all, left_out: all.left_out.slice(0, NAMES_SHOWN) });
   return (
     <div className="files" onDragOver={(event) => event.preventDefault()} onDrop={(event) => (event.preventDefault(), void take(event.dataTransfer.files))}>
       <div className="actions">
@@ -64,10 +63,10 @@ export function Files({ files, binary, onChange }: Props) {
       <ul>
         {names.map((path) => (
           <li key={path} className={path === open ? "is-open" : ""}>
-            <button type="button" className="quiet" disabled={path in binary} onClick={() => setOpen(path === open ? "" : path)}>
+            <button type="button" className="quiet" disabled={!(path in files)} onClick={() => setOpen(path === open ? "" : path)}>
               {path}
             </button>
-            <small>{path in binary ? "binary" : `${files[path]?.length ?? 0} characters`}</small>
+            <small>{path in binary ? "binary" : path in files ? `${files[path]?.length ?? 0} characters` : "not loaded; kept as it is"}</small>
             <button type="button" className="quiet" aria-label={`Remove ${path}`} onClick={() => remove(path)}>
               ✕
             </button>

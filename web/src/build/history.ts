@@ -1,12 +1,19 @@
 // Undo and redo: whole snapshots, bounded, and steps of the same kind (typing, dragging) taken together.
 
+import type { Source } from "../api/types";
 import type { Spot } from "../graph/layout";
+
+/** The run or saved version that an edit started from. */
+export type Origin = Pick<Source, "base" | "digest" | "yaml">;
 
 export interface Snapshot {
   readonly text: string;
   readonly spots: Readonly<Record<string, Spot>>; // where people put jobs; others are laid out
   readonly files: Readonly<Record<string, string>>;
   readonly binary: Readonly<Record<string, string>>; // base64
+  // With an origin, `files` and `binary` hold only what was added or changed.
+  readonly origin?: Origin | undefined;
+  readonly removed?: readonly string[];
 }
 
 export interface History {

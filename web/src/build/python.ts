@@ -2,6 +2,7 @@
 // never read back: Python can say more than a pipeline's YAML can.
 
 import type { Pipeline } from "./document";
+import { Literal } from "../api/json";
 
 const ORDER = ["id", "file"]; // positional
 const NAMES: Readonly<Record<string, string>> = { type: "job_type", depends_on: "parents" };
@@ -54,6 +55,7 @@ export function literal(value: unknown): string {
   if (typeof value === "number") {
     return Number.isFinite(value) ? String(value) : `float(${JSON.stringify(String(value).toLowerCase())})`;
   }
+  if (value instanceof Literal) return /^-?(0|[1-9]\d*)(\.0)?$/.test(value.text) ? value.text : JSON.stringify(value.text);
   if (typeof value === "bigint") return String(value);
   if (Array.isArray(value)) return `[${value.map(literal).join(", ")}]`;
   if (typeof value === "object") {

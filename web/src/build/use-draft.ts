@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useRef, useState } from "react";
 import type { Client } from "../api/client";
 import { wordsOf } from "../ui/act";
-import { Draft } from "./draft";
+import { Draft, unsaved, warnOfUnsaved } from "./draft";
 import type { Snapshot } from "./history";
 
 const SAVE_MS = 700;
@@ -22,11 +22,13 @@ interface Options {
   readonly name: string;
   readonly now: Snapshot;
   readonly isTouched: boolean; // nothing is kept of a page where nothing was done
+  readonly mayKeep: boolean; // whether this user may write drafts
   readonly onLoad: (snapshot: Snapshot) => void;
 }
 
-export function useDraft({ client, name, now, isTouched, onLoad }: Options): Drafting {
-  const draft = useMemo(() => new Draft(client, name), [client, name]);
+export function useDraft({ client, name, now, isTouched: isEdited, mayKeep, onLoad }: Options): Drafting {
+  const isTouched = isEdited && mayKeep;
+  const draft = useMemo(() => unsaved.get(name)?.draft ?? new Draft(client, name), [client, name]);
   const [state, setState] = useState<DraftState>("loading");
   const [problem, setProblem] = useState("");
   const newest = useRef(now);
@@ -39,6 +41,11 @@ export function useDraft({ client, name, now, isTouched, onLoad }: Options): Dra
     setState("failed");
   }
   useEffect(() => {
+    const kept = unsaved.get(name);
+    if (kept !== undefined) {
+      onLoad(kept.snapshot);
+      return setState("failed");
+    }
     let isHere = true;
     setState("loading");
     draft
@@ -57,6 +64,17 @@ export function useDraft({ client, name, now, isTouched, onLoad }: Options): Dra
     };
   }, [draft]);
 
+  function keepInTab() {
+    const { text, origin, files, binary, removed = [] } = newest.current;
+    const isInCluster = text === origin?.yaml && Object.keys({ ...files, ...binary }).length + removed.length === 0;
+    if (isInCluster) unsaved.delete(name);
+    else unsaved.set(name, { draft, snapshot: newest.current });
+    window.addEventListener("beforeunload", warnOfUnsaved);
+  }
+  useEffect(() => {
+    if (isEdited && state !== "loading" && (!mayKeep || unsaved.has(name))) keepInTab();
+  }, [now]);
+
   async function save() {
     if (isSaving.current) return;
     isSaving.current = true;
@@ -65,12 +83,17 @@ export function useDraft({ client, name, now, isTouched, onLoad }: Options): Dra
         const snapshot = newest.current;
         setState("saving");
         const done = await draft.save(snapshot);
-        if (done.kind !== "saved") return setState(done.kind);
+        if (done.kind !== "saved") {
+          keepInTab();
+          return setState(done.kind);
+        }
         saved.current = snapshot;
       }
+      unsaved.delete(name);
       setProblem("");
       setState("saved");
     } catch (error) {
+      keepInTab();
       failed(error);
     } finally {
       isSaving.current = false;
@@ -103,6 +126,7 @@ export function useDraft({ client, name, now, isTouched, onLoad }: Options): Dra
     async takeTheirs() {
       const found = await draft.load();
       if (found === null) return;
+      unsaved.delete(name);
       saved.current = found;
       onLoad(found);
       setState("saved");

@@ -58,7 +58,7 @@ export function WaitingBudget({ budget }: { readonly budget: BudgetView }) {
 function Raise({ budget, name, onClose }: { readonly budget: BudgetView; readonly name: string; readonly onClose: () => void }) {
   const { client } = useLive();
   const [limits, setLimits] = useState(() => limitsOf(budget, Date.now()).map((each) => ({ ...each, typed: String(each.used >= each.max ? 2 * each.used : each.max) })));
-  const typed = (isUnit: boolean) => Object.fromEntries(limits.filter((each) => each.isUnit === isUnit).map((each) => [each.field, Number(each.typed)]));
+  const typed = (isUnit: boolean) => Object.fromEntries(limits.filter((each) => each.isUnit === isUnit && Number(each.typed) !== each.max).map((each) => [each.field, Number(each.typed)]));
   const raise = () => client.change("PUT", `/api/v1/budgets/${encodeURIComponent(budget.id)}`, { ...typed(false), units: typed(true) });
   return (
     <Confirm title={`Raise the budget of ${name}`} verb="Raise" isDanger={false} act={raise} onClose={onClose}>

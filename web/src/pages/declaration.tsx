@@ -3,6 +3,7 @@
 import { useEffect, useState } from "react";
 import { stringify } from "yaml";
 import type { JobSpec, JobView } from "../api/types";
+import { EXACT_NUMBERS } from "../build/numbers";
 import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
 
@@ -21,7 +22,7 @@ export default function Declaration({ job }: { readonly job: JobView }) {
     };
   }, [client, job.run, job.id]);
   if (problem !== "") return <p className="problem">{problem}</p>;
-  return <pre className="declaration" tabIndex={0}>{spec === null ? "…" : stringify(readable(spec), { lineWidth: 0 })}</pre>;
+  return <pre className="declaration" tabIndex={0}>{spec === null ? "…" : stringify(readable(spec), { ...EXACT_NUMBERS, lineWidth: 0 })}</pre>;
 }
 
 /** Commands travel as bytes, in base64; people read them as text. */

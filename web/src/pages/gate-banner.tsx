@@ -1,37 +1,32 @@
 // A run that waits for a person: what is asked, the form, and the two answers.
 
-import { useEffect, useState } from "react";
+import { useState } from "react";
 import { Link } from "wouter";
-import type { Answer, GateView } from "../api/gates";
+import type { GateView } from "../api/gates";
 import type { JobView, Page } from "../api/types";
 import { runPath } from "../paths";
 import { useLive } from "../state/live";
 import { useAct } from "../ui/act";
-import { InputField, defaults } from "../ui/input-field";
+import { InputFields, toSend, type Values } from "../ui/input-field";
 import { RelativeTime } from "../ui/relative-time";
 import { useMe, useName, useRole, Who } from "../ui/who";
+import { toJson } from "../api/json";
+import { useAnswer } from "../state/refetched";
+import { TextBox } from "../ui/text-box";
 
 export function GateBanners({ run, jobs }: { readonly run: string; readonly jobs: ReadonlyMap<string, JobView> }) {
-  const { client } = useLive();
-  const [gates, setGates] = useState<readonly GateView[]>([]);
   const waiting = [...jobs.values()].filter((job) => job.state === "WAITING");
-  const stamp = waiting.map((job) => `${job.id}:${job.reason}`).join(";");
-  useEffect(() => {
-    if (stamp === "") {
-      setGates([]);
-      return;
-    }
-    let isHere = true;
-    client
-      .get<Page<GateView>>(`/api/v1/gates?run=${encodeURIComponent(run)}`)
-      .then((page) => isHere && setGates(page.items.filter((gate) => gate.state === "WAITING")))
-      .catch(() => undefined); // the jobs say that they wait; asked again when they change
-    return () => {
-      isHere = false;
-    };
-  }, [client, run, stamp]);
+  return waiting.length > 0 && <WaitingGates run={run} waiting={waiting} />;
+}
+
+function WaitingGates({ run, waiting }: { readonly run: string; readonly waiting: readonly JobView[] }) {
+  const turn = waiting.reduce((count, job) => count + 1 + job.decisions.length, 0);
+  const gates = useAnswer<Page<GateView>>(`/api/v1/gates?run=${encodeURIComponent(run)}`, undefined, turn).answer?.items ?? [];
   return gates.map((gate) => <GateBanner key={gate.id} gate={gate} />);
 }
+
+/** What an approval is for. If it changes while the form is open, the person has to acknowledge that. */
+const subjectOf = (gate: GateView) => toJson([gate.opened_ms, gate.answers]);
 
 /** `namesRun`: for a page that is not that of its run. */
 export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView; readonly namesRun?: boolean }) {
@@ -42,18 +37,22 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
   const isProved = useMe() !== null;
   const missing = isProved ? undefined : by === "" ? "Give your name first" : gate.roles.length > 0 && role === "" && !gate.users.includes(by) ? "Say your role first" : undefined;
   const [comment, setComment] = useState("");
-  const [answers, setAnswers] = useState<Record<string, Answer>>(() => defaults(gate.form));
+  const [changes, setChanges] = useState<Values>({});
+  const [reviewed, setReviewed] = useState([subjectOf(gate)]);
+  const isOutdated = !reviewed.includes(subjectOf(gate));
+  const form = Object.fromEntries(Object.entries(gate.form).map(([name, field]) => [name, { ...field, default: gate.answers[name] ?? null }]));
+  const answers = toSend(form, changes);
+  const approvals = gate.decisions.filter((each) => each.round === gate.round);
+  const voided = Object.keys(answers).some((name) => gate.answers[name] !== null) ? approvals.filter((each) => each.by !== by) : [];
 
-  function decide(decision: "approve" | "reject") {
-    const word = {
-      by,
-      role: gate.roles.length > 0 ? role : "",
-      comment,
-      answers: decision === "approve" ? answers : {},
-    };
-    void act.run(() =>
-      client.change("POST", `/api/v1/runs/${gate.run}/gates/${encodeURIComponent(gate.id)}/${decision}`, word),
-    );
+  async function decide(decision: "approve" | "reject") {
+    const path = `/api/v1/runs/${gate.run}/gates/${encodeURIComponent(gate.id)}`;
+    const seen = gate.checks_seen && { seen: gate.answers, seen_opened_ms: gate.opened_ms };
+    const body = { by, role: gate.roles.length > 0 ? role : "", comment, ...(decision === "approve" && { answers, ...seen }) };
+    await client.change("POST", `${path}/${decision}`, body);
+    setReviewed([subjectOf(gate), subjectOf(await client.get<GateView>(path))]);
+    setChanges({});
+    setComment("");
   }
   return (
     <section className="gate" aria-label={namesRun ? `Gate ${gate.id} of ${gate.run_name} ${gate.run.slice(-6)}` : `Gate ${gate.id}`}>
@@ -67,7 +66,7 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
         <span>for {mayDecide(gate)}</span>
         {gate.wanted > 1 && (
           <span>
-            {gate.decisions.filter((each) => each.decision === "approve").length} of {gate.wanted} approvals
+            {approvals.length} of {gate.wanted} approvals
           </span>
         )}
         {gate.due_ms > 0 && (
@@ -76,33 +75,62 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
           </span>
         )}
       </header>
-      <form onSubmit={(event) => (event.preventDefault(), decide("approve"))}>
-        {Object.entries(gate.form).map(([name, field]) => (
-          <InputField
-            key={name}
-            name={name}
-            field={{ ...field, default: null }} // the answers begin with it; one that is emptied stays empty
-            value={answers[name] ?? null}
-            onChange={(value) => setAnswers({ ...answers, [name]: value })}
-          />
-        ))}
+      <Decisions gate={gate} />
+      {isOutdated && !act.isBusy && (
+        <p className="problem" role="alert">
+          The answers or the question changed while this page was open.{" "}
+          <button type="button" onClick={() => (setReviewed([subjectOf(gate)]), setChanges({}), act.clear())}>
+            Continue with the current values
+          </button>
+        </p>
+      )}
+      {/* There is no submit button, so Enter in a field decides nothing. */}
+      <form onSubmit={(event) => event.preventDefault()}>
+        <InputFields form={form} values={changes} onChange={setChanges} />
         <label>
           comment
-          <input value={comment} onChange={(event) => setComment(event.target.value)} />
+          <TextBox value={comment} onText={setComment} spellCheck />
         </label>
         <div className="actions">
           <Who className="who" prefix="as " roles={gate.roles} />
-          <button type="submit" className="primary" disabled={act.isBusy || missing !== undefined} title={missing}>
+          <button
+            type="button"
+            className="primary"
+            disabled={act.isBusy || isOutdated || missing !== undefined}
+            title={missing}
+            onClick={(event) => event.currentTarget.form?.reportValidity() && void act.run(() => decide("approve"))}
+          >
             Approve
           </button>
-          <button type="button" className="danger" disabled={act.isBusy || missing !== undefined} title={missing} onClick={() => decide("reject")}>
+          <button type="button" className="danger" disabled={act.isBusy || missing !== undefined} title={missing} onClick={() => void act.run(() => decide("reject"))}>
             Reject
           </button>
         </div>
       </form>
+      {gate.checks_seen && voided.length > 0 && <p role="status">Approving these changed answers voids the approval of {voided.map((each) => each.by).join(", ")}.</p>}
       {!isProved && !namesRun && <p className="empty">Names and roles are claims here: this cluster asks nobody to sign in.</p>}
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
     </section>
+  );
+}
+
+/** The approvals since the gate opened, voided ones included. */
+function Decisions({ gate }: { readonly gate: GateView }) {
+  const shown = gate.decisions.filter((each) => each.round === gate.round || (each.superseded && each.at_ms >= gate.opened_ms));
+  if (shown.length === 0) return null;
+  return (
+    <ul className="decisions" aria-label="Approvals so far">
+      {shown.map((each, at) => (
+        <li key={at} className={each.superseded ? "is-void" : undefined}>
+          <strong>{each.by}</strong> approved <RelativeTime ms={each.at_ms} />
+          {Object.entries(each.answers).map(([name, value]) => (
+            <code key={name}>{` ${name}=${toJson(value)}`}</code>
+          ))}
+          {each.comment !== "" && ` “${each.comment}”`}
+          {each.superseded && " (voided: the answers changed)"}
+        </li>
+      ))}
+    </ul>
   );
 }
 

@@ -10,6 +10,8 @@ import { Allowed } from "../ui/allowed";
 import { countOf } from "../ui/count";
 import { Empty } from "../ui/parts";
 import { dateTime } from "../ui/time";
+import { Confirm } from "../ui/confirm";
+import { normalized, withLineEnds } from "../ui/line-ends";
 
 const SHOWN_MAX = 500;
 const DRAFTS = "titan/drafts/"; // of the constructor: shown only to who asks for them
@@ -88,11 +90,13 @@ function OneKey({ name, view, onChoose }: Props) {
   const isOvertaken = typed !== null && typed.text !== typed.replaces && typed.replaces !== before;
   useEffect(() => setTyped((old) => (old?.text === old?.replaces ? null : old)), [before]); // what was saved is there now
   const [member, setMember] = useState("");
+  const [isDeleting, setDeleting] = useState(false);
+  const [unwanted, setUnwanted] = useState<string | null>(null);
   const path = `/api/v1/store/${encodeURIComponent(key)}`;
 
   async function save() {
     const done = await act.run(async () => {
-      const answer = await client.change<{ value: boolean }>("PUT", path, { value, expected: typed === null ? before : typed.replaces });
+      const answer = await client.change<{ value: boolean }>("PUT", path, { value, keep_ttl: true, expected: typed === null ? before : typed.replaces });
       if (!answer.value) throw new Error("somebody else has changed it meanwhile");
       return true;
     });
@@ -122,7 +126,7 @@ function OneKey({ name, view, onChoose }: Props) {
               {view.members?.slice(0, SHOWN_MAX).map((each) => (
                 <li key={each}>
                   <code>{each}</code>
-                  <button type="button" className="quiet" aria-label={`Remove ${each}`} onClick={() => void act.run(() => client.change("POST", `${path}/srem`, { member: each }))}>
+                  <button type="button" className="quiet" aria-label={`Remove ${each}`} onClick={() => setUnwanted(each)}>
                     ✕
                   </button>
                 </li>
@@ -143,7 +147,7 @@ function OneKey({ name, view, onChoose }: Props) {
             )}
             <label>
               value
-              <textarea rows={12} value={value} onChange={(event) => setTyped({ text: event.target.value, replaces: typed === null ? before : typed.replaces })} spellCheck={false} />
+              <textarea rows={12} value={normalized(value)} onChange={(event) => setTyped({ text: withLineEnds(value, event.target.value), replaces: typed === null ? before : typed.replaces })} spellCheck={false} />
             </label>
             {isOvertaken && (
               <p className="problem" role="alert">
@@ -164,11 +168,21 @@ function OneKey({ name, view, onChoose }: Props) {
           </form>
         )}
         {view !== undefined && (
-          <button type="button" className="danger" onClick={() => void act.run(() => client.change("DELETE", path)).then(() => onChoose(null))}>
+          <button type="button" className="danger" onClick={() => setDeleting(true)}>
             Delete key
           </button>
         )}
       </Allowed>
+      {isDeleting && (
+        <Confirm title={`Delete ${name}?`} verb="Delete" act={() => client.change("DELETE", path)} onClose={() => setDeleting(false)} onDone={() => onChoose(null)}>
+          Its value cannot be restored.
+        </Confirm>
+      )}
+      {unwanted !== null && (
+        <Confirm title={`Remove a member of ${name}?`} verb="Remove" act={() => client.change("POST", `${path}/srem`, { member: unwanted })} onClose={() => setUnwanted(null)}>
+          <code>{short(unwanted)}</code>
+        </Confirm>
+      )}
     </section>
   );
 }

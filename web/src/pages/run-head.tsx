@@ -14,6 +14,7 @@ import { Confirm } from "../ui/confirm";
 import { Progress, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { duration } from "../ui/time";
+import { name as whoIsHere } from "../api/who";
 
 interface Props {
   readonly view: RunView;
@@ -28,7 +29,7 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
   const act = useAct();
   const [dialog, setDialog] = useState<"note" | "cancel" | null>(null);
   async function runAgain() {
-    const made = await act.run(() => client.change<Submitted>("POST", `/api/v1/runs/${view.id}/redeploy`));
+    const made = await act.run(() => client.change<Submitted>("POST", `/api/v1/runs/${view.id}/redeploy`, { owner: whoIsHere() }));
     if (made !== undefined) go(runPath(made.run));
   }
   return (
@@ -62,7 +63,7 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
           <button type="button" onClick={() => setDialog("note")}>
             Note…
           </button>
-          <button type="button" onClick={() => void runAgain()} disabled={act.isBusy} title="The same jobs as a new run">
+          <button type="button" onClick={() => void runAgain()} disabled={act.isBusy} title="Start a new run of what was submitted, without jobs that were added or changed later">
             Run again
           </button>
         </Allowed>

@@ -3,8 +3,8 @@
 
 import { useState } from "react";
 import { useLocation } from "wouter";
-import { ApiError, type Client } from "../api/client";
-import type { Answer } from "../api/gates";
+import { ApiError } from "../api/client";
+import type { FormField } from "../api/gates";
 import type { Page, PipelineView, Scheduled, Timing } from "../api/types";
 import { name as whoIsHere } from "../api/who";
 import { useExplained, wrong } from "../schedules/explained";
@@ -12,10 +12,10 @@ import { CATCHUPS, OVERLAPS } from "../schedules/words";
 import { useLive } from "../state/live";
 import { useAnswer } from "../state/refetched";
 import { Allowed } from "../ui/allowed";
-import { InputField, defaults } from "../ui/input-field";
+import { InputFields, toSend, type Inputs, type Values } from "../ui/input-field";
 import { Empty, Panel } from "../ui/parts";
 import { Upcoming } from "./schedule";
-import { schedulePath } from "../paths";
+import { pipelinePath, schedulePath } from "../paths";
 import { useParam } from "../state/params";
 
 const ZONES: readonly string[] = ["UTC", ...Intl.supportedValuesOf("timeZone").filter((zone) => zone !== "UTC")];
@@ -51,6 +51,7 @@ function begun(known: Scheduled | null): Timing {
     version: known?.schedule.version ?? 0,
     parameters: known?.schedule.parameters ?? {},
     owner: known?.schedule.owner ?? "",
+    if_revision: known?.schedule.revision ?? 0,
   };
 }
 
@@ -60,6 +61,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
   const [wanted] = useParam("pipeline");
   const [name, setName] = useState(known);
   const [timing, setTiming] = useState(() => (wanted === "" ? begun(before) : { ...begun(before), pipeline: wanted }));
+  const [parameters, setParameters] = useState<{ values: Values; form: Inputs }>({ values: timing.parameters, form: {} });
   const [problem, setProblem] = useState("");
   const [isBusy, setBusy] = useState(false);
   const pipelines = useAnswer<Page<PipelineView>>("/api/v1/pipelines?limit=1000").answer?.items ?? null;
@@ -71,11 +73,12 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
     setBusy(true);
     setProblem("");
     try {
-      if (before === null && (await exists(client, name))) return setProblem(`There is a schedule ${name} already. Choose another name, or edit that one.`);
-      await client.change("PUT", `/api/v1${schedulePath(name)}`, { ...timing, owner: whoIsHere() || timing.owner });
+      const body = { ...timing, parameters: toSend(parameters.form, parameters.values), owner: whoIsHere() || timing.owner };
+      await client.change("PUT", `/api/v1${schedulePath(name)}`, body);
       go(schedulePath(name));
     } catch (error) {
-      setProblem(wrong(error));
+      const stale = before === null ? `There is a schedule ${name} already. Choose another name, or edit that one.` : "The schedule has changed since you opened this form. Reload the page to edit its current settings.";
+      setProblem(error instanceof ApiError && error.status === 409 ? stale : wrong(error));
     } finally {
       setBusy(false);
     }
@@ -94,7 +97,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
           )}
           <label>
             pipeline
-            <select required value={timing.pipeline} onChange={(event) => set(chosen(pipelines ?? [], event.target.value))}>
+            <select required value={timing.pipeline} onChange={(event) => (set({ pipeline: event.target.value, version: 0 }), setParameters({ values: {}, form: {} }))}>
               <option value="">{pipelines === null ? "loading…" : pipelines.length === 0 ? "none is saved yet" : "choose one"}</option>
               {timing.pipeline !== "" && pipeline === undefined && <option>{timing.pipeline}</option>}
               {pipelines?.map((each) => <option key={each.name}>{each.name}</option>)}
@@ -138,7 +141,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
               <input type="checkbox" checked={timing.paused} onChange={(event) => set({ paused: event.target.checked })} /> it begins paused
             </label>
           )}
-          <Parameters pipeline={pipeline} values={timing.parameters} onChange={(parameters) => set({ parameters })} />
+          {timing.pipeline !== "" && <Parameters pipeline={timing.pipeline} version={timing.version} values={parameters.values} onChange={(values, form) => setParameters({ values, form })} />}
           {problem !== "" && <p className="problem">{problem}</p>}
           <div className="actions">
             <Allowed to="submit">
@@ -161,22 +164,6 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
       </div>
     </>
   );
-}
-
-async function exists(client: Client, name: string): Promise<boolean> {
-  try {
-    await client.get(`/api/v1${schedulePath(name)}`);
-    return true;
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return false;
-    throw error;
-  }
-}
-
-/** The pipeline, its latest version, and the defaults of its parameters. */
-function chosen(pipelines: readonly PipelineView[], name: string): Partial<Timing> {
-  const found = pipelines.find((each) => each.name === name);
-  return { pipeline: name, version: 0, parameters: found === undefined ? {} : defaults(found.inputs) };
 }
 
 function Choice({
@@ -204,32 +191,17 @@ function Choice({
   );
 }
 
-function Parameters({
-  pipeline,
-  values,
-  onChange,
-}: {
-  readonly pipeline: PipelineView | undefined;
-  readonly values: Readonly<Record<string, Answer>>;
-  readonly onChange: (values: Record<string, Answer>) => void;
-}) {
-  const inputs = Object.entries(pipeline?.inputs ?? {});
-  if (inputs.length === 0) return null;
+/** The parameters of the version that the schedule starts. Untouched ones follow the pipeline's defaults. */
+function Parameters({ pipeline, version, values, onChange }: Pick<Timing, "pipeline" | "version"> & { readonly values: Values; readonly onChange: (values: Values, form: Inputs) => void }) {
+  const form = useAnswer<PipelineView>(`/api/v1${pipelinePath(pipeline)}?version=${version}`).answer?.inputs;
+  if (form === undefined) return null;
+  const unknown = Object.keys(values).filter((name) => !Object.hasOwn(form, name));
+  const shown = { ...form, ...Object.fromEntries(unknown.map((name) => [name, { help: "no longer declared; clear it" } as FormField])) };
+  if (Object.keys(shown).length === 0) return null;
   return (
     <fieldset className="stack">
       <legend>parameters</legend>
-      {inputs.map(([name, field]) => (
-        <InputField
-          key={name}
-          name={name}
-          field={field}
-          value={values[name] ?? null}
-          onChange={(value) => {
-            const { [name]: _, ...others } = values;
-            onChange(value === null ? others : { ...others, [name]: value });
-          }}
-        />
-      ))}
+      <InputFields form={shown} values={values} onChange={(changed) => onChange(changed, form)} />
     </fieldset>
   );
 }

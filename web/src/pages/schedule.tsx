@@ -16,6 +16,7 @@ import { RelativeTime } from "../ui/relative-time";
 import { dateTime, duration } from "../ui/time";
 import { useTitle } from "../ui/title";
 import { pipelinePath, schedulePath } from "../paths";
+import { toJson } from "../api/json";
 
 type Asked = "" | "delete" | "backfill";
 
@@ -123,7 +124,7 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
           <>
             <dt>parameters</dt>
             <dd>
-              <code>{JSON.stringify(schedule.parameters)}</code>
+              <code>{toJson(schedule.parameters)}</code>
             </dd>
           </>
         )}

@@ -1,11 +1,12 @@
 // Services: what is kept alive, where it answers, and how it fares.
 
+import { useState } from "react";
 import { Link } from "wouter";
 import type { ServiceView } from "../api/types";
 import { useLive } from "../state/live";
 import { useRefetched } from "../state/refetched";
-import { useAct } from "../ui/act";
 import { Allowed } from "../ui/allowed";
+import { Confirm } from "../ui/confirm";
 import { WorkerName } from "../ui/fact";
 import { Empty, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
@@ -14,15 +15,18 @@ const LOOKS: Readonly<Record<string, string>> = { healthy: "COMPLETED", starting
 
 export function Services() {
   const { client } = useLive();
-  const act = useAct();
+  const [stopping, setStopping] = useState<ServiceView | null>(null);
   const services = useRefetched<ServiceView>("/api/v1/services");
   if (services === null) return <Empty>Loading…</Empty>;
-  const stop = (service: ServiceView) =>
-    void act.run(() => client.change("POST", `/api/v1/runs/${service.run}/services/${encodeURIComponent(service.name)}/stop`));
+  const stop = (service: ServiceView) => client.change("POST", `/api/v1/runs/${service.run}/services/${encodeURIComponent(service.name)}/stop`);
   return (
     <>
       <h1>Services</h1>
-      {act.problem !== "" && <p className="problem">{act.problem}</p>}
+      {stopping !== null && (
+        <Confirm title={`Stop ${stopping.name}?`} verb="Stop" act={() => stop(stopping)} onClose={() => setStopping(null)}>
+          It stops serving requests and is not restarted.
+        </Confirm>
+      )}
       {services.length === 0 ? (
         <Empty>
           No services. A job of <code>type: service</code> is kept alive until it is stopped.
@@ -61,7 +65,7 @@ export function Services() {
                 </td>
                 <td>
                   <Allowed to="submit" thing={{ kind: "submit", name: service.run_name }}>
-                    <button type="button" className="danger" disabled={act.isBusy} onClick={() => stop(service)}>
+                    <button type="button" className="danger" onClick={() => setStopping(service)}>
                       Stop
                     </button>
                   </Allowed>

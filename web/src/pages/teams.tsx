@@ -13,10 +13,10 @@ import { SetForm, type Field } from "../ui/set-form";
 import { duration } from "../ui/time";
 import { StoragePanel } from "./storage-panel";
 
-const FIELDS: readonly [Field, ...Field[]] = [
+const fieldsOf = (team: TeamView | undefined): readonly [Field, ...Field[]] => [
   { name: "name", label: "Team", hint: "namespace", isNeeded: true },
   { name: "share", label: "Share", hint: "share, as 2" },
-  { name: "quota", label: "Quota", hint: "quota, as gpus=8,slots=64" },
+  { name: "quota", label: "Quota", hint: "quota, as gpus=8,slots=64", current: Object.entries(team?.quota ?? {}).map((pair) => pair.join("=")).join(",") },
 ];
 
 const pathOf = (name: string) => `/api/v1/teams/${encodeURIComponent(name)}`;
@@ -34,7 +34,7 @@ export function Teams() {
   return (
     <div className="teams">
       <h1>Teams</h1>
-      <SetForm fieldsOf={() => FIELDS} isBusy={act.isBusy} save={save} right="operate cluster" />
+      <SetForm fieldsOf={(name) => fieldsOf(teams?.find((team) => team.name === name))} isBusy={act.isBusy} save={save} right="operate cluster" />
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {teams === undefined ? <Empty>Asking the leader…</Empty> : <Shares teams={teams} onReset={setLeaving} />}
       {limits !== null && <Keys keys={limits.keys} />}

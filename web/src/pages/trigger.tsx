@@ -15,6 +15,7 @@ import { LastError } from "../ui/last-error";
 import { Empty, Panel, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { useTitle } from "../ui/title";
+import { Literal, toJson } from "../api/json";
 
 export function TriggerPage({ name }: { readonly name: string }) {
   const { client } = useLive();
@@ -164,7 +165,10 @@ function Try({ path }: { readonly path: string }) {
   const [trial, setTrial] = useState<Trial | null>(null);
   async function ask() {
     setTrial(null);
-    const found = await act.run(() => client.change<Trial>("POST", `${path}/test`, { event: JSON.parse(event) as unknown, kind }));
+    const found = await act.run(() => {
+      JSON.parse(event); // only to report a syntax error
+      return client.change<Trial>("POST", `${path}/test`, { event: new Literal(event), kind });
+    });
     setTrial(found ?? null);
   }
   return (
@@ -187,7 +191,7 @@ function Try({ path }: { readonly path: string }) {
         <p className="notice" role="status">
           {trial.outcome === "started" ? (
             <>
-              It would start {trial.pipeline} with <code>{JSON.stringify(trial.parameters)}</code>. Nothing was started.
+              It would start {trial.pipeline} with <code>{toJson(trial.parameters)}</code>. Nothing was started.
             </>
           ) : (
             <>It would start nothing: {trial.why}</>

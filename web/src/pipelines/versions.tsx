@@ -10,6 +10,10 @@ import { wordsOf } from "../ui/act";
 import { Diff } from "../ui/diff";
 import { Empty, Panel } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
+import { filesOf, type FileSet } from "../build/origin";
+import { EXACT_NUMBERS } from "../build/numbers";
+
+const NAMES_SHOWN = 20;
 
 interface Version {
   readonly view?: PipelineView;
@@ -64,7 +68,7 @@ export function Versions({ latest: { name, version, versions } }: { readonly lat
         {chooser("to", to, after)}
       </div>
       {problem !== undefined && <p className="problem">{problem}</p>}
-      {versions.length === 1 ? <Empty>There is one version. Saving a change makes the next.</Empty> : before.source && after.source && <Changes before={before.source} after={after.source} />}
+      {versions.length === 1 ? <Empty>There is one version. Saving a change makes the next.</Empty> : before.source && after.source && <SourceChanges before={before.source} after={after.source} />}
     </Panel>
   );
 }
@@ -79,14 +83,23 @@ function Saved({ pipeline }: { readonly pipeline: PipelineView }) {
   );
 }
 
-function Changes({ before, after }: { readonly before: Source; readonly after: Source }) {
+/** Submitted text is compared with submitted text, and otherwise both are normalized. */
+function SourceChanges({ before, after }: { readonly before: Source; readonly after: Source }) {
+  const isAlike = before.is_generated === after.is_generated && before.yaml !== after.yaml;
+  const side = (source: Source) => ({ ...filesOf(source), yaml: isAlike ? source.yaml : stringify(source.pipeline, EXACT_NUMBERS) });
+  return <Changes file={after.file} before={side(before)} after={side(after)} />;
+}
+
+type Side = FileSet & { readonly yaml: string };
+
+export function Changes({ file, before, after }: { readonly file: string; readonly before: Side; readonly after: Side }) {
   const unread = new Set([...before.left_out, ...after.left_out]);
   const changed = (old: Record<string, string>, fresh: Record<string, string>) => {
     const [was, is] = [new Map(Object.entries(old)), new Map(Object.entries(fresh))];
     const pairs = Object.keys({ ...old, ...fresh }).map((name) => ({ name, was: was.get(name), is: is.get(name) }));
     return pairs.filter((each) => each.was !== each.is && !unread.has(each.name));
   };
-  const textsOf = (source: Source) => ({ "pipeline.yaml": stringify(source.pipeline), ...source.files });
+  const textsOf = (side: Side) => ({ [file]: side.yaml, ...side.files });
   const texts = changed(textsOf(before), textsOf(after));
   const binary = changed(before.binary, after.binary);
   return (
@@ -100,7 +113,7 @@ function Changes({ before, after }: { readonly before: Source; readonly after: S
         </section>
       ))}
       {binary.length > 0 && <Empty>Binary files that differ: {binary.map((each) => each.name).join(", ")}</Empty>}
-      {unread.size > 0 && <Empty>Too large to compare: {[...unread].join(", ")}</Empty>}
+      {unread.size > 0 && <Empty>Too large to compare: {[...unread].slice(0, NAMES_SHOWN).join(", ")}{unread.size > NAMES_SHOWN && ` and ${unread.size - NAMES_SHOWN} more`}</Empty>}
       {texts.length + binary.length + unread.size === 0 && <Empty>Declaration and files are the same.</Empty>}
     </div>
   );

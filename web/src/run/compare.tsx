@@ -4,6 +4,7 @@ import { useEffect, useState, type ReactNode } from "react";
 import { Link } from "wouter";
 import { stringify } from "yaml";
 import type { ComparedJob, Comparison, Difference, JobOutcome, Page, RunView, Source } from "../api/types";
+import { EXACT_NUMBERS } from "../build/numbers";
 import { useLive } from "../state/live";
 import { useAnswer } from "../state/refetched";
 import type { Store } from "../state/store";
@@ -114,7 +115,7 @@ function Named({ name, remark, children }: { readonly name: string; readonly rem
 }
 
 function Fields({ of }: { readonly of: readonly Difference[] }) {
-  const side = (which: "before" | "after") => of.map((each) => (each[which] === null ? "" : stringify({ [each.name]: each[which] }, { lineWidth: 0 }))).join("");
+  const side = (which: "before" | "after") => of.map((each) => (each[which] === null ? "" : stringify({ [each.name]: each[which] }, { ...EXACT_NUMBERS, lineWidth: 0 }))).join("");
   return <Diff before={side("before")} after={side("after")} />;
 }
 

@@ -4,6 +4,7 @@ import { Link } from "wouter";
 import type { Fact } from "../api/types";
 import { useLive } from "../state/live";
 import { useWorld } from "../state/store";
+import { toJson } from "../api/json";
 
 /** All fields, or those of `only`, in its order, if it has any of them. */
 export function About({ fact, only }: { readonly fact: Fact; readonly only?: readonly string[] }) {
@@ -23,6 +24,6 @@ export function WorkerName({ id }: { readonly id: string }) {
 }
 
 function told(value: unknown): string {
-  const text = typeof value === "string" ? value : Array.isArray(value) ? value.join(", ") : JSON.stringify(value);
+  const text = typeof value === "string" ? value : Array.isArray(value) ? value.join(", ") : toJson(value);
   return text.length > 120 ? `${text.slice(0, 120)}…` : text;
 }

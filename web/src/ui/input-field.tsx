@@ -1,36 +1,64 @@
-// One field of a form that a gate or a pipeline declares. Without a value it shows the default, which then holds.
+// The fields that a gate or a pipeline declares. A form holds only the values that differ from the defaults, so an
+// untouched field is never sent.
 
 import type { Answer, FormField } from "../api/gates";
+import { toJson } from "../api/json";
+import { TextBox } from "./text-box";
 
-export function InputField({
-  name,
-  field,
-  value,
-  onChange,
-}: {
+export type Inputs = Readonly<Record<string, FormField>>;
+export type Values = Readonly<Record<string, Answer>>;
+
+const own = <T,>(record: Readonly<Record<string, T>>, name: string) => (Object.hasOwn(record, name) ? record[name] : undefined);
+const isNumber = (field: FormField | undefined) => field?.type === "int" || field?.type === "float";
+const isDefault = (field: FormField, value: Answer) => value === null || String(value) === String(field.default ?? "");
+
+/** The values to send. An emptied text is "", and an emptied number falls back to its default. */
+export function toSend(form: Inputs, values: Values): Values {
+  return Object.fromEntries(Object.entries(values).filter(([name, value]) => value !== "" || !isNumber(own(form, name))));
+}
+
+/** Those of an earlier run's values that the form still accepts and that differ from its defaults. */
+export function carriedOver(form: Inputs, values: Values): Values {
+  const fitting = Object.entries(values).filter(([name, value]) => {
+    const field = own(form, name);
+    const choices = field?.choices ?? [];
+    return field !== undefined && !isDefault(field, value) && (choices.length === 0 || choices.map(String).includes(String(value)));
+  });
+  return Object.fromEntries(fitting);
+}
+
+export function InputFields({ form, values, onChange }: { readonly form: Inputs; readonly values: Values; readonly onChange: (values: Values) => void }) {
+  return Object.entries(form).map(([name, field]) => {
+    const { [name]: _, ...others } = values;
+    const set = (value: Answer) => onChange(isDefault(field, value) ? others : { ...others, [name]: value });
+    return <InputField key={name} name={name} field={field} value={own(values, name) ?? field.default ?? null} onChange={set} />;
+  });
+}
+
+interface Props {
   readonly name: string;
   readonly field: FormField;
   readonly value: Answer;
   readonly onChange: (value: Answer) => void;
-}) {
-  const choices = field.choices ?? [];
-  const help = field.help ?? "";
+}
+
+function InputField({ name, field, value, onChange }: Props) {
+  const hasDefault = (field.default ?? null) !== null;
+  const required = (field.required ?? false) && !hasDefault;
+  // A checkbox cannot show that nobody has answered.
+  const choices = field.choices?.length ? field.choices : field.type === "bool" && !hasDefault ? [true, false] : [];
   const caption = (
     <span>
       <span className={field.required ? "is-required" : undefined}>{name}</span>
-      {help !== "" && <small> {help}</small>}
+      {field.help && <small> {field.help}</small>}
     </span>
   );
   if (choices.length > 0) {
-    const chosen = choices.findIndex((choice) => choice === (value ?? field.default));
+    const chosen = value === null ? -1 : choices.map(String).indexOf(String(value));
     return (
       <label>
         {caption}
-        <select
-          required={field.required ?? false}
-          value={chosen < 0 ? "" : chosen}
-          onChange={(event) => onChange(choices[event.target.selectedIndex - 1] ?? null)}
-        >
+        <select required={required} value={chosen < 0 ? "" : chosen} onChange={(event) => onChange(choices[event.target.selectedIndex - 1] ?? null)}>
           <option value="">–</option>
           {choices.map((choice, at) => (
             <option key={at} value={at}>
@@ -44,34 +72,26 @@ export function InputField({
   if (field.type === "bool") {
     return (
       <label className="check">
-        <input type="checkbox" checked={(value ?? field.default) === true} onChange={(event) => onChange(event.target.checked)} /> {caption}
+        <input type="checkbox" checked={/^(true|yes|on|1)$/i.test(String(value))} onChange={(event) => onChange(event.target.checked)} /> {caption}
       </label>
     );
   }
-  const isNumber = field.type === "int" || field.type === "float";
+  const text = String(value ?? "");
   return (
     <label>
       {caption}
-      <input
-        type={isNumber ? "number" : "text"}
-        step={field.type === "int" ? 1 : "any"}
-        required={field.required ?? false}
-        placeholder={String(field.default ?? "")}
-        value={value === null ? "" : String(value)}
-        onChange={(event) => {
-          const text = event.target.value;
-          onChange(text === "" ? null : text); // the master reads numbers, and keeps them as they are typed
-        }}
-      />
+      {isNumber(field) ? (
+        // Sent as text: the master parses it, so the browser cannot round it.
+        <input required={required} placeholder={String(field.default ?? "")} value={text} onChange={(event) => onChange(event.target.value)} />
+      ) : (
+        <TextBox required={required} placeholder={hasDefault ? "(empty)" : ""} value={text} onText={(typed) => onChange(likeDefault(field, typed))} />
+      )}
     </label>
   );
 }
 
-export function defaults(form: Readonly<Record<string, FormField>>): Record<string, Answer> {
-  const filled: Record<string, Answer> = {};
-  for (const [name, field] of Object.entries(form)) {
-    if (field.default !== undefined && field.default !== null) filled[name] = field.default;
-    else if (field.type === "bool") filled[name] = false;
-  }
-  return filled;
+/** In a field of type `any`, an edited number stays a number and an edited boolean a boolean. */
+function likeDefault(field: FormField, text: string): Answer {
+  if (typeof field.default === "boolean" && /^(true|false)$/.test(text)) return text === "true";
+  return typeof field.default === "number" && toJson(Number(text)) === text && text !== "null" ? Number(text) : text;
 }

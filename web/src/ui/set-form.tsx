@@ -1,12 +1,14 @@
 // A row of fields by which something with a name is set: a channel, a secret. Whoever may not sees none of it.
 
-import { useState } from "react";
+import { useState, type ClipboardEvent } from "react";
 import { Allowed } from "./allowed";
+import { TextBox } from "./text-box";
 
 export interface Field {
   readonly name: string;
   readonly label: string;
   readonly hint: string; // what stands there before something is typed
+  readonly current?: string; // for a value that is replaced as a whole: it is edited, and sent if it was changed
   readonly isNeeded?: boolean;
   readonly isSecret?: boolean;
 }
@@ -31,24 +33,15 @@ export function SetForm({
   const [typed, setTyped] = useState<Typed>({});
   const [first, ...others] = fieldsOf((typed["name"] ?? "").trim());
   async function submit() {
-    const { name = "", ...rest } = Object.fromEntries(Object.entries(typed).filter(([, value]) => value !== ""));
+    const before = (key: string) => others.find((field) => field.name === key)?.current ?? "";
+    const { name = "", ...rest } = Object.fromEntries(Object.entries(typed).filter(([key, value]) => value !== before(key)));
     if (await save(name.trim(), rest)) setTyped({});
   }
   return (
     <form className="filters" autoComplete="off" onSubmit={(event) => (event.preventDefault(), void submit())}>
       <Allowed to={right}>
         {[first, ...others].map((field) => (
-          <input
-            key={field.name}
-            required={field.isNeeded ?? false}
-            type={field.isSecret ? "password" : "text"}
-            autoComplete={field.isSecret ? "new-password" : "off"}
-            placeholder={field.hint}
-            aria-label={field.label}
-            value={typed[field.name] ?? ""}
-            onChange={(event) => setTyped({ ...typed, [field.name]: event.target.value })}
-            spellCheck={false}
-          />
+          <Control key={field.name} field={field} value={typed[field.name] ?? field.current ?? ""} onText={(text) => setTyped({ ...typed, [field.name]: text })} />
         ))}
         <button type="submit" className="primary" disabled={isBusy}>
           {verbOf?.((typed["name"] ?? "").trim()) ?? "Set"}
@@ -56,4 +49,18 @@ export function SetForm({
       </Allowed>
     </form>
   );
+}
+
+function Control({ field, value, onText }: { readonly field: Field; readonly value: string; readonly onText: (text: string) => void }) {
+  const common = { required: field.isNeeded ?? false, placeholder: field.hint, "aria-label": field.label, spellCheck: false, value };
+  if (field.isSecret && value.includes("\n")) return <TextBox {...common} autoFocus className="masked" onText={onText} />;
+  // A password field would drop the line breaks of a pasted private key.
+  function pasted(event: ClipboardEvent<HTMLInputElement>) {
+    const text = event.clipboardData.getData("text");
+    if (!field.isSecret || !text.trim().includes("\n")) return;
+    event.preventDefault();
+    const { selectionStart, selectionEnd } = event.currentTarget;
+    onText(value.slice(0, selectionStart ?? 0) + text + value.slice(selectionEnd ?? value.length));
+  }
+  return <input {...common} type={field.isSecret ? "password" : "text"} autoComplete={field.isSecret ? "new-password" : "off"} onPaste={pasted} onChange={(event) => onText(event.target.value)} />;
 }

@@ -1,0 +1,152 @@
+"""Forms, Run again and Save send what the person meant."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.browser.test_pages import base, shown
+from tests.cluster.cluster import Cluster, running
+from titan.sdk import TitanJob
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+REFUND = """project: false
+jobs:
+  - {id: ok, type: gate, approvers: 2, form: {amount: {type: int, default: 1000}, notify: bool}}
+"""
+VALUES = """project: false
+parameters:
+  account: {type: int, default: 1234567890123456789}
+  other: {type: int, default: 1}
+  prompt: "one\\r\\ntwo"
+  suffix: _tmp
+jobs: [{id: a, command: 'true'}]
+"""
+ETL = """# Nightly load.
+parameters:
+  env: {default: staging, choices: [staging, prod], help: where}
+jobs:
+  - {id: a, command: echo broken}
+  - {id: b, command: wc -c data.csv}
+"""
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    async with running(Cluster(tmp_path / "cluster", masters=1, workers=1, slots=2)) as ready:
+        yield ready
+
+
+def button(within, name):
+    return within.get_by_role("button", name=name, exact=True)
+
+
+async def get(cluster, page, path):
+    return json.loads(await (await page.request.get(f"{base(cluster)}/api/v1/{path}")).text())
+
+
+async def test_writes_send_what_the_person_meant(cluster, page, tmp_path) -> None:
+    for part in (second_approver, values_and_run_again, edit_and_save, keys):
+        folder = tmp_path / part.__name__
+        folder.mkdir()
+        await part(cluster, page, folder / "p.yaml")
+
+
+async def second_approver(cluster, page, file) -> None:
+    client = cluster.client
+    file.write_text(REFUND)
+    run = await client.submit_yaml(file)
+    await page.goto(f"{base(cluster)}/runs/{run}")
+    await page.locator(".gate .who").click()
+    await page.keyboard.type("bob\n")
+    await page.get_by_label("comment").press_sequentially("No\n")
+    await page.get_by_label("amount").press("Enter")
+    for amount in (70, 50):
+        done = await client.approve("ok", by="ann", answers={"amount": amount}, comment="less")
+        assert done.approvals == 1
+        await shown(page, ".decisions", f"amount={amount} “less”")
+    assert await button(page, "Approve").is_disabled()
+    await button(page, "Continue with the current values").click()
+    assert await page.get_by_label("amount").input_value() == "50"
+    await button(page, "Approve").click()
+    assert await run.wait(60) == "COMPLETED"
+    assert await client.get_output("ok", run) == {"amount": 50, "notify": None}
+    decisions = (await client.get_gate("ok")).decisions
+    assert [one.answers for one in decisions if one.by == "bob"] == [{}]
+
+
+async def values_and_run_again(cluster, page, file) -> None:
+    client = cluster.client
+    file.write_text(VALUES)
+    await client.save_dag("values", file)
+    await client.submit_saved_dag("values", parameters={"other": 2**63 - 1})
+    await page.goto(f"{base(cluster)}/pipelines/values")
+    await button(page, "Run…").click()
+    assert await page.get_by_label("account").input_value() == "1234567890123456789"
+    await page.get_by_label("prompt").press("Control+End")
+    await page.keyboard.type("!")
+    await page.get_by_label("suffix").fill("")
+    await button(page, "Run").click()
+    await page.wait_for_url("**/runs/*")
+    first = page.url.rpartition("/")[2]
+    await client.add_jobs(first, [TitanJob("mail", command="true")])
+    await button(page, "Run again").click()
+    await page.wait_for_url(lambda url: first not in url)
+    again = (await get(cluster, page, f"runs/{page.url.rpartition('/')[2]}/source"))["pipeline"]
+    assert [job["id"] for job in again["jobs"]] == ["a"]
+    assert list(again["parameters"].values()) == [1234567890123456789, 2**63 - 1, "one\r\ntwo!", ""]
+
+
+async def edit_and_save(cluster, page, file) -> None:
+    client, dialog = cluster.client, page.get_by_role("dialog")
+    file.write_text(ETL)
+    file.with_name("data.csv").write_text("x" * 230_000)
+    await client.save_dag("etl", file)
+    run = await client.submit_saved_dag("etl", parameters={"env": "prod"})
+    await page.goto(f"{base(cluster)}/dags/new?run={run}")
+    await shown(page, ".cm-content", "# Nightly load.")
+    await page.locator(".cm-content").press("Control+End")
+    await page.keyboard.insert_text("schedule: 0 0 29 2 *")
+    await shown(page, ".constructor", "draft saved")
+    await page.reload()
+    await page.get_by_role("tab", name="files").click()
+    large = {"name": "large.txt", "mimeType": "text/plain", "buffer": b"y" * 230_000}
+    await page.get_by_label("Files to upload").set_input_files(large)
+    await shown(page, ".build-messages", "too large for a draft")
+    await page.get_by_role("link", name="Runs", exact=True).click()
+    await page.locator(".constructor").wait_for(state="detached")
+    await page.go_back()
+
+    fixed = ETL.replace("broken", "fixed")
+    file.write_text(fixed)
+    assert await client.save_dag("etl", file, base_version=1) == 2
+    await button(page, "Save").click()
+    await shown(page, "dialog [role=alert]", "version 2")
+    assert await button(dialog, "Save").count() == 0
+    await button(dialog, "Merge with version 2").click()
+    await button(dialog, "Save").click()
+    await shown(page, ".notice", "version 3")
+    source = await get(cluster, page, "pipelines/etl/source")
+    assert source["yaml"] == f"{fixed}schedule: 0 0 29 2 *"
+    assert list(source["files"]) == ["data.csv", "large.txt", "p.yaml"]
+    assert (await client.get_schedule("etl")).spec.cron == "0 0 29 2 *"
+
+    await page.goto(f"{base(cluster)}/schedules/etl/edit")
+    await page.get_by_label("jitter").fill("5")
+    await client.set_schedule("etl", "5 0 29 2 *")
+    await button(page, "Save").click()
+    await shown(page, ".problem", "has changed since you opened")
+
+
+async def keys(cluster, page, file) -> None:
+    await cluster.client.store_put("lease", "a", ttl=3600)
+    await page.goto(f"{base(cluster)}/keys")
+    await button(page, "lease").click()
+    await page.get_by_label("value").fill("edited")
+    await button(page, "Save").click()
+    await shown(page, "td.value", "edited")
+    await button(page, "Delete key").click()
+    await button(page, "Cancel").click()
+    assert (await get(cluster, page, "store/lease"))["expires_ms"] > 0
