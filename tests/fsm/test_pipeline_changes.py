@@ -114,3 +114,14 @@ def test_a_firing_overrides_the_default_of_its_time(machine: MachineDriver) -> N
     machine.do(STEPS[1])
     _, run, _ = machine.do(TriggerSchedule(name="p"))
     assert machine.run(run).parameters == {"scheduled_time_ms": machine.state.now_ms}
+
+
+@pytest.mark.parametrize("limit", ["PIPELINES_MAX", "PIPELINES_BYTES_MAX"])
+def test_a_full_namespace_does_not_block_others(machine: MachineDriver, monkeypatch, limit) -> None:
+    machine.do(STEPS[0], namespace="ml")
+    used = machine.state.pipelines_bytes["ml"] if "BYTES" in limit else 1
+    monkeypatch.setattr(f"titan.fsm.pipelines.capacity.{limit}", used)
+    other = SavePipeline(name="q", jobs=chain("a"))
+    assert "in namespace ml" in machine.apply(other, namespace="ml").why
+    assert machine.refuse(ApplyPipelineChanges(steps=(STEPS[0], other))) == "too_large"
+    assert machine.do(other) == 1

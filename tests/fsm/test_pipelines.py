@@ -116,7 +116,7 @@ def test_deleting_leaves_runs_alone_and_reuses_no_number(machine: MachineDriver)
     assert machine.do(save("c")) == 3
     assert machine.do(DeletePipeline(name="p")) == 2
     assert read(machine.state, ListPipelines()) == []
-    assert machine.state.pipelines_bytes == 0
+    assert machine.state.pipelines_bytes == {}
     machine.run_job(RUN, "b")
     assert machine.run_view(RUN).state == "COMPLETED"
 
@@ -143,12 +143,12 @@ def test_saved_pipelines_are_bounded(
 ) -> None:
     many = tuple(job(f"j{n}") for n in range(limits.PIPELINE_JOBS_MAX + 1))
     assert machine.refuse(SavePipeline(name="p", jobs=many)) == "too_large"
-    monkeypatch.setattr("titan.fsm.pipelines.handlers.PIPELINES_MAX", 1)
+    monkeypatch.setattr("titan.fsm.pipelines.capacity.PIPELINES_MAX", 1)
     machine.do(save("a"))
     machine.do(save("b"))
     assert machine.refuse(save("a", name="q")) == "too_large"
     monkeypatch.setattr(
-        "titan.fsm.pipelines.handlers.PIPELINES_BYTES_MAX", machine.state.pipelines_bytes
+        "titan.fsm.pipelines.capacity.PIPELINES_BYTES_MAX", machine.state.pipelines_bytes["default"]
     )
     assert machine.refuse(save("a", "b")) == "too_large"
     inputs = {f"n{n}": Input() for n in range(limits.INPUTS_MAX + 1)}

@@ -133,12 +133,12 @@ CLIENT = {
     "search_logs": "target, text='', *, since=None, until=None",
     "follow_logs": "job_id, run=None",
     "get_output": "job_id, run=None",
-    "approve": "gate, run=None, *, comment='', answers=None, by=None, role=''",
+    "approve": "gate, run=None, *, comment='', answers=None, by=None, role='', seen=None",
     "reject": "gate, run=None, *, comment='', by=None, role=''",
     "pending_gates": "run=None",
     "get_gate": "gate, run=None",
     "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, source=None, "
-    "concurrency=None",
+    "concurrency=None, base_version=None",
     "submit_saved_dag": "name, version=None, parameters=None, wait=False, timeout=300, *, "
     "agent_run_id=None, budget=None, labels=None",
     "list_saved_dags": "",

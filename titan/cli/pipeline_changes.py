@@ -109,9 +109,7 @@ async def is_atomic(client: AsyncClient) -> bool:
     """Whether the cluster can plan changes and apply them atomically."""
     try:
         return await client._read(PlanPipelineChanges(steps=()), object) is not None
-    except UserError as error:
-        if error.code != UserError.code:
-            raise
+    except UserError:
         return False  # the masters do not know the query
 
 

@@ -26,6 +26,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.mutations.invariants import validate_dead, validate_histories
 from titan.fsm.namespaces.handlers import validate_namespaces
 from titan.fsm.pauses.invariants import validate_pauses
+from titan.fsm.pipelines import capacity
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs.notes import validate_notes
 from titan.fsm.runs.run_state import is_over, run_state
@@ -438,7 +439,8 @@ def _validate_pipelines(state: State) -> None:
         assert numbers[-1] < saved.next_version, f"pipeline '{name}' has {numbers}"
         assert len(numbers) <= limits.PIPELINE_VERSIONS_MAX, f"pipeline '{name}': too many"
         size += sum(version.size for version in saved.versions.values())
-    assert state.pipelines_bytes == size, f"{size} bytes, not {state.pipelines_bytes}"
+    assert sum(state.pipelines_bytes.values()) == size, f"{size} bytes, not {state.pipelines_bytes}"
+    assert state.pipelines_bytes == capacity.recount(state)
 
 
 def _validate_pools(state: State, counted: dict[tuple[str, tuple[str, ...]], int]) -> None:

@@ -16,6 +16,7 @@ from titan.fsm.channels.handlers import why_not_notify
 from titan.fsm.files import blob_refs
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pipelines import capacity
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
 from titan.fsm.runs.admission import make_jobs
@@ -30,8 +31,6 @@ from titan.limits import (
     NAME_CHARS_MAX,
     PIPELINE_JOBS_MAX,
     PIPELINE_VERSIONS_MAX,
-    PIPELINES_BYTES_MAX,
-    PIPELINES_MAX,
     SOURCE_NAME_BYTES_MAX,
 )
 from titan.spec.budgets import problem_of
@@ -68,12 +67,7 @@ def why_not_save(state: State, cmd: SavePipeline, at: Stamp) -> Rejected | None:
     saved, version = state.pipelines.get(cmd.name), next_version(state, cmd, at)
     if saved is not None and saved.latest.is_like(version):
         return None
-    if saved is None and len(state.pipelines) >= PIPELINES_MAX:
-        return Rejected("too_large", f"there are {PIPELINES_MAX} saved pipelines; delete some")
-    if state.pipelines_bytes + version.size > PIPELINES_BYTES_MAX:
-        why = f"saved pipelines take at most {PIPELINES_BYTES_MAX} bytes together; delete some"
-        return Rejected("too_large", why)
-    return None
+    return capacity.why_full(state, cmd.name, size=version.size)
 
 
 def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
@@ -87,7 +81,7 @@ def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
     state.pipelines[cmd.name] = saved
     saved.versions[version.number] = version
     saved.next_version = version.number + 1
-    state.pipelines_bytes += version.size
+    capacity.charge(state, cmd.name, size=version.size)
     blob_refs.hold(state, version.digests)
     if len(saved.versions) > PIPELINE_VERSIONS_MAX:
         _drop(turn, saved, [next(iter(saved.versions))])
@@ -173,7 +167,7 @@ def _drop(turn: Turn, saved: SavedPipeline, numbers: Iterable[int]) -> None:
     state = turn.state
     for number in numbers:
         version = saved.versions.pop(number)
-        state.pipelines_bytes -= version.size
+        capacity.charge(state, saved.name, size=-version.size)
         blob_refs.release(turn, version.digests)
     if not saved.versions:
         del state.pipelines[saved.name]

@@ -16,6 +16,7 @@ from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.schedules import handlers as schedules
 from titan.fsm.state.model import State
@@ -67,13 +68,14 @@ def why_not_declared(state: State, step: Step) -> Rejected | None:
 
 
 class DryRun:
-    """Takes steps on copies of three tables, so that each is checked against those before it."""
+    """Takes steps on copies of the tables, so that each is checked against those before it."""
 
     def __init__(self, state: State, at: Stamp) -> None:
         self._at = at
         self._state = msgspec.structs.replace(
             state,
             pipelines=dict(state.pipelines),
+            pipelines_bytes=dict(state.pipelines_bytes),
             schedules=dict(state.schedules),
             triggers=dict(state.triggers),
         )
@@ -108,7 +110,7 @@ class DryRun:
         state.pipelines[step.name] = SavedPipeline(
             name=step.name, versions=versions, next_version=version.number + 1
         )
-        state.pipelines_bytes += version.size
+        capacity.charge(state, step.name, size=version.size)
         return [f"new version {version.number}"]
 
     def _set_schedule(self, step: SetSchedule) -> list[str]:

@@ -19,6 +19,7 @@ from titan.fsm.channels import telling
 from titan.fsm.kernel.events import ScheduleChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.schedules.firing import fired_until_ms, start
 from titan.fsm.state.model import State
@@ -49,7 +50,8 @@ def why_not_set(state: State, cmd: SetSchedule) -> Rejected | None:
         return refusal
     known = state.schedules.get(cmd.name)
     if known is None and len(state.schedules) >= SCHEDULES_MAX:
-        return Rejected("too_large", f"there are {SCHEDULES_MAX} schedules; delete some")
+        most = capacity.largest_holder(state, state.schedules)
+        return Rejected("too_large", f"there are {SCHEDULES_MAX} schedules{most}; delete some")
     is_stale = cmd.if_revision not in (None, known.revision if known else 0)
     if is_stale and state.version >= Since.PIPELINE_CHANGES:
         what = "was changed or deleted in the meantime" if cmd.if_revision else "already exists"

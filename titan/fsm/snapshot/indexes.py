@@ -19,6 +19,7 @@ from titan.fsm.files import blob_refs as references
 from titan.fsm.files import log_packs
 from titan.fsm.jobs import dead_letters, lifecycle
 from titan.fsm.jobs.kinds import NOBODY
+from titan.fsm.pipelines import capacity
 from titan.fsm.runs.admission import PLAIN
 from titan.fsm.runs.run_state import run_state
 from titan.fsm.runs.staging import note_roots
@@ -88,9 +89,7 @@ def rebuild(state: State) -> None:
         for box in boxes.values()
         for signal in box
     )
-    state.pipelines_bytes = sum(
-        version.size for saved in state.pipelines.values() for version in saved.versions.values()
-    )
+    state.pipelines_bytes = capacity.recount(state)
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())
     dead_letters.rebuild(state)

@@ -408,7 +408,9 @@ class State(msgspec.Struct, kw_only=True):
     under: Annotated[dict[RunId, int], Table(DERIVED, BY_RUN)] = {}
     # root → its sub-runs
     families: Annotated[dict[RunId, dict[RunId, None]], Table(DERIVED, BY_RUN)] = {}
-    pipelines_bytes: int = 0  # the sizes of all versions of all saved pipelines
+    pipelines_bytes: Annotated[
+        dict[str, int], Table(DERIVED, SHARED)
+    ] = {}  # by namespace; no zeroes
     staged_bytes: int = 0  # the sizes of all stages
     claims: int = 0  # holders and waiters of all locks
     mail_bytes: int = 0  # of all unread signals

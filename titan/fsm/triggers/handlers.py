@@ -7,6 +7,7 @@ from titan.fsm.channels import telling
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.secrets import uses
 from titan.fsm.state.model import State
@@ -76,7 +77,10 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
     if problem := why_not(cmd.triggers):
         return Rejected("invalid", f"triggers: {problem}")
     if others + len(cmd.triggers) > TRIGGERS_MAX:
-        return Rejected("too_large", f"a cluster has at most {TRIGGERS_MAX} triggers; delete some")
+        most = capacity.largest_holder(state, state.triggers)
+        return Rejected(
+            "too_large", f"a cluster has at most {TRIGGERS_MAX} triggers{most}; delete some"
+        )
     version = pipelines.find_version(state, cmd.pipeline, 0)
     if isinstance(version, Rejected):
         return version
