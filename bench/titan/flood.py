@@ -19,7 +19,7 @@ import time
 import typing
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -45,6 +45,7 @@ TASKS: Final = 100
 TEXT: Final = "x" * 60_000
 DATA: Final = TEXT.encode()
 NIGHTLY: Final = ScheduleSpec(cron="0 3 1 1 *", overlap="allow")
+_fields_of: Final = cache(msgspec.structs.fields)
 COMMANDS: Final = {
     kind.__struct_config__.tag: kind
     for kind in KINDS
@@ -112,7 +113,7 @@ def _filled(kind: Any, number: int, /, **given: Any) -> Any:
         return f"n{number:0120}"
     if not issubclass(kind, msgspec.Struct):
         return kind()
-    fields = (one for one in msgspec.structs.fields(kind) if one.required and one.name not in given)
+    fields = (one for one in _fields_of(kind) if one.required and one.name not in given)
     return kind(**given, **{one.name: _filled(one.type, number) for one in fields})
 
 

@@ -16,6 +16,8 @@ from click.testing import CliRunner
 
 from titan.cli import install as module
 from titan.cli import service_users
+from titan.cli.checkup import job_users
+from titan.cli.checkup.processes import Process
 from titan.cli.install import install
 from titan.cli.local import quiet_ports
 from titan.cli.units import quoted
@@ -150,3 +152,12 @@ def test_new_installs_use_separate_users_and_old_ones_move_on_request(calls, tmp
     assert users("--separate-users", "worker") == ("root", "titan-job")
     assert given == [("titan-worker", "root")]
     assert "stop titan-worker" in calls.read_text()
+
+
+def test_doctor_reports_jobs_that_can_read_a_masters_data(tmp_path):
+    (tmp_path / "tls").mkdir()
+    master, worker = Process("master", tmp_path), Process("worker", tmp_path, job_uid=os.getuid())
+    (shared,) = job_users.look([master, worker])
+    assert (shared.state, "act as an admin" in shared.found) == ("note", True)
+    (separate,) = job_users.look([master, worker._replace(job_uid=os.getuid() + 1)])
+    assert separate.state == "ok"

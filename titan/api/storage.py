@@ -92,15 +92,13 @@ def usage_text(view: StorageView, resource: str) -> str:
     return f"{subject_of(view.name)} uses {sizes}"
 
 
-def nearly_full(view: StorageView) -> list[str]:
+def nearly_full(view: StorageView, *, percent: int = STORAGE_WARNING_PERCENT) -> list[str]:
     """The budgets that deserve a warning. A disk without one is covered by the `disk-full` alert."""
     budgets = {"memory": (view.memory_bytes, view.memory_budget_bytes)}
     if view.has_disk_budget:
         budgets["disk"] = view.disk_bytes, view.disk_budget_bytes
     return [
-        resource
-        for resource, (used, budget) in budgets.items()
-        if 100 * used >= STORAGE_WARNING_PERCENT * budget
+        resource for resource, (used, budget) in budgets.items() if 100 * used >= percent * budget
     ]
 
 

@@ -42,7 +42,7 @@ def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_j
 
 
 def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[Finding]:
-    from titan.cli.checkup import machine, services
+    from titan.cli.checkup import job_users, machine, services
     from titan.cli.checkup import masters as cluster
     from titan.cli.checkup.findings import OK, Finding
     from titan.cli.checkup.processes import MASTER, WORKER, Process, members, running
@@ -64,6 +64,7 @@ def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[
     report = asyncio.run(cluster.look(addresses, here=processes, are_members=bool(folders)))
     found = [
         *machine.look(report.processes, engine=engine),
+        *job_users.look(report.processes),
         *services.look(report.masters if masters else ()),
     ]
     if others := len(processes) - len(report.processes):

@@ -372,7 +372,7 @@ class Gateway:
 
     async def storage(self, message: GetStorage, *, forwarded: bool) -> ReadDone:
         """Usage and budgets as the leader enforces them. An older leader cannot be asked."""
-        if self._replica.state.version < Since.STORAGE_BUDGETS:
+        if message.stale or self._replica.state.version < Since.STORAGE_BUDGETS:
             return await self._storage.report(message)
         found = await self._routes.at_leader(
             message, lambda: self._storage.report(message), forwarded=forwarded

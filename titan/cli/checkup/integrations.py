@@ -1,4 +1,4 @@
-"""Checks of triggers, notification channels and backups, in every namespace that the caller can view."""
+"""Checks of triggers, channels, backups and storage, in every namespace the caller can view."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from titan.api.backups import BackupPlanView, ListBackupPlans
 from titan.api.base import Query
 from titan.api.channels import ChannelView, ListChannels
 from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan.api.storage import StorageView, nearly_full, usage_text
 from titan.api.triggers import ListTriggers, TriggerView
 from titan.cli import output
 from titan.cli.checkup.findings import NOTE, Finding, judged
@@ -23,7 +24,7 @@ from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import as_option
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
-from titan.wire.messages import MasterInfo, Read, ReadDone
+from titan.wire.messages import GetStorage, MasterInfo, Read, ReadDone
 
 TIMEOUT_S: Final = 5.0
 RECENT_MS: Final = 86_400_000  # an error that has ended is a note for this long
@@ -45,6 +46,8 @@ async def look(connection: Connection, master: MasterInfo) -> tuple[Finding, ...
         if namespaces and master.cluster_version >= Since.BACKUPS:
             plans = await read(connection, ListBackupPlans(), list[BackupPlanView], namespaces[0])
             found += _backups(plans, now_ms=int(time.time() * 1000))
+        if namespaces and master.version >= Since.STORAGE_BUDGETS:
+            found += await _storage(connection, namespaces[0])
     except AccessDenied as error:
         about, remedy = "triggers, channels and backups", "sign in as a viewer: titan login"
         found.append(Finding(about, NOTE, f"not checked: {error}", remedy))
@@ -95,6 +98,23 @@ def finding(item: ChannelView | TriggerView, *, namespace: str) -> Finding:
         note=is_recent,
         remedy=f"{remedy} {shlex.quote(item.name)}{as_option(namespace)}",
     )
+
+
+async def _storage(connection: Connection, namespace: str) -> list[Finding]:
+    asked = GetStorage(stale=True, namespace="" if namespace == DEFAULT_NAMESPACE else namespace)
+    done = await connection.call(asked, timeout_s=TIMEOUT_S)
+    assert isinstance(done, ReadDone)
+    return [
+        judged(
+            "storage",
+            usage_text(view, resource),
+            wrong=resource in nearly_full(view, percent=100),
+            note=True,
+            remedy="see what uses it: titan storage",
+        )
+        for view in msgspec.msgpack.decode(done.value, type=list[StorageView])
+        for resource in nearly_full(view)
+    ]
 
 
 def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Finding]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import pwd
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -29,6 +30,7 @@ class Process(NamedTuple):
     pid: int = 0
     peers: tuple[str, ...] = ()  # of a master, from --peers and --join
     engine: str = ""  # of a worker, from --container-engine
+    job_uid: int | None = None  # the user of a worker's jobs, unless all of them are isolated
 
 
 def running() -> Iterator[Process]:
@@ -50,7 +52,8 @@ def running() -> Iterator[Process]:
         )
         peers = _split(f"{_value(words, '--peers')},{_value(words, '--join')}")
         engine = _engine(process, _value(words, "--container-engine"))
-        yield Process(kind, folder, _split(own or DEFAULT_LISTEN), process.pid, peers, engine)
+        uid = _job_uid(process, words)
+        yield Process(kind, folder, _split(own or DEFAULT_LISTEN), process.pid, peers, engine, uid)
 
 
 def _engine(process: psutil.Process, command: str) -> str:
@@ -96,6 +99,16 @@ def _endpoints(addresses: Iterable[str]) -> set[tuple[str, str]]:
 
 def _split(addresses: str) -> tuple[str, ...]:
     return tuple(addresses.replace(",", " ").split())
+
+
+def _job_uid(process: psutil.Process, words: Sequence[str]) -> int | None:
+    if _kind(words) != WORKER or "--require-isolation" in words:
+        return None
+    try:
+        name = _value(words, "--run-as")
+        return pwd.getpwnam(name).pw_uid if name else int(process.uids().effective)
+    except (KeyError, psutil.Error):
+        return None
 
 
 def _is_contained(pid: int) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
 
 from titan.ids import AttemptId, JobId, RunId
 from titan.wire.messages.base import Message, Scoped
@@ -87,7 +87,9 @@ class FleetSeen(Message, frozen=True, kw_only=True, tag="fleet.seen"):
 class GetStorage(Scoped, frozen=True, kw_only=True, tag="storage.ask"):
     """Call → `ReadDone` with a list of `titan.api.storage.StorageView`."""
 
+    since: ClassVar[int] = 7
     is_fresh: bool = False  # measure again first
+    stale: bool = False  # this master's own measurement, which needs no leader
 
 
 class WatchRun(Scoped, frozen=True, kw_only=True, tag="watch.run"):
