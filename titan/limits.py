@@ -528,6 +528,13 @@ ACCESS_TOKENS_MAX: Final = 16_384  # of programs and browsers, a few for each pe
 # --- who is told -------------------------------------------------------------------------------
 
 RESULTS_KNOWN_MAX: Final = 20_000  # of jobs with `cache`: where each is, the oldest go first
+CACHE_PATTERNS_BYTES_MAX: Final = 4 * KIB  # all patterns in one job's `cache.files`
+SCAN_REQUEST_BYTES_MAX: Final = (
+    16 * KIB
+)  # with the command's words; beyond, the whole bundle counts
+SCANS_PENDING_MAX: Final = 1024  # bundle scans that jobs wait for; beyond, the whole bundle counts
+SCANS_AT_ONCE: Final = 2  # threads of the leader that read bundles
+SCAN_TIMEOUT_S: Final = 120.0  # to fetch and read one bundle
 NAMESPACES_MAX: Final = 256  # besides the default one; each keeps an audit of its own
 PAUSES_MAX: Final = 1000  # of runs and pipelines at once
 RUN_NOTES_MAX: Final = 50  # on one run; they are in the state as long as it is

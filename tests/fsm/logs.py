@@ -22,6 +22,7 @@ from titan.api.authorities import HurryRotation, RecordCertificate, RotateAuthor
 from titan.api.backups import DropBackups, NoteBackup, PlanBackups
 from titan.api.base import Command
 from titan.api.budgets import SetBudget, Spend
+from titan.api.cache import BundleScan, RecordScan
 from titan.api.channels import (
     DeferNotices,
     NoteTrouble,
@@ -200,6 +201,16 @@ def _team(_state: State, dice: Dice) -> Command:
         return RemoveTeam(name="default")
     quota = dice.choice([None, {}, {"slots": 2}, {"slots": 9, "gpu_milli": 1000}])
     return SetTeam(name="default", share=dice.choice([None, 0, 2, 3]), quota=quota)
+
+
+def _scan(state: State, dice: Dice) -> Command:
+    if not state.scans and dice.random() < 0.7:
+        cached = job(JOBS[0], cache_ms=60_000, cache_files=("lock",), bundle=DIGESTS[1])
+        return SubmitRun(
+            run=dice.choice(RUNS), name="n", jobs=(cached,), no_cache=dice.random() < 0.2
+        )
+    scan = dice.choice([BundleScan(), BundleScan(files=b"f"), BundleScan(unmatched="lock")])
+    return RecordScan(key=next(iter(state.scans), ""), scan=scan)
 
 
 def _storage(state: State, dice: Dice) -> Command:
@@ -1136,6 +1147,7 @@ _MOVES: tuple[tuple[int, Callable[[State, Dice], Command]], ...] = (
     (1, _note),
     (1, _team),
     (1, _storage),
+    (1, _scan),
 )
 _WEIGHTED = [move for weight, move in _MOVES for _ in range(weight)]
 CLIENTS = ("c1", "c2")

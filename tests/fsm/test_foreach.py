@@ -155,7 +155,7 @@ def test_a_retry_of_one_instance_is_enough_when_it_was_the_only_one(machine: Mac
     assert states(machine, run) == "each=C each.0=C each.1=C"
 
 
-def test_a_retry_of_the_parent_keeps_the_list(machine: MachineDriver) -> None:
+def test_a_retry_of_the_parent_updates_the_list(machine: MachineDriver) -> None:
     run = split(machine, [1, 2], retries=0)
     machine.run_job(run, "each.0", exit_code=1)
     machine.run_job(run, "each.1")
@@ -164,9 +164,11 @@ def test_a_retry_of_the_parent_keeps_the_list(machine: MachineDriver) -> None:
     assert machine.states(run)["each.0"] == "PENDING"
     machine.run_job(run, "split", output=b'{"items": [7, 8, 9]}')
     machine.wait(0)
-    machine.run_job(run, "each.0")
+    for place in range(3):
+        assert decode_spec(machine.job(run, f"each.{place}")).env["TITAN_ITEM"] == str(7 + place)
+        machine.run_job(run, f"each.{place}")
     machine.wait(0)
-    assert states(machine, run) == "each=C each.0=C each.1=C"
+    assert states(machine, run) == "each=C each.0=C each.1=C each.2=C"
 
 
 def test_a_parent_that_fails_when_it_is_retried_skips_the_job(machine: MachineDriver) -> None:

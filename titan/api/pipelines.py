@@ -63,6 +63,7 @@ class SubmitSaved(ClientCommand, frozen=True, kw_only=True, tag="pipeline.submit
     owner: str = ""
     budget: BudgetSpec | None = None  # instead of the saved one
     labels: dict[str, str] = {}  # beside the saved ones, and before those of the same key
+    no_cache: Since7[bool] = False  # run every job, even if its result is cached
 
 
 class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):

@@ -45,6 +45,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     notify: Since4[NotifyRules] = {}  # who is told what of it
     concurrency: Since6[tuple[Concurrency, ...]] = ()
     source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    no_cache: Since7[bool] = False  # run every job, even if its result is cached
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
 from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, Can, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
+
+# How the SDK records waits as steps. Released SDKs write the same.
+WAIT_WORK: Final = "titan.sdk.task.waiting.wait"
+WAIT_FOR: Final = "wait for "
+DEADLINE_OF: Final = "deadline of "
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):

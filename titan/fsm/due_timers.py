@@ -214,7 +214,7 @@ def _blob_lapses(turn: Turn, key: Key) -> None:
 
 
 def _checkpoint_expires(turn: Turn, key: Key) -> None:
-    checkpoints.timer_fired(turn, RunId(key[0]), JobId(key[1]))
+    checkpoints.discard(turn, RunId(key[0]), JobId(key[1]))
 
 
 def _trouble_goes_on(turn: Turn, key: Key) -> None:

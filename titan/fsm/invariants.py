@@ -18,6 +18,7 @@ from titan.fsm.budgets.invariants import validate_budgets
 from titan.fsm.channels.invariants import validate_channels
 from titan.fsm.coordination.invariants import validate_locks, validate_mail
 from titan.fsm.files.invariants import validate_files
+from titan.fsm.inputs import scans
 from titan.fsm.jobs import steps
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, decode_spec, policy_of
@@ -88,6 +89,7 @@ def validate(state: State) -> None:
     validate_mail(state)
     validate_files(state, counted)
     steps.validate(state)
+    scans.validate(state)
     _validate_families(state, counted)
     _validate_pipelines(state)
     _validate_trust(state)
@@ -283,7 +285,7 @@ def _validate_job_timers(
     key = (run.id, job.id)
     if 0 < job.not_before_ms < UNTIL_GRANTED_MS:
         due_ms = counted.get((timers.JOB, key))
-        if asks_first(job) and due_ms != job.not_before_ms:
+        if due_ms != job.not_before_ms and (asks_first(job) or job.parents or run.reopened):
             due_ms = counted.get((timers.ASK, key))
         assert due_ms == job.not_before_ms, _about(run, job, f"is woken at {due_ms}")
     if job.state is JobState.WAITING:

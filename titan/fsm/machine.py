@@ -17,6 +17,7 @@ import msgspec
 from titan import limits
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, decode_entry
+from titan.api.files import PublishCheckpoint
 from titan.errors import Fatal
 from titan.fsm import audit, digest, due_timers, effects, epochs
 from titan.fsm.backups import handlers as backups
@@ -25,9 +26,10 @@ from titan.fsm.channels import handlers as channels
 from titan.fsm.coordination import kv, locks, signals
 from titan.fsm.files import artifacts, blobs, checkpoints, log_packs
 from titan.fsm.gates import handlers as gates
+from titan.fsm.inputs import progress
 from titan.fsm.jobs import attempts, outputs
 from titan.fsm.kernel.events import AnyEvent, TimerSet
-from titan.fsm.kernel.handlers import HANDLERS, UNBOUNDED, Budget, Stamp
+from titan.fsm.kernel.handlers import HANDLERS, UNBOUNDED, Budget, Stamp, Turn
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.request_dedup import encode_outcome, recall, remember
 from titan.fsm.mutations import apply as mutations
@@ -213,6 +215,9 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
         else:
             outcome = fence or HANDLERS[type(command)](state, command, _signed(at, proposal))
     answer = encode_outcome(outcome)
+    attempt = command.attempt if type(command) is PublishCheckpoint else proposal.attempt
+    if attempt and isinstance(outcome, Applied):
+        progress.note_command(Turn(state, at), command, attempt_id=attempt)
     if proposal.who and isinstance(outcome, Applied):
         audit.note(state, proposal, outcome, index=at.index, now_ms=at.now_ms)
     if proposal.client and not (isinstance(outcome, Rejected) and outcome.is_for_now):

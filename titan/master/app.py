@@ -40,6 +40,7 @@ from titan.master.http.identities import Identities
 from titan.master.http.server import Http
 from titan.master.http.trusted_proxies import TrustedProxies
 from titan.master.key_exchange import KeyExchange
+from titan.master.leader.bundle_scans import BundleScanner
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.clock_check import ClockCheck
 from titan.master.leader.due_backups import BackupScheduler
@@ -219,6 +220,7 @@ class Master:
             AlertMonitor(term, raft, peers, config.listen, self._troubles, self._storage.warnings),
             StorageEnforcer(term, peers, self._storage),
             LogPacker(term, self._blobs),
+            BundleScanner(term, self._blobs),
             TraceExporter(term, self._traces),
         ]
         if self._is_real:

@@ -14,6 +14,7 @@ import msgspec
 from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
+from titan.fsm.inputs.sources import why_blocked
 from titan.fsm.jobs.reasons import wait_reason
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.propagation import pending
@@ -311,6 +312,8 @@ def _not_ready(state: State, run: Run, job: Job, *, now_ms: int) -> _Binding:
         return _parents(run, job)
     if job.unpaid:
         return _unpaid(state, run)
+    if text := why_blocked(run, job):
+        return _Binding("parents", text)
     wait_ms = max(0, job.not_before_ms - now_ms)
     change = Remedy(kind="time", text=f"{in_words(wait_ms)} of time", after_ms=wait_ms)
     service = run.services.get(job.id)

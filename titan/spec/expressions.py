@@ -85,6 +85,21 @@ class Expression:
         return tuple(dict.fromkeys(key for _, key in _keys_of(self._tree, name)))
 
     @property
+    def path(self) -> tuple[str, ...]:
+        """The names in a plain lookup such as `outputs.split.files`; () for any other expression."""
+        keys: list[str] = []
+        node = self._tree
+        while True:
+            match node:
+                case ast.Attribute(attr=key) | ast.Subscript(slice=ast.Constant(value=str(key))):
+                    keys.append(key)
+                    node = node.value
+                case ast.Name(id=name):
+                    return name, *reversed(keys)
+                case _:
+                    return ()
+
+    @property
     def truths(self) -> tuple[str, ...]:
         """The parameters that it takes for true or false as they are."""
         return tuple(

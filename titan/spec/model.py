@@ -17,7 +17,7 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.more_memory import MoreMemory
 from titan.spec.notify import Rules
 from titan.spec.service import HealthSpec, RestartSpec
-from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, newer_values
+from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, Since7, newer_values
 
 JOB_TYPES: Final = ("run", "service", "gate", "pipeline")
 UNATTENDED: Final = ("gate", "pipeline")  # these ask for no worker
@@ -180,6 +180,7 @@ class JobSpec(
     preemptible: Since5[bool] = False  # gives its place to more urgent work, and goes on later
     concurrency: Since6[tuple[Concurrency, ...]] = ()
     rates: Since6[tuple[Rate, ...]] = ()
+    cache_files: Since7[tuple[str, ...] | None] = None  # project files in the cache key; None: all
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing

@@ -85,3 +85,4 @@ class Since:
     STORE_CREDENTIALS: Final = 7  # every known credential option of a backup must be a secret
     SUBMITTED_SOURCE: Final = 7  # runs and saved pipelines record what was submitted
     PIPELINE_CHANGES: Final = 7  # atomic and conditional changes to pipelines and schedules
+    INPUT_IDENTITY: Final = 7  # earlier work is valid only for the inputs that it was made from

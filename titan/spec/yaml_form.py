@@ -129,6 +129,12 @@ def _artifacts(spec: JobSpec) -> dict[str, Any]:
     return {"artifacts": given} if given else {}
 
 
+def _cache(spec: JobSpec) -> dict[str, Any]:
+    if spec.cache_files is not None:
+        return {"cache": {"for": _seconds(spec.cache_ms), "files": list(spec.cache_files)}}
+    return {"cache": _seconds(spec.cache_ms)} if spec.cache_ms else {}
+
+
 def _foreach(spec: JobSpec) -> dict[str, Any]:
     if spec.foreach_items:
         return {"foreach": plain_data(typed_json(spec.foreach_items))}
@@ -219,6 +225,7 @@ _SEVERAL: Final[dict[str, Callable[[JobSpec], dict[str, Any]]]] = {
     "requirements": _requirements,
     "artifacts": _artifacts,
     "port": _port,
+    "cache": _cache,
     "foreach": _foreach,
 }
 _SPECIAL: Final[dict[str, Callable[[Any], Any]]] = {

@@ -51,15 +51,17 @@ def job_is_over(turn: Turn, run: Run, job: Job) -> None:
 
 
 def job_runs_again(state: State, run: Run, job: Job) -> None:
-    """The job is to run again: its checkpoint stays."""
+    """The job is to run again: its checkpoint no longer expires."""
     checkpoint = state.checkpoints.get(run.id, {}).get(job.id)
     if checkpoint is not None:
         checkpoint.expires_ms = 0
 
 
-def timer_fired(turn: Turn, run: RunId, job: JobId) -> None:
-    """Nobody has run the job again."""
-    of_run = turn.state.checkpoints[run]
+def discard(turn: Turn, run: RunId, job: JobId) -> None:
+    """Delete the job's checkpoint, if it has one."""
+    of_run = turn.state.checkpoints.get(run, {})
+    if job not in of_run:
+        return
     blob_refs.release(turn, of_run.pop(job).manifest.digests)
     if not of_run:
         del turn.state.checkpoints[run]

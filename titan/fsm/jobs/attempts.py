@@ -14,9 +14,9 @@ from titan.fsm.budgets import payments
 from titan.fsm.coordination import locks
 from titan.fsm.files import artifacts
 from titan.fsm.files import log_packs as logs
+from titan.fsm.inputs import cache, progress
 from titan.fsm.jobs import lifecycle as jobs
 from titan.fsm.jobs.more_memory import ask_for_more
-from titan.fsm.jobs.remembered import remember
 from titan.fsm.jobs.retry_policy import CACHED, policy_of
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -171,6 +171,8 @@ def _open(turn: Turn, run: Run, job: Job, *, worker: Worker, port: int = 0) -> A
         quotas.count(state, attempt, sign=1)
     if rates.RATED in job.spec:
         rates.charge(turn, run, job, attempt)
+    if job.attempts or CACHED in job.spec:
+        progress.check(turn, run, job, attempt=attempt)
     if state.secrets:
         secrets.note_use(state, run, job, now_ms=at.now_ms)
     turn.events.append(AttemptAssigned(attempt.id, at.index, run.id, job.id, worker.id))
@@ -237,8 +239,9 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
             artifacts.keep_outputs(turn, run, job, manifest=cmd.artifacts)
         remark = _clip(detail) if state.version >= Since.COMPLETION_REMARKS else ""
         jobs.end(turn, run, job, to=JobState.COMPLETED, reason=remark)
+        made = None if run.inputs is None else run.inputs.progress.pop(job.id, None)
         if CACHED in job.spec:
-            remember(turn, run, job)
+            cache.remember(turn, run, job, progress=made)
         jobs.settle(turn, run, [job])
     else:
         _fail(turn, run, job, cause=cause, detail=_clip(detail))

@@ -12,6 +12,7 @@ from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import artifacts, checkpoints
+from titan.fsm.inputs import progress
 from titan.fsm.jobs import dead_letters, steps
 from titan.fsm.jobs.filling import carry_failures
 from titan.fsm.kernel.events import JobChanged, JobReady, JobsChanged, JobsReady, JobWithdrawn
@@ -100,6 +101,8 @@ class BulkReopen:
         if job.state is JobState.DEAD:
             dead_letters.leave(self._turn.state, self._run, job)
         carry_failures(self._run, job)
+        if self._turn.state.version >= Since.INPUT_IDENTITY:
+            progress.job_is_reopened(self._turn, self._run, job)
         job.state = JobState.PENDING
         job.waiting_for = waiting_for
         job.retries_used = 0

@@ -17,13 +17,15 @@ from typing import Any
 import msgspec
 
 from titan.api.states import JobState
-from titan.fsm.jobs import foreach, lifecycle, remembered
+from titan.fsm.inputs import cache, lists, scans, sources
+from titan.fsm.jobs import foreach, lifecycle
 from titan.fsm.jobs.filling import data_for
 from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.jobs.triggers import assess
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.runs.admission import demand_of
 from titan.fsm.sharing import claims
-from titan.fsm.state.model import Job, Run
+from titan.fsm.state.model import Job, Run, inputs_of
 from titan.ids import JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX
 from titan.spec.conditions import asks_each, is_foreach
@@ -51,31 +53,93 @@ def ask(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
+    has_identity = turn.state.version >= Since.INPUT_IDENTITY
+    if has_identity and (sources.blocks(turn, run, job) or _follow_rerun(turn, run, job, spec)):
+        return
     is_known = job.id in run.foreach  # then all has been asked
-    asks_now = spec.when and not is_known and not asks_each(spec)
+    is_instance = has_identity and spec.instance_of  # one of `foreach: JOB` has `foreach_of` too
+    asks_now = spec.when and not is_known and (is_instance or not asks_each(spec))
     if asks_now and not value(turn, run, spec, field="when"):
         _end(turn, run, job, to=JobState.SKIPPED, reason=f"when: {spec.when} is false")
         return
+    if has_identity and spec.cache_ms and scans.blocks(turn, run, job, spec):
+        return
     if not is_foreach(spec):
         known = fill_in(turn, run, job, spec) if spec.expressions else spec
-        if spec.cache_ms and remembered.reuse(turn, run, job, known):
+        if spec.cache_ms and cache.reuse(turn, run, job, known):
             return
         if not spec.concurrency or claims.claim_for_job(turn, run, job, known):
             lifecycle.release(turn, run, job)
         return
-    if not is_known and spec.foreach_of:
-        source = run.jobs[spec.foreach_of]
-        if source.state is JobState.SKIPPED and source.id not in run.foreach:
-            raise NotTaken(source, field="foreach")
-        foreach.go_with(turn, run, job, spec)
-    elif not is_known:
-        found = _items(turn, spec) if spec.foreach_items else None
-        if spec.foreach:
-            found = value(turn, run, spec, field="foreach")
-            if found is None:
-                refuse_untaken(run, parse(spec.foreach), field="foreach")
-        foreach.decide(turn, run, job, spec, found)
+    if not is_known:
+        foreach.decide(turn, run, job, spec, _list(turn, run, spec))
     foreach.go_on(turn, run, job, spec)
+
+
+def _list(turn: Turn, run: Run, spec: JobSpec) -> tuple[bytes, ...]:
+    """Evaluate `foreach`. Raises `ExpressionError`."""
+    if spec.foreach_of:
+        source = run.jobs[spec.foreach_of]
+        if source.state is JobState.SKIPPED and not foreach.has_list(turn, run, source.id):
+            raise NotTaken(source, field="foreach")
+        return foreach.followed(turn, run, spec)
+    found = _items(turn, spec) if spec.foreach_items else None
+    if spec.foreach:
+        found = value(turn, run, spec, field="foreach")
+        if found is None:
+            refuse_untaken(run, parse(spec.foreach), field="foreach")
+    return foreach.encoded(spec, found)
+
+
+def _follow_rerun(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
+    """After a rerun, check the list of a foreach job or an instance. Returns whether that has ended the
+    job or postponed it. Raises `ExpressionError` for a foreach job that no longer has a list."""
+    name = spec.instance_of or job.id
+    if not run.reopened or name not in run.foreach:
+        return False
+    is_joining = name == job.id and not run.foreach[name].elements
+    if is_joining:
+        inputs_of(run).checked_lists.pop(name, None)
+    if any(_update_list(turn, run, one, asking=job) for one in foreach.lineage(run, name)):
+        return True
+    if foreach.is_surplus(run, job.id, of=name):
+        reason = f"no longer in the list of '{name}'"
+    elif is_joining and _current_list(turn, run, job, spec) is None:
+        reason = f"when: {spec.when} is false"
+    else:
+        return False
+    _end(turn, run, job, to=JobState.SKIPPED, reason=reason)
+    return True
+
+
+def _update_list(turn: Turn, run: Run, job: Job, *, asking: Job) -> bool:
+    """Evaluate the list again, once per rerun. Returns whether it has changed: then `asking` asks again."""
+    checked = inputs_of(run).checked_lists
+    if job.id in checked or job.state is not JobState.PENDING:
+        return False
+    spec = decode_spec(job)
+    try:
+        elements = _current_list(turn, run, job, spec) or ()
+    except ExpressionError:
+        elements = ()  # the job reports it when it joins
+    if elements == foreach.elements_of(run, job.id) + run.foreach[job.id].elements:
+        checked[job.id] = None
+        return False
+    lifecycle.ask_soon(turn, run, asking)
+    lists.replace(turn, run, job, elements)
+    return True
+
+
+def _current_list(turn: Turn, run: Run, job: Job, spec: JobSpec) -> tuple[bytes, ...] | None:
+    """Return the list that a new run would get, or None if `when` is false. Raises `ExpressionError`."""
+    if not spec.foreach_of and assess(run, foreach.as_declared(run, job, spec)).culprit is not None:
+        return ()
+    if spec.when and not asks_each(spec) and not value(turn, run, spec, field="when"):
+        return None
+    elements = _list(turn, run, spec)
+    foreach.check(turn, run, job, spec, elements)
+    turn.at.budget.left -= len(elements)
+    return elements
 
 
 def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:

@@ -1,7 +1,8 @@
 """A foreach job: one instance per element of a list, and the job itself is where they join.
 
-Nothing runs for the job itself. Once its trigger holds and `when` lets it, the list is decided, once and
-for all. Instances named `<id>.0`, `<id>.1`, … join the run in pieces that one entry can afford, with the
+Nothing runs for the job itself. Once its trigger holds and `when` lets it, the list is decided; only a
+rerun changes it (`titan/fsm/inputs/lists.py`).
+Instances named `<id>.0`, `<id>.1`, … join the run in pieces that one entry can afford, with the
 parents of the job; they start as they come. With the last of them the job waits for all of them
 (`all_done`) instead, and then ends as they did. Each step is an answer of `conditions.py`, to a question
 that is asked at a settled run only, as jobs are added. The revision of the run stays what it was: nobody
@@ -23,10 +24,12 @@ from titan.fsm.jobs.triggers import assess, is_upstream_failed, why_never
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.mutations.edges import relink
 from titan.fsm.runs.admission import make_jobs
 from titan.fsm.runs.attach import grow
 from titan.fsm.state.model import Job, Run
 from titan.fsm.state.records import Expansion, instance_id
+from titan.fsm.storage import allowances
 from titan.ids import JobId, is_job_id
 from titan.limits import (
     FOREACH_EDGES_MAX,
@@ -38,18 +41,36 @@ from titan.spec.conditions import ITEM, ITEM_INDEX, asks_each
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.typed_values import output_json, to_json
+from titan.spec.version_gates import Since
 
 _STEPS_EACH = 4  # what making an instance takes besides its edges, in edges
 _ENVELOPE_BYTES = 256  # names around an element in the declaration of its instance
+_EDGE_BYTES = 16
 _BAD = (JobState.FAILED, JobState.DEAD, JobState.CANCELLED)
 
 # --- who they are ---------------------------------------------------------------------------------
 
 
 def instances(run: Run, job: JobId) -> list[JobId]:
-    """The instances that there are of a job, in order; none when it is no foreach job."""
+    """The instances for the current list of a job, in order; none when it is no foreach job."""
     known = run.foreach.get(job)
-    return [instance_id(job, place) for place in range(known.made)] if known else []
+    return [instance_id(job, place) for place in range(known.listed)] if known else []
+
+
+def is_surplus(run: Run, job: JobId, *, of: JobId) -> bool:
+    """Whether the job is an instance beyond the end of the current list."""
+    known = run.foreach[of]
+    owner, _, place = job.rpartition(".")
+    return owner == of and place.isdigit() and known.listed <= int(place) < known.made
+
+
+def lineage(run: Run, name: JobId) -> list[Job]:
+    """Return the jobs whose list this foreach job follows, from the top, and then the job itself."""
+    found = []
+    while name in run.foreach:
+        found.append(run.jobs[name])
+        name = decode_spec(found[-1]).foreach_of
+    return found[::-1]
 
 
 def to_retry(run: Run, job: Job, *, is_whole: bool = False) -> list[JobId]:
@@ -71,25 +92,69 @@ def with_item_of(spec: JobSpec, job: Job) -> JobSpec:
 # --- the list -------------------------------------------------------------------------------------
 
 
-def decide(turn: Turn, run: Run, job: Job, spec: JobSpec, found: Any) -> None:
-    """Take the list. Raises `ExpressionError` when there cannot be an instance for each element."""
+def encoded(spec: JobSpec, found: Any) -> tuple[bytes, ...]:
+    """Return the JSON of each element. Raises `ExpressionError` if the value is not a list."""
     if not isinstance(found, list):
         raise ExpressionError(f"foreach: {spec.foreach} is no list")
-    elements = tuple([to_json(each) for each in found])
-    why = _why_not(run, job, spec, elements)
-    refusal = debits.why_not_more(turn.state, run, jobs=len(elements))
-    if refusal is not None:
-        why = why or refusal.why
-    if why:
-        raise ExpressionError(f"foreach: {why}")
+    return tuple([to_json(each) for each in found])
+
+
+def followed(turn: Turn, run: Run, spec: JobSpec) -> tuple[bytes, ...]:
+    """Return the list of the job that `foreach: JOB` names. Raises `ExpressionError`."""
+    if not has_list(turn, run, spec.foreach_of):
+        raise ExpressionError(f"foreach: job '{spec.foreach_of}' has no instances")
+    elements = elements_of(run, spec.foreach_of)
+    turn.at.budget.left -= len(elements)
+    return elements
+
+
+def has_list(turn: Turn, run: Run, name: JobId) -> bool:
+    """Whether the job has a list. It loses it when a rerun skips it or finds none."""
+    known = run.foreach.get(name)
+    if known is None or known.listed or turn.state.version < Since.INPUT_IDENTITY:
+        return known is not None
+    return run.jobs[name].state not in (JobState.SKIPPED, JobState.FAILED)
+
+
+def elements_of(run: Run, job: JobId) -> tuple[bytes, ...]:
+    """Return the items of the job's instances."""
+    return tuple([decode_spec(run.jobs[name]).env[ITEM].encode() for name in instances(run, job)])
+
+
+def decide(turn: Turn, run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...]) -> None:
+    """Take the job's first list. Raises as `check`."""
+    check(turn, run, job, spec, elements)
+    allowances.expand(turn.state, run.namespace, size=growth_bytes(run, job, elements))
     run.foreach[job.id] = Expansion(len(elements), elements)
 
 
-def _why_not(run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...]) -> str:
+def check(turn: Turn, run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...]) -> None:
+    """Raise `ExpressionError` when there cannot be an instance for each element."""
+    made = run.foreach[job.id].made if job.id in run.foreach else 0
+    why = _why_not(run, as_declared(run, job, spec), spec, elements, made=made)
+    size = growth_bytes(run, job, elements)
+    if not why and (size or job.id not in run.foreach):
+        refusal = debits.why_not_more(turn.state, run, jobs=len(elements) - made)
+        refusal = refusal or allowances.why_not_expand(turn.state, run.namespace, size=size)
+        why = "" if refusal is None else refusal.why
+    if why:
+        raise ExpressionError(f"foreach: {why}")
+
+
+def growth_bytes(run: Run, job: Job, elements: tuple[bytes, ...]) -> int:
+    """Estimate the memory of the instances that this list adds."""
+    added = elements[run.foreach[job.id].count if job.id in run.foreach else 0 :]
+    spec = decode_spec(job)
+    edges = len(as_declared(run, job, spec).parents)
+    each = limits.JOB_MEMORY_BYTES + len(job.spec) - len(spec.foreach_items) + _EDGE_BYTES * edges
+    return len(added) * each + sum(map(len, added))
+
+
+def _why_not(run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...], *, made: int) -> str:
     count = len(elements)
     if count > FOREACH_INSTANCES_MAX:
         return f"{count} elements; at most {FOREACH_INSTANCES_MAX}"
-    total = len(run.jobs) + count
+    total = len(run.jobs) + count - made
     if total > limits.JOBS_PER_RUN_MAX:
         return f"{total} jobs with its instances; a run has at most {limits.JOBS_PER_RUN_MAX}"
     if count * len(job.parents) > FOREACH_EDGES_MAX:
@@ -99,29 +164,11 @@ def _why_not(run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...]) -> 
         name = instance_id(job.id, place)
         if len(element) > room:
             return f"element {place} takes {len(element)} bytes; put data into a file"
-        if name in run.jobs:
+        if place >= made and name in run.jobs:
             return f"the id '{name}' of an instance is taken"
         if not is_job_id(name):
             return f"'{name}' is no job id: the id of the job is too long"
     return ""
-
-
-def go_with(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
-    """Take the list of the job whose instances its own go with. Raises `ExpressionError`."""
-    known = run.foreach.get(spec.foreach_of)
-    if known is None:
-        raise ExpressionError(f"foreach: job '{spec.foreach_of}' has no instances")
-    elements = tuple([_element(run.jobs[name]) for name in instances(run, spec.foreach_of)])
-    turn.at.budget.left -= len(elements)
-    why = _why_not(run, job, spec, elements)
-    refusal = debits.why_not_more(turn.state, run, jobs=len(elements))
-    if why or refusal is not None:
-        raise ExpressionError(f"foreach: {why or (refusal.why if refusal else '')}")
-    run.foreach[job.id] = Expansion(len(elements), elements)
-
-
-def _element(instance: Job) -> bytes:
-    return decode_spec(instance).env[ITEM].encode()
 
 
 # --- its instances --------------------------------------------------------------------------------
@@ -154,7 +201,7 @@ def _followers_are_made(turn: Turn, run: Run, job: Job) -> bool:
             continue
         if child.id not in run.foreach:
             try:
-                go_with(turn, run, child, spec)
+                decide(turn, run, child, spec, followed(turn, run, spec))
             except ExpressionError:
                 continue
         known = run.foreach[child.id]
@@ -227,13 +274,30 @@ def _tie(turn: Turn, run: Run, job: Job, known: Expansion) -> None:
         lifecycle.ask_soon(turn, run, job)
 
 
+def as_declared(run: Run, job: Job, spec: JobSpec) -> Job:
+    """Return the job with the parents and trigger that it had before it waited for its instances."""
+    known = run.foreach.get(job.id)
+    if known is None or not _is_tied(job, known):
+        return job
+    return msgspec.structs.replace(job, parents=job.parents[: -known.count], trigger=spec.trigger)
+
+
+def untie(turn: Turn, run: Run, job: Job) -> None:
+    """Stop waiting for the instances, so that the job can make more."""
+    declared = as_declared(run, job, decode_spec(job))
+    lifecycle.withdraw(turn, run, job)
+    job.trigger = declared.trigger
+    relink(run, {job.id: declared.parents})
+    job.waiting_for = lifecycle.waiting_for(run, job)
+    lifecycle.place(turn, run, [job])
+
+
 # --- where they join ------------------------------------------------------------------------------
 
 
 def _join(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) -> None:
     """All have ended: so does the job."""
-    above = job.parents[: len(job.parents) - known.count]
-    declared = msgspec.structs.replace(job, parents=above, trigger=spec.trigger)
+    declared = as_declared(run, job, spec)
     culprit = assess(run, declared).culprit  # one that was retried meanwhile
     to, reason = _end_of(run, job, known)
     if culprit is not None:
@@ -253,7 +317,7 @@ def _end_of(run: Run, job: Job, known: Expansion) -> tuple[JobState, str]:
     worst = failed or bad
     to = JobState.FAILED if failed else JobState.CANCELLED
     first = run.jobs[worst[0]]
-    why = f"{len(worst)} of {known.count} instances did not complete"
+    why = f"{len(worst)} of {known.listed} instances did not complete"
     return to, f"{why}; the first, '{first.id}', is {first.state.value}"
 
 

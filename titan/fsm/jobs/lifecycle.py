@@ -13,6 +13,7 @@ from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import checkpoints
+from titan.fsm.inputs import sources
 from titan.fsm.jobs import dead_letters, steps
 from titan.fsm.jobs.bulk import tell_changed, tell_ready
 from titan.fsm.jobs.filling import renew_demand
@@ -160,10 +161,13 @@ def _resume(turn: Turn, run: Run, job: Job, *, policy: Policy, delay_ms: int) ->
 def unblock_all(turn: Turn, run: Run, free: Iterable[Job]) -> None:
     """Their triggers hold: ready after their conditions and their delays."""
     ready: list[JobId] = []
+    may_be_stale = turn.state.version >= Since.INPUT_IDENTITY and (
+        run.reopened or JobState.SKIPPED in run.counts or JobState.CANCELLED in run.counts
+    )
     for job in free:
         if job.unpaid:
             continue  # a budget has to pay first
-        if asks_first(job):
+        if asks_first(job) or (may_be_stale and sources.needs_check(run, job)):
             ask_soon(turn, run, job)
         elif may_be_timed(job) or not asks_for_worker(job):
             policy = policy_of(job)
@@ -205,6 +209,8 @@ def hold_again(turn: Turn, run: Run, job: Job, *, delay_ms: int) -> None:
 
 def make_ready(turn: Turn, run: Run, job: Job, *, policy: Policy) -> None:
     """Nothing but a worker is missing."""
+    if run.reopened and run.inputs is not None and sources.blocks(turn, run, job):
+        return
     if KEYED in job.spec and claims.lacks_keys(turn.state, run, job):
         ask_soon(turn, run, job)
         return
@@ -382,6 +388,8 @@ def refresh_run(turn: Turn, run: Run) -> None:
     """Bring the run's own state up to date after its jobs changed; last in every turn at a run."""
     if run.services:
         deployments.follow_ends(turn, run)
+    if run.inputs is not None and run.inputs.readers:
+        sources.unblock_readers(turn, run)
     over = is_over(run)
     state = run_state(run)
     if over:

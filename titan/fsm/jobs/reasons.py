@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from titan.api.pauses import pause_words
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
+from titan.fsm.inputs.sources import why_blocked
 from titan.fsm.jobs.filling import known_spec
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, policy_of
@@ -70,7 +71,7 @@ class Reasons:
         if wait:
             return wait.text
         if job.not_before_ms:
-            return _held(job, now_ms=state.now_ms)
+            return why_blocked(run, job) or _held(job, now_ms=state.now_ms)
         if why := quotas.why_not(state, run, job):
             return f"waits for its quota: {why}"
         costs = rates.costs_of(state, run, job)

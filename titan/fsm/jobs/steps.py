@@ -6,12 +6,22 @@ what is left tells people how the time went; a job that runs again after that be
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
 from itertools import dropwhile, islice
 from typing import Any, Final
 
 from titan.api.states import JobState
-from titan.api.steps import GetStepValues, ListSteps, RecordStep, StepValue, StepView
+from titan.api.steps import (
+    DEADLINE_OF,
+    WAIT_FOR,
+    WAIT_WORK,
+    GetStepValues,
+    ListSteps,
+    RecordStep,
+    StepValue,
+    StepView,
+)
 from titan.fsm.effects import Draft, batchable
 from titan.fsm.files import blob_refs
 from titan.fsm.jobs.outputs import asking
@@ -19,7 +29,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import JobSteps, Step
-from titan.ids import Digest, RunId
+from titan.ids import Digest, JobId, RunId
 from titan.limits import (
     LIST_PAGE_MAX,
     OUTPUT_BYTES_MAX,
@@ -29,6 +39,8 @@ from titan.limits import (
 )
 
 _PAGE_BYTES: Final = 8 * OUTPUT_BYTES_MAX
+_TIMED_OUT: Final = b"[]"  # the value of a recorded wait without an outcome
+_TIMED_OUT_BLOB: Final = hashlib.sha256(_TIMED_OUT).hexdigest()
 
 
 @handles(RecordStep)
@@ -113,6 +125,33 @@ def job_runs_again(state: State, run: Run, job: Job) -> None:
         del of_run[job.id]
         if not of_run:
             del state.steps[run.id]
+
+
+def discard(turn: Turn, run: RunId, job: JobId) -> None:
+    """Delete the job's steps and recorded waits, if it has any."""
+    of_run = turn.state.steps.get(run, {})
+    if job in of_run:
+        blob_refs.release(turn, _blobs([of_run.pop(job)]))
+        if not of_run:
+            del turn.state.steps[run]
+
+
+def discard_timeouts(turn: Turn, run: RunId, job: JobId) -> None:
+    """Delete the deadlines of waits, and the timeouts since the last wait that succeeded, so that a rerun
+    waits again. Earlier timeouts stay: the code has to take the same path to that wait."""
+    of_job = turn.state.steps.get(run, {}).get(job)
+    if of_job is None:
+        return
+    is_trailing = True
+    for key, step in reversed(list(of_job.made.items())):
+        if step.work != WAIT_WORK:
+            continue
+        is_wait = step.name.startswith(WAIT_FOR)
+        if is_wait and step.value != _TIMED_OUT and step.blob != _TIMED_OUT_BLOB:
+            is_trailing = False
+        if (is_wait and is_trailing) or step.name.startswith(DEADLINE_OF + WAIT_FOR):
+            of_job.size -= len(of_job.made.pop(key).value)
+            blob_refs.release(turn, [step.blob] if step.blob else [])
 
 
 def run_is_forgotten(turn: Turn, run: RunId) -> None:

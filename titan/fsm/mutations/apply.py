@@ -13,6 +13,7 @@ from titan import limits
 from titan.api.mutations import MutateRun
 from titan.api.states import JobState
 from titan.fsm.gates import ways_around
+from titan.fsm.inputs import progress
 from titan.fsm.jobs import attempts, lifecycle
 from titan.fsm.jobs.bulk import BulkEnd
 from titan.fsm.jobs.retry_policy import has_expressions, policy_of
@@ -30,6 +31,7 @@ from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.propagation import Mutating, PendingNotice
 from titan.fsm.state.records import Revision
 from titan.ids import JobId
+from titan.spec.version_gates import Since
 
 _REMOVED: Final = "its addition was undone"
 
@@ -143,6 +145,8 @@ def _carry_out(turn: Turn, draft: Draft, *, reason: str) -> None:
 
 def _redeclare(turn: Turn, run: Run, job: Job, made: Job, *, is_back: bool) -> None:
     submitted.preserve(run, job)
+    if turn.state.version >= Since.INPUT_IDENTITY:
+        progress.progress_of(turn, run, job)  # older progress belongs to the old declaration
     job.spec = made.spec
     job.demand = made.demand
     job.priority = made.priority

@@ -11,11 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from titan import limits
+from titan.fsm.inputs import sources
+from titan.fsm.jobs.retry_policy import asks_about_others, decode_spec
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.kernel.outcomes import SETTLING, Rejected
 from titan.fsm.runs.graph import Vertex, find_cycle
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
+from titan.spec.ancestry import Ancestry
 
 Parents = Mapping[JobId, tuple[JobId, ...]]  # job → its parents as they would be
 _SLICE: Final = 256  # steps of one side before the other has its turn
@@ -42,6 +45,30 @@ def why_not_edges(
     if edges > limits.GRAPH_SEARCH_STEPS_MAX:
         return Rejected("too_large", f"{edges} edges would have to be looked at; change fewer jobs")
     return _why_cyclic(run, changed, gaining, new=new, budget=budget) if gaining else None
+
+
+def why_not_readers(
+    run: Run, changed: Parents, *, new: Mapping[JobId, Job], made: Mapping[JobId, Job]
+) -> Rejected | None:
+    """Refuse new parents after which a job would read the result of one that is no longer its ancestor.
+    `made`: the changed jobs as they would be."""
+    losing = [name for name in changed if not set(run.jobs[name].parents) <= set(changed[name])]
+    before, graph = _Graph(run, {}, new={}), _Graph(run, changed, new=new)
+    *_, former = _reach(losing, before.above)
+    *_, below = _reach(losing, graph.below)
+    ancestry = Ancestry(lambda name: tuple(graph.above(JobId(name))))
+    for name in (*losing, *(below or ())):
+        job = made.get(name) or new.get(name) or run.jobs[name]
+        if not asks_about_others(job) and sources.TAKES_FILES not in job.spec:
+            continue
+        for source in sources.named_by(decode_spec(job)):
+            if source in (former or ()) and ancestry.why_not(name, [source], exists=bool):
+                why = (
+                    f"job '{name}' reads the result of '{source}' and would no longer depend on it;"
+                    f" keep '{source}' among its ancestors"
+                )
+                return Rejected("unknown_parent", why)
+    return None
 
 
 def _why_cyclic(

@@ -199,7 +199,14 @@ class Draft:
                 known=self.run.jobs,
             )
             or self._why_not_reruns()
+            or self._why_not_readers()
         )
+
+    def _why_not_readers(self) -> Rejected | None:
+        if not self.parents or self.state.version < Since.INPUT_IDENTITY:
+            return None
+        new = {job.id: job for job in self.new}
+        return edges.why_not_readers(self.run, self.parents, new=new, made=self.made)
 
     def _make_changed(self) -> Rejected | None:
         for name, spec in self._specs.items():

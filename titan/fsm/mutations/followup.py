@@ -52,7 +52,8 @@ def run_again(turn: Turn, run: Run, names: Sequence[JobId]) -> None:
     if (
         rest is not None
     ):  # jobs that have just joined were skipped, and their children hear of it first
-        work.told, work.child = rest.notices[0].parents, rest.notices[0].child
+        work.told = [name for notice in rest.notices for name in notice.parents]
+        work.child = rest.notices[0].child
     run.cancelled = False
     if not go_on(turn, run, work, steps=turn.at.budget.allowance):
         pending.keep_operation(turn, run, work)

@@ -205,6 +205,7 @@ def submit_saved(state: State, cmd: SubmitSaved, at: Stamp) -> Outcome:
     stage.run.agent_run_id = agent
     stage.run.owner = cmd.owner
     stage.run.labels = labels
+    stage.run.no_cache = cmd.no_cache
     runs.launch(turn, stage, last, above=above, own=own)
     return turn.done(cmd.run)
 

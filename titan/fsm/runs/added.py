@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.api.states import SUSPENDED, JobState
+from titan.fsm.inputs.progress import reset_ms
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
@@ -61,7 +62,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
                 " declared differently; give this one another name"
             )
             return Rejected("duplicate_job", why)
-        elif _runs_again(job, run.jobs[attempt.job]):
+        elif _is_stale(run, job, attempt) or _runs_again(job, run.jobs[attempt.job]):
             again.append(job.id)
     return Asked(left, again)
 
@@ -111,6 +112,11 @@ def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
     """The attempt that lets its own run grow."""
     attempt = state.attempts.get(at.attempt) if state.version >= Since.ADDED_JOBS else None
     return attempt if attempt is not None and attempt.run == run.id else None
+
+
+def _is_stale(run: Run, job: Job, attempt: Attempt) -> bool:
+    """Whether it ran for other inputs than the task has now."""
+    return job.state.is_over and (job.started_ms or job.ended_ms) < reset_ms(run, attempt.job)
 
 
 def _runs_again(job: Job, task: Job) -> bool:

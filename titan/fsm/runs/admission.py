@@ -16,7 +16,7 @@ from titan.fsm.jobs.retry_policy import encode_spec
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Demand, Job
 from titan.ids import is_digest, is_job_id
-from titan.spec import conditions, globs, isolation
+from titan.spec import cache, conditions, globs, isolation
 from titan.spec.gates import has_gate
 from titan.spec.isolation import capability_for
 from titan.spec.model import (
@@ -97,6 +97,8 @@ def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
         return Rejected("invalid_job", f"job '{spec.id}': there is no type '{spec.type[:100]}'")
     problem = problem_of(spec) if spec.type in UNATTENDED else _problem(spec)
     problem = problem or conditions.why_not(spec, version=version)
+    if spec.cache_files:
+        problem = problem or cache.why_not_files(spec.cache_files)
     return Rejected("invalid_job", f"job '{spec.id}': {problem}") if problem else None
 
 

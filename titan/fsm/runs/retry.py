@@ -13,6 +13,7 @@ from typing import Final
 
 from titan.api.runs import RetryJob
 from titan.api.states import JobState
+from titan.fsm.inputs import sources
 from titan.fsm.jobs import attempts, foreach, lifecycle
 from titan.fsm.jobs.bulk import BulkReopen
 from titan.fsm.jobs.retry_policy import decode_spec
@@ -48,7 +49,7 @@ def retry_job(state: State, cmd: RetryJob, at: Stamp) -> Outcome:
     if not job.state.is_over:
         return Rejected("not_over", f"job '{cmd.job}' has not ended")
     is_whole = state.version >= Since.RERUN_DESCENDANTS and job.state is not JobState.COMPLETED
-    first = _first(run, job, is_whole=is_whole)
+    first = _first(state, run, job, is_whole=is_whole)
     found = assess(run, first)
     if found.culprit is not None:
         why = f"job '{first.id}' could not start: {why_never(first, found.culprit)}; retry that one"
@@ -78,10 +79,12 @@ def _revision(turn: Turn, run: Run, cmd: RetryJob) -> Revision:
     )
 
 
-def _first(run: Run, job: Job, *, is_whole: bool) -> Job:
+def _first(state: State, run: Run, job: Job, *, is_whole: bool) -> Job:
     """What is reopened at once, so that people see that it was: the job, or the first instance of a
     foreach job that waits for its instances and is below them."""
     instances = foreach.to_retry(run, job, is_whole=is_whole)
+    if state.version >= Since.INPUT_IDENTITY:  # one may be running by a retry of its own
+        instances = [name for name in instances if run.jobs[name].state.is_over]
     return run.jobs[instances[0]] if instances and instances[0] in job.parents else job
 
 
@@ -94,6 +97,8 @@ def _work(turn: Turn, run: Run, job: Job, *, first: Job, is_whole: bool) -> Retr
     work = Retrying(turn.at.now_ms, job.id, found=roots[:], above=above, ordered=roots)
     work.is_decided = work.is_reopened = True
     work.is_whole = is_whole
+    if turn.state.version >= Since.INPUT_IDENTITY:
+        work.is_deep = is_whole and job.state is JobState.COMPLETED
     return work
 
 
@@ -101,7 +106,7 @@ def begin(turn: Turn, run: Run, job: Job, *, waiting_for: int) -> Retrying:
     """Reopen a job that can start once so many parents have ended; the rest is left to
     `go_on_with_retry`."""
     is_whole = turn.state.version >= Since.RERUN_DESCENDANTS
-    first = _first(run, job, is_whole=is_whole)
+    first = _first(turn.state, run, job, is_whole=is_whole)
     if first is not job:
         found = assess(run, first)
         if found.culprit is not None:
@@ -171,7 +176,7 @@ class _Piece:
             children, is_last = self._next_children(known[found[at]])
             for child in children:
                 may_run = child.state.is_over if work.is_whole else child.state in _BAD
-                if may_run and child.id != reopened:
+                if (may_run or work.is_deep) and child.id != reopened:
                     if child.id not in above and child.children:
                         found.append(child.id)
                     above[child.id] = above.get(child.id, 0) + 1
@@ -203,7 +208,8 @@ class _Piece:
             work.above = {}
 
     def _decide_one(self, job: Job) -> None:
-        waiting = self._parents_to_wait_for(job)
+        is_live = self._work.is_deep and not job.state.is_over
+        waiting = None if is_live else self._parents_to_wait_for(job)
         if job.state is JobState.COMPLETED and not self._is_touched(job):
             waiting = None
         self._steps -= len(job.parents) or 1
@@ -219,7 +225,13 @@ class _Piece:
         known = self._run.jobs
         if any(not as_parent(self._run, known[name]).is_over for name in job.parents):
             return True
-        return decode_spec(job).instance_of == self._work.root
+        return decode_spec(job).instance_of == self._work.root or self._reads_reopened(job)
+
+    def _reads_reopened(self, job: Job) -> bool:
+        """Whether it reads an ancestor that runs again, although the jobs between them may not."""
+        if self._turn.state.version < Since.INPUT_IDENTITY:
+            return False
+        return any(name in self._run.reopened for name in sources.unfinished(self._run, job))
 
     def _pass_on(self, children: list[Job]) -> None:
         """Their parent is decided."""
@@ -230,7 +242,7 @@ class _Piece:
                 above[child.id] = count - 1
                 if count == 1:
                     work.ordered.append(child.id)
-            elif work.is_reopened:
+            elif work.is_reopened or self._turn.state.version >= Since.INPUT_IDENTITY:
                 work.others[child.id] = None
 
     def _parents_to_wait_for(self, job: Job) -> int | None:
@@ -272,6 +284,19 @@ class _Piece:
         if waiting and was_pending and not child.waiting_for:
             lifecycle.withdraw(self._turn, self._run, child)
         child.waiting_for = waiting
+        if not waiting and not child.state.is_over and self._reads_reopened(child):
+            self._ask_again(child)
+
+    def _ask_again(self, child: Job) -> None:
+        """Its parents have ended, but what it has read of an ancestor is out of date."""
+        if child.unpaid or assess(self._run, child).culprit is not None:
+            return
+        if child.state is JobState.PENDING:
+            lifecycle.withdraw(self._turn, self._run, child)
+        elif self._work.is_whole:
+            self._call_back(child)
+        if child.state is JobState.PENDING:
+            lifecycle.ask_soon(self._turn, self._run, child)
 
     def _call_back(self, child: Job) -> None:
         """End what works on results that are made anew. A service that runs is left to people, and what

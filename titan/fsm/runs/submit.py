@@ -99,6 +99,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.concurrency = cmd.concurrency
     if cmd.source_file:
         run.source_file = source_file_of(state, cmd.source_file)
+    run.no_cache = cmd.no_cache
     launch(turn, stage, made, above=above, own=cmd.budget)
     return turn.done(cmd.run)
 
@@ -150,6 +151,7 @@ def launch(
     if attempt is not None:
         run.caller_run, run.caller_job = attempt.run, attempt.job
         run.token = turn.state.runs[attempt.run].token
+        run.no_cache |= turn.state.runs[attempt.run].no_cache
     elif turn.at.token:
         run.token = turn.at.token
     if not run.parent_run:

@@ -14,14 +14,16 @@ import msgspec
 
 from titan.api.states import JobState, RunState
 from titan.fsm.budgets import debits
+from titan.fsm.inputs import sources
 from titan.fsm.jobs import conditions, lifecycle
 from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.runs import cancel, subrun_links
 from titan.fsm.runs import submit as runs
-from titan.fsm.state.model import Job, Run
+from titan.fsm.state.model import Job, Run, inputs_of
 from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.limits import (
@@ -34,6 +36,7 @@ from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
 from titan.spec.typed_values import output_json
+from titan.spec.version_gates import Since
 
 _NAMES_SHOWN: Final = 4
 _END: Final = {
@@ -46,6 +49,10 @@ _END: Final = {
 
 def start(turn: Turn, run: Run, job: Job) -> None:
     """The trigger holds and the delay is over: make the run, or fail the job with what is wrong."""
+    if turn.state.version >= Since.INPUT_IDENTITY and (
+        sources.blocks(turn, run, job) or _adopt(turn, run, job)
+    ):
+        return
     try:
         why = _launch(turn, run, job)
     except conditions.NotTaken as untaken:
@@ -94,6 +101,8 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
     child.parent_run, child.parent_job = run.id, job.id
     child.root, child.depth = root, run.depth + 1
     child.agent_run_id, child.owner, child.token = run.agent_run_id, run.owner, run.token
+    if state.version >= Since.INPUT_IDENTITY:
+        child.no_cache = run.no_cache or job.id in run.reopened
     runs.launch(turn, stage, last, above=above, own=version.budget)
     state.families.setdefault(root, {})[below] = None
     return ""
@@ -125,9 +134,47 @@ def follow_subrun_link(turn: Turn, key: tuple[str, ...]) -> None:
         return
     run = state.runs.get(child.parent_run)
     job = None if run is None else run.jobs.get(child.parent_job)
-    if run is None or job is None or not child.ended_ms or not _runs_for(child, run, job):
+    if run is None or job is None or not child.ended_ms:
         return
+    if _runs_for(child, run, job):
+        _end(turn, run, job, child)
+    elif state.version >= Since.INPUT_IDENTITY and child.reopened:
+        _note_rerun(turn, run, job, child)
+
+
+def _note_rerun(turn: Turn, run: Run, job: Job, child: Run) -> None:
+    """The sub-run was rerun by itself. Nothing starts in its parent unasked; the job says what to do."""
+    if not _has_completed(child) or subrun_links.subrun_of(run, job) != child.id:
+        return
+    if job.state is JobState.FAILED and job.started_ms:
+        inputs_of(run).adopting[job.id] = None
+        job.reason = f"run {child.id} has completed since; to continue: titan rerun {run.id}"
+    elif job.state is JobState.COMPLETED:
+        job.reason = (
+            f"run {child.id} was rerun since; to update: titan rerun {run.id} --from {job.id}"
+        )
+    else:
+        return
+    turn.events.append(JobChanged(run.id, job.id, job.state))
+
+
+def _adopt(turn: Turn, run: Run, job: Job) -> bool:
+    """Take the result of a repaired sub-run instead of starting another, if its inputs are the same."""
+    if run.inputs is None or job.id not in run.inputs.adopting:
+        return False
+    del run.inputs.adopting[job.id]
+    child = turn.state.runs.get(subrun_links.subrun_of(run, job))
+    if child is None or not _has_completed(child):
+        return False
+    if any(run.reopened.get(one.id, 0) >= child.created_ms for one in sources.ancestors(run, job)):
+        return False
+    job.not_before_ms, job.started_ms = 0, turn.at.now_ms
     _end(turn, run, job, child)
+    return True
+
+
+def _has_completed(run: Run) -> bool:
+    return run.state is RunState.COMPLETED and not run.skipped
 
 
 def _runs_for(child: Run, run: Run, job: Job) -> bool:

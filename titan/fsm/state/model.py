@@ -16,6 +16,7 @@ from titan.api.cluster import Retention
 from titan.api.states import AttemptRecord, JobState, RunState
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.channels import Channel, Notice, Trouble
+from titan.fsm.state.inputs import PendingScan, RunInputs
 from titan.fsm.state.propagation import Unsettled
 from titan.fsm.state.records import (
     Added,
@@ -196,6 +197,8 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     submitted_jobs: Since7[int] = 0  # the first so many of `jobs`; 0: not recorded
     submitted_specs: Since7[dict[JobId, bytes] | None] = None  # of those that have changed since
     submitted_budget: Since7[BudgetSpec | None] = None
+    no_cache: Since7[bool] = False  # its jobs write to the cache but do not read it
+    inputs: Since7[RunInputs | None] = None
 
 
 class Attempt(msgspec.Struct, kw_only=True):
@@ -385,6 +388,7 @@ class State(msgspec.Struct, kw_only=True):
     pauses: Annotated[dict[str, Pause], Table(ROWS, BY_ROW)] = {}  # by what they hold
     # by what went into them, oldest first
     results: Annotated[dict[str, KnownResult], Table(ROWS, HIDDEN)] = {}
+    scans: Annotated[dict[str, PendingScan], Table(ROWS, HIDDEN)] = {}  # oldest first
     # all but the default one → when it began
     namespaces: Annotated[dict[str, int], Table(ROWS, HIDDEN)] = {}
     namespace: str = DEFAULT_NAMESPACE  # whose view this is: see `namespaces/reading.py`
@@ -436,6 +440,13 @@ class State(msgspec.Struct, kw_only=True):
 
 
 TABLES: Final = tables_of(State())
+
+
+def inputs_of(run: Run) -> RunInputs:
+    """Return `run.inputs`, creating it on first use. Only for handlers, from version 7 on."""
+    if run.inputs is None:
+        run.inputs = RunInputs()
+    return run.inputs
 
 
 def is_ready(job: Job) -> bool:

@@ -10,7 +10,7 @@ import msgspec
 
 from titan.api.states import JobState
 from titan.ids import JobId
-from titan.spec.versions import Since3, Since6
+from titan.spec.versions import Since3, Since6, Since7
 
 
 class PendingNotice(msgspec.Struct, array_like=True):
@@ -80,6 +80,7 @@ class Retrying(msgspec.Struct, array_like=True, tag="retry"):
     others: dict[JobId, None] = {}  # to be counted again
     is_sorted: bool = False  # nothing but `others` is left
     is_whole: Since3[bool] = False  # with all descendants, also those that did complete or run now
+    is_deep: Since7[bool] = False  # also looks below descendants that have not ended
 
     @property
     def about(self) -> str:

@@ -115,10 +115,16 @@ class Added(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Expansion(msgspec.Struct, frozen=True, array_like=True):
-    """The list is decided once. Its elements are kept until each has its instance."""
+    """The list of a foreach job. Its elements are kept until each has its instance."""
 
     count: int
     elements: tuple[bytes, ...] = ()  # JSON of each that has no instance yet
+    surplus: Since7[int] = 0  # the last instances, which a rerun has dropped from the list
+
+    @property
+    def listed(self) -> int:
+        """How many instances there are for the current list."""
+        return self.made - self.surplus
 
     @property
     def made(self) -> int:
@@ -483,3 +489,4 @@ class KnownResult(msgspec.Struct, frozen=True, array_like=True):
     run: RunId
     job: JobId
     ended_ms: int
+    attempts: Since7[int] = 0  # of the job when it completed

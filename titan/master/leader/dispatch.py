@@ -14,6 +14,7 @@ import msgspec
 from titan.api.commands import VERSION
 from titan.api.states import JobState
 from titan.fsm.files.artifacts import large_output
+from titan.fsm.inputs.scans import parameters_for
 from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.services.views import address_for
@@ -41,6 +42,10 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
     run = state.runs[attempt.run]
     job = run.jobs[attempt.job]
     declared = _decode_spec(job.spec)
+    parameters = run.parameters
+    if declared.cache_ms:
+        parameters = parameters_for(run, declared)
+        declared = msgspec.structs.replace(declared, cache_files=None)  # only masters use it
     if declared.expressions:
         declared = filled_spec(state, run, declared)
     if declared.concurrency or declared.rates:  # the masters have seen to them
@@ -52,7 +57,7 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
         log.warning(
             "worker %s is older and runs '%s' without %s", attempt.worker, job.id, part, extra=about
         )
-    env = variables({name: _text(value) for name, value in run.parameters.items()})
+    env = variables({name: _text(value) for name, value in parameters.items()})
     if run.namespace != DEFAULT_NAMESPACE:
         env[namespaces.VARIABLE] = run.namespace
     if spec.instance_of and ITEM in spec.env:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
+from titan.api.steps import DEADLINE_OF, WAIT_FOR
 from titan.api.waits import Wait
 from titan.limits import LEND_AFTER_JOBS_S, LEND_AFTER_LOCK_S, LEND_AFTER_S, RESUMED_LOOK_S
 from titan.sdk.task.context import MAY_SUSPEND, identity, shared_by
@@ -93,7 +94,7 @@ class Waiting:
     async def look_back(self, steps: Steps) -> None:
         """Go on where earlier attempts were. Raises `TimeoutError` when one of them did."""
         what, is_sleep = self.what, self.what == Wait()
-        name = "sleep" if is_sleep else f"wait for {what}"[:_NAME_CHARS]
+        name = "sleep" if is_sleep else f"{WAIT_FOR}{what}"[:_NAME_CHARS]
         doing = await steps.begin(name, wait, (what.run, str(what)), {})
         if doing.is_known and not doing.value:
             raise TimeoutError
@@ -103,7 +104,7 @@ class Waiting:
         self._step = steps, doing
         if self._until_s == math.inf:
             return
-        deadline = await steps.begin(f"deadline of {name}", wait, (doing.key,), {})
+        deadline = await steps.begin(DEADLINE_OF + name, wait, (doing.key,), {})
         if deadline.is_known:
             # What came in time counts, however long the job has waited for a worker since.
             left_s = max(deadline.value - time.time(), 0 if is_sleep else RESUMED_LOOK_S)

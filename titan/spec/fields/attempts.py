@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from titan.limits import DURATION_MS_MAX, RETRIES_MAX
-from titan.spec import more_memory, values
+from titan.spec import cache, more_memory, values
 from titan.spec.fields.field import Field, filled_in, milliseconds, seconds, whole
 
 _TIMEOUT: Final = seconds(low_ms=1)
@@ -34,9 +34,10 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
     ),
     Field(
         "cache",
-        "cache_ms",
-        *seconds(),
-        "So long its result is used again while inputs, arguments and code are the same, as 7d.",
+        "",
+        cache.read_cache,
+        cache.SCHEMA,
+        "How long its result is reused for the same inputs: 7d, or {for: 7d, files: [uv.lock]}.",
     ),
     Field(
         "on_oom",

@@ -1,0 +1,173 @@
+"""Random pipelines, as YAML has them, from every field of a job."""
+
+from __future__ import annotations
+
+# Fields that must not change a result, with values to try. A new field usually needs one line here.
+NEUTRAL = {
+    "affinity": [True],
+    "concurrency": [1, {"key": "db", "limit": 1}],
+    "delay": [2],
+    "limits": [{"open_files": 512}],
+    "lost_after": ["10m"],
+    "no_retry_exit_codes": [[1]],
+    "on_oom": ["x2"],
+    "preemptible": [True],
+    "priority": [0, 5],
+    "queue_timeout": ["1h"],
+    "rate": [{"api": "1000/s"}],
+    "resources": [{"memory_mb": 1}, {"memory_mb": "${{ job.attempt }}"}],
+    "retries": [0, 1],
+    "retry_backoff_cap_ms": [500],
+    "retry_backoff_ms": [0, 3000],
+    "stop_timeout": [5],
+    "timeout": [600],
+}
+# Fields that the program sees (`interpreter.PLAIN_INPUTS`), in combinations that are allowed.
+RUNTIMES = [
+    {"requirement": "ARM64"},
+    {"isolation": "sandbox"},
+    {"isolation": "sandbox", "network": True},
+    {"isolation": "container", "image": "one"},
+    {"isolation": "container", "image": "two"},
+    {"python": "python3.12"},
+    {"requirements": ["six"]},
+]
+CODE = [
+    {"command": "one"},
+    {"command": "two"},
+    {"command": "two", "shell": "strict"},
+    {"file": "interpreter.py"},
+]
+
+
+class Generator:
+    """`unsupported`: what the version under test lacks, for running against older code."""
+
+    def __init__(self, dice, unsupported=()):
+        self.dice, self.unsupported = dice, unsupported
+        self.saved = {}
+        self._count = 0
+
+    def chance(self, probability):
+        return self.dice.random() < probability
+
+    def pipeline(self, depth=0):
+        jobs, readable = {}, {}
+        for _ in range(self.dice.randint(2, 3 if depth else 6)):
+            self._count += 1
+            job = {"id": f"j{self._count}"}
+            self._wire(job, jobs)
+            # Behind an `any_*` trigger, which ancestors have ended is a race by design.
+            parents = [] if "any" in job.get("trigger", "") else job.get("depends_on", [])
+            readable[job["id"]] = sorted({*parents, *(a for one in parents for a in readable[one])})
+            self._declare(job, [jobs[name] for name in readable[job["id"]]], depth)
+            jobs[job["id"]] = job
+        if not depth and self.chance(0.1):
+            alert = {"id": "alert", "trigger": "any_failed", "depends_on": list(jobs)}
+            jobs["alert"] = alert | self._program("alert")
+        return list(jobs.values())
+
+    def wrapped(self, jobs, name):
+        """Return the fields of a job that runs these jobs as a sub-run."""
+        self.saved[name] = jobs
+        return {
+            "type": "pipeline",
+            "pipeline": name,
+            "version": 0,
+            "with": {"p": "${{ params.p }}"},
+        }
+
+    def _wire(self, job, jobs):
+        if jobs and self.chance(0.9):
+            names = list(jobs)
+            picks = [names[-1]] if self.chance(0.5) else self.dice.choices(names, k=2)
+            job["depends_on"] = sorted(set(picks))
+            if self.chance(0.25):
+                job["trigger"] = self.dice.choice(["all_done", "none_failed", "any_success"])
+
+    def _declare(self, job, above, depth):
+        dice, name = self.dice, job["id"]
+        plain = [one["id"] for one in above if "type" not in one and "foreach" not in one]
+        values = [f"outputs.{one}.value" for one in plain] + ["params.p"]
+        values += [f"outputs.{one['id']}.value" for one in above if one.get("type") == "gate"]
+        if plain and self.chance(0.25):
+            source = dice.choice(plain)
+            flag = f"outputs.{source}.flag"
+            job["when"] = dice.choice(
+                [flag, flag, f"not {flag}", f"states.{source} == 'COMPLETED'"]
+            )
+        if depth < 2 and self.chance(0.12):
+            job |= self.wrapped(self.pipeline(depth + 1), f"sub-{name}")
+            job["with"] = {"p": "${{ %s }}" % dice.choice(values)}  # noqa: UP031
+        elif self.chance(0.08):
+            job |= {"type": "gate", "hitl_message": "?", "form": {"value": {"type": "string"}}}
+            job |= {"approvers": dice.choice([1, 2]), "max_wait_seconds": 3600}
+        elif "depends_on" not in job and self.chance(0.05):
+            job |= {"type": "service", "command": "serve", "port": 0}
+            job |= {"health": {"tcp": True}, "restart": {"backoff": 1}}
+        else:
+            job |= self._program(name)
+            self._read(job, above, values)
+            self._fan_out(job, above, plain)
+            self._decorate(job)
+
+    def _program(self, name):
+        kind = self.dice.choice(["all", "all", "files", "list"])
+        env = {"KIND": kind, "OPENS": "lock readme"}
+        return {**self.dice.choice(CODE), "env": env, "artifacts": {"out": [f"{name}*.txt"]}}
+
+    def _read(self, job, above, values):
+        dice = self.dice
+        if self.chance(0.5):
+            job["args"] = ["${{ %s }}" % dice.choice(values)]  # noqa: UP031
+        givers = [one["id"] for one in above if "type" not in one]
+        if givers and self.chance(0.6):
+            source = dice.choice(givers)
+            job["artifacts"]["in"] = [f"{source}:{source}*.txt"]
+        if above and self.chance(0.3):
+            job["env"]["FETCHES"] = dice.choice(job["depends_on"])
+        if self.chance(0.15):
+            job["secrets"] = ["TOKEN"]
+        if self.chance(0.15):
+            job["env"]["TIME"] = "TITAN_PARAM_scheduled_time_ms"
+
+    def _fan_out(self, job, above, plain):
+        if not self.chance(0.35):
+            return
+        job["env"].pop("FETCHES", None)
+        job["foreach"] = self.dice.choice(
+            [["x", "y"], *(f"outputs.{one}.list" for one in plain * 3)]
+        )
+        for one in above:
+            if "foreach" in one and "hitl_message" not in one and one["id"] in job["depends_on"]:
+                job["foreach"] = self.dice.choice([one["id"], one["id"], job["foreach"]])
+        if self.chance(0.15):
+            job["when"] = "item != 'b'"
+
+    def _decorate(self, job):
+        dice = self.dice
+        if self.chance(0.15 if "depends_on" in job else 0.8):
+            job["env"]["READS"] = job["id"]
+        elif self.chance(0.7):
+            job["cache"] = "7d"
+            if self.chance(0.3) and "cache.files" not in self.unsupported:
+                job["cache"], job["env"]["OPENS"] = {"for": "7d", "files": ["lock"]}, "lock"
+        if self.chance(0.12):
+            job["hitl_message"] = "?"
+        if self.chance(0.2):
+            job |= dice.choice(RUNTIMES)
+        for name, values in NEUTRAL.items():
+            if self.chance(0.15) and name not in self.unsupported:
+                job[name] = dice.choice(values)
+        if "on_oom" in job:
+            job["resources"] = {"memory_mb": 1}
+
+    def edit(self, job):
+        """Change one input in the job's declaration."""
+        if self.chance(0.3):
+            job["env"]["EDIT"] = f"e{self.dice.randrange(2)}"
+            return
+        choices = self.dice.choice([CODE, RUNTIMES])
+        for name in {name for fields in choices for name in fields}:
+            job.pop(name, None)
+        job |= self.dice.choice(choices)

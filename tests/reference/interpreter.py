@@ -1,0 +1,185 @@
+"""What a pipeline computes: one job after the other, without cache, retries or any code of Titan.
+
+A pipeline is a list of jobs as YAML has them, parents first. Every job runs `program`, whose result depends
+on everything that it is given, so any stale or swapped input shows.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from dataclasses import dataclass, field
+from fnmatch import fnmatch
+
+# Fields that a program sees as they are declared.
+PLAIN_INPUTS = ("requirement", "isolation", "image", "network", "python", "requirements", "shell")
+
+
+def fingerprint(*values):
+    return "h" + hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
+
+
+def program(given):
+    """Return the output and the files of a job. `KIND` chooses where its result shows."""
+    value, kind = fingerprint(given), given["env"]["KIND"]
+    number = int(value[1:], 16)
+    items = [name for bit, name in enumerate("abc") if number >> bit & 1]
+    output = {"value": value, "list": items, "flag": number % 5 > 0}
+    if kind == "files":
+        output = {"value": "same", "list": ["a", "b"], "flag": True}
+    elif kind == "list":
+        output |= {"value": "same", "flag": True}
+    return output, {} if kind == "list" else {f"{given['id']}.txt": value}
+
+
+@dataclass
+class World:
+    """Everything outside the pipeline's declaration."""
+
+    project: dict = field(default_factory=lambda: {"lock": "0", "readme": "0"})
+    secret: int = 0
+    data: dict = field(default_factory=dict)  # what jobs with `READS` fetch, and people answer
+    saved: dict = field(default_factory=dict)  # pipelines by name
+
+
+@dataclass
+class Result:
+    state: str = "SKIPPED"
+    output: object = None
+    files: dict = field(default_factory=dict)
+    items: list | None = None
+
+
+class Fields(dict):
+    def __getattr__(self, name):
+        return self[name]
+
+
+def evaluate(expression, names):
+    return eval(expression, json.loads(json.dumps(names), object_hook=Fields))
+
+
+def fill(text, names):
+    return re.sub(r"\$\{\{ (.*?) \}\}", lambda found: str(evaluate(found[1], names)), text)
+
+
+class NotTaken(Exception):
+    """The job is skipped."""
+
+
+class Interpreter:
+    """`results` has the result of every job, instance and gate of one run."""
+
+    def __init__(self, jobs, params, world):
+        self.jobs = {job["id"]: job for job in jobs}
+        self.params, self.world, self.results = params, world, {}
+        for job in jobs:
+            name = job["id"]
+            self.results[name] = self.unless_skipped(self.run_job, job)
+            if "hitl_message" in job and job.get("type") != "gate":
+                is_asked = self.results[name].state == "COMPLETED"
+                self.results[f"hitl-gate-{name}"] = (
+                    Result("COMPLETED", {}) if is_asked else Result()
+                )
+
+    def unless_skipped(self, work, *args):
+        try:
+            return work(*args)
+        except NotTaken:
+            return Result()
+
+    def run_job(self, job):
+        self.check_trigger(job, self.results)
+        if "foreach" in job:
+            return self.run_each(job)
+        return self.run_one(job, job["id"], self.results, {})
+
+    def check_trigger(self, job, seen):
+        good = [seen[name].state == "COMPLETED" for name in job.get("depends_on", [])]
+        rule = {"all_success": all(good), "any_success": any(good), "any_failed": False}
+        if not rule.get(job.get("trigger", "all_success"), True):
+            raise NotTaken
+
+    def names(self, texts, seen, extra):
+        read = re.findall(r"outputs\.(\w+)", json.dumps(texts))
+        if any(seen[name].state == "SKIPPED" for name in read):
+            raise NotTaken
+        outputs = {name: seen[name].output for name in read}
+        states = {name: result.state for name, result in seen.items()}
+        return {"outputs": outputs, "states": states, "params": self.params, **extra}
+
+    def check_condition(self, job, seen, extra):
+        if "when" in job and not evaluate(job["when"], self.names(job["when"], seen, extra)):
+            raise NotTaken
+
+    def followed(self, job):
+        source = job["foreach"]
+        is_job = isinstance(source, str) and source in self.jobs
+        return [source, *self.followed(self.jobs[source])] if is_job else []
+
+    def run_each(self, job):
+        items, followed = job["foreach"], self.followed(job)
+        if followed:
+            items = self.results[items].items
+            if items is None:
+                raise NotTaken
+        else:
+            if "item" not in job.get("when", ""):
+                self.check_condition(job, self.results, {})
+            if isinstance(items, str):
+                items = evaluate(items, self.names(items, self.results, {}))
+        joined = Result("COMPLETED", [], items=items)
+        for index, item in enumerate(items):
+            name = f"{job['id']}.{index}"
+            seen = self.results | {one: self.results[f"{one}.{index}"] for one in followed}
+            self.results[name] = self.unless_skipped(self.run_one, job, name, seen, {"item": item})
+            joined.output.append(self.results[name].output)
+            joined.files |= self.results[name].files
+        return joined
+
+    def run_one(self, job, name, seen, extra):
+        self.check_trigger(job, seen)
+        self.check_condition(job, seen, extra)
+        names = self.names([job.get("args"), job.get("with")], seen, extra)
+        match job.get("type"):
+            case "service":
+                return Result("COMPLETED")
+            case "gate":
+                return Result("COMPLETED", {"value": f"answer{self.world.data.get(name, 0)}"})
+            case "pipeline":
+                params = {key: fill(text, names) for key, text in job["with"].items()}
+                below = Interpreter(self.world.saved[job["pipeline"]], params, self.world)
+                return Result("COMPLETED", below.leaves())
+        return Result("COMPLETED", *program(self.given(job, name, seen, names)))
+
+    def given(self, job, name, seen, names):
+        env = job["env"]
+        wanted = [text.split(":") for text in job["artifacts"].get("in", [])]
+        return {
+            "id": name,
+            "code": [job.get("file"), job.get("command")],
+            "project": [self.world.project[path] for path in env["OPENS"].split()],
+            "plain": {key: job[key] for key in PLAIN_INPUTS if key in job},
+            "args": [fill(text, names) for text in job.get("args", [])],
+            "env": env,
+            "item": names.get("item"),
+            "param": self.params["p"],
+            "time": self.params.get("scheduled_time_ms") if "TIME" in env else None,
+            "secret": self.world.secret if "secrets" in job else None,
+            "data": self.world.data.get(env.get("READS"), 0),
+            "fetched": seen[env["FETCHES"]].output if "FETCHES" in env else None,
+            "files": {
+                path: content
+                for source, pattern in wanted
+                for path, content in seen[source].files.items()
+                if fnmatch(path, pattern)
+            },
+        }
+
+    def leaves(self):
+        parents = {name for job in self.jobs.values() for name in job.get("depends_on", [])}
+        last = [name for name in self.jobs if name not in parents]
+        last = [f"hitl-gate-{one}" if f"hitl-gate-{one}" in self.results else one for one in last]
+        outputs = {name: self.results[name].output for name in last}
+        return {name: output for name, output in outputs.items() if output is not None}

@@ -1,0 +1,313 @@
+"""One seed: a pipeline is run several times on the real state machine while its inputs change, and
+everything that people and workers can do happens in random order."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+from tests.fsm.driver import MachineDriver
+from tests.fsm.logs import steps_at_most
+from tests.reference.generator import NEUTRAL, Generator
+from tests.reference.interpreter import Interpreter, World
+from tests.reference.worker import Worker
+from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, encode_entry
+from titan.api.gates import DecideGate
+from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
+from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed
+from titan.api.pauses import PauseRun
+from titan.api.pipelines import SavePipeline, SubmitSaved
+from titan.api.runs import CancelJob, RetryJob
+from titan.api.schedules import SetSchedule, TriggerSchedule
+from titan.api.secrets import KeepSecret
+from titan.api.services import SetServiceHealth, StopService
+from titan.api.waits import SuspendAttempt, Wait
+from titan.fsm.invariants import validate
+from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.state.model import is_ready
+from titan.spec.fields import JOB_FIELDS
+from titan.spec.model import ScheduleSpec
+from titan.spec.operations import ExpressionError
+from titan.spec.yaml_file import parse_pipeline
+
+with suppress(
+    ImportError
+):  # the test also runs against version 6, to show that it finds its faults
+    from titan.api.cache import BundleScan, RecordScan
+
+UNSUPPORTED = {*NEUTRAL} - {one.name for one in JOB_FIELDS} | {"cache.files" if VERSION < 7 else ""}
+TURNS_MAX = 3000
+
+
+class Driver(MachineDriver):
+    """Keeps the commands for the report, and validates only every few entries, for speed."""
+
+    def propose(self, *proposals):
+        self.now_ms += 1
+        entry = encode_entry(Entry(ENTRY_FORMAT, 1, self.now_ms, proposals))
+        self.log.append(proposals[0].command)
+        outcomes = self.machine.apply(self.state.index + 1, entry).outcomes
+        if self.state.index % 16 == 0:
+            validate(self.state)
+        return outcomes
+
+
+class Scenario:
+    def __init__(self, seed):
+        self.dice = random.Random(seed)
+        self.generator = Generator(self.dice, UNSUPPORTED)
+        self.chance = self.generator.chance
+        self.world = World(saved=self.generator.saved)
+        self.jobs = self.generator.pipeline()
+        if self.chance(0.15) and self.jobs[-1]["id"] != "alert":
+            self.jobs = [{"id": "all"} | self.generator.wrapped(self.jobs, "inner")]
+        self.world.saved["main"] = self.jobs
+        self.param, self.run_id = "p0", ""
+        self.owed = []  # jobs to rerun from before the run counts
+        self.counts = Counter()
+        self.machine = Driver()
+        self.worker = Worker(self.machine, self.world)
+        self._parsed = {}
+
+    @property
+    def run(self):
+        return self.machine.run(self.run_id)
+
+    def play(self):
+        tags = ("GENERAL", "ARM64", "sandbox", "container")
+        self.machine.host(slots=1000, capabilities=tags, resources={"memory_mb": 1 << 40})
+        self.rotate_secret()
+        with steps_at_most(self.dice.choice([0, 0, 3, 12])):
+            for number in range(3):
+                self.submit(f"r-{number}")
+                for _ in range(self.dice.choice([1, 2, 3])):
+                    self.disturb()
+                    self.finish()
+                    self.compare()
+                self.change_an_input()
+        return self.counts
+
+    def order(self, command, **proposal):
+        """Apply a command, which may be refused. Returns whether it was applied."""
+        return isinstance(self.machine.apply(command, **proposal), Applied)
+
+    # --- between runs ---
+
+    def submit(self, run):
+        for name, jobs in self.world.saved.items():
+            text = json.dumps({"parameters": {"p": "p0"}, "jobs": jobs}).encode()
+            spec = self._parsed.get(text) or parse_pipeline(text, path=Path(__file__)).spec
+            self._parsed[text] = spec
+            bundle = self.worker.put(self.world.project)
+            self.machine.do(
+                SavePipeline(name=name, jobs=spec.jobs, inputs=spec.inputs, bundle=bundle)
+            )
+        parameters = {"p": self.param}
+        if self.chance(0.3):
+            daily = ScheduleSpec(cron="@daily")
+            self.machine.do(
+                SetSchedule(name="s", spec=daily, pipeline="main", parameters=parameters)
+            )
+            self.run_id = self.machine.do(TriggerSchedule(name="s"))[1]
+        else:
+            self.run_id = self.machine.do(SubmitSaved(run=run, name="main", parameters=parameters))
+
+    def change_an_input(self):
+        everything = [job for jobs in self.world.saved.values() for job in jobs]
+        job = self.dice.choice(everything)
+        match self.dice.randrange(8):
+            case 0:
+                self.param += "x"
+            case 1:
+                self.world.project[self.dice.choice(["lock", "readme"])] += "x"
+            case 2:
+                self.rotate_secret()
+            case 3 | 4 if "type" not in job:
+                self.generator.edit(job)
+            case _:
+                self.change_data(job)
+                self.change_data(self.jobs[0])
+
+    def rotate_secret(self):
+        self.world.secret += 1
+        self.machine.do(KeepSecret(name="TOKEN", sealed=b"x", key="k"))
+
+    def change_data(self, job):
+        self.world.data[job["id"]] = self.dice.randrange(4)
+        for below in self.world.saved.get(job.get("pipeline"), ()):
+            self.change_data(below)
+
+    # --- during a run ---
+
+    def disturb(self):
+        people = [self.rerun_from] * 4 + [self.retry] * 2
+        people += [self.rerun_failed, self.pause, self.cancel, self.edit, self.fail_over]
+        for _ in range(self.dice.choice([0, 10, 25, 50])):
+            if self.chance(0.15) or self.run.ended_ms:
+                self.dice.choice(people)(self.dice.choice([self.jobs[0], *self.jobs]))
+            self.turn(trouble=0.35)
+
+    def rerun(self, name):
+        return self.order(MutateRun(run=self.run_id, edits=(Rerun(job=name),)))
+
+    def rerun_from(self, job):
+        # A foreach job or sub-run keeps the parts that are under way or, if it failed, have completed.
+        parts = [one for name, one in self.run.jobs.items() if name.partition(".")[0] == job["id"]]
+        is_done = parts[0].state == "COMPLETED" and all(one.state.is_over for one in parts)
+        is_whole = is_done or not {"foreach", "with"} & {*job}
+        if self.rerun(job["id"]) and is_whole:
+            self.counts["rerun"] += 1
+            self.change_data(job)
+
+    def retry(self, job):
+        """A retry of a completed job leaves its descendants alone, so they are rerun at the end."""
+        name = self.dice.choice([job["id"], *self.run.jobs])
+        has_completed = self.run.jobs[name].state == "COMPLETED"
+        if self.order(RetryJob(run=self.run_id, job=name)) and has_completed:
+            self.counts["retry"] += 1
+            self.owed.append(name.partition(".")[0])
+            if name == job["id"]:
+                self.change_data(job)
+
+    def rerun_failed(self, _):
+        run = self.dice.choice([self.run_id, *self.machine.state.families.get(self.run_id, ())])
+        self.order(MutateRun(run=run, edits=(RerunFailed(),)))
+
+    def pause(self, _):
+        self.counts["pause"] += self.order(PauseRun(run=self.run_id, is_paused=self.chance(0.6)))
+
+    def cancel(self, _):
+        self.order(CancelJob(run=self.run_id, job=self.dice.choice(list(self.run.jobs))))
+
+    def edit(self, job):
+        if "type" not in job:
+            env = job["env"] | {"EDIT": f"e{self.dice.randrange(2)}"}
+            change = ChangeEdit(job=job["id"], set=Fields(env=env))
+            if self.order(MutateRun(run=self.run_id, edits=(change,))):
+                job["env"] = env
+
+    def fail_over(self, _):
+        self.machine.machine.restore(list(self.machine.machine.freeze()))
+
+    def turn(self, *, trouble):
+        """Let the leader, a worker or an approver do one thing."""
+        state = self.machine.state
+        moves = [(self.end_attempt, one, trouble) for one in state.attempts.values()]
+        moves += [(self.scan, key, one.request) for key, one in getattr(state, "scans", {}).items()]
+        for run in state.runs.values():
+            for job in () if run.ended_ms else run.jobs.values():
+                if is_ready(job):
+                    moves.append((self.assign, run, job))
+                elif job.state == "WAITING":
+                    moves.append((self.decide, run, job, trouble))
+        is_due = (state.next_due_ms or 1 << 62) <= self.machine.now_ms
+        if not moves or self.chance(0.7 if is_due else 0.05):
+            self.machine.wait(0 if is_due else 1000)
+        else:
+            move, *args = self.dice.choice(moves)
+            move(*args)
+
+    def scan(self, key, request):
+        files = b"".join(
+            self.worker.blobs[request.bundle][p].encode() for p in request.patterns or ()
+        )
+        self.order(RecordScan(key=key, scan=BundleScan(files=files, reads_scheduled_time=False)))
+
+    def assign(self, run, job):
+        if self.order(AssignAttempt(run=run.id, job=job.id, worker="w1")) and job.live:
+            with suppress(ExpressionError):  # the attempt has no result then, and fails
+                self.worker.start(self.machine.state.attempts[job.live])
+
+    def decide(self, run, job, trouble):
+        answer = f"answer{self.world.data.get(job.id, 0)}"
+        answers = {} if job.id.startswith("hitl") else {"value": answer}
+        decision = "reject" if self.chance(trouble / 2) else "approve"
+        by = self.dice.choice(["ann", "bob"])
+        self.order(DecideGate(run=run.id, gate=job.id, decision=decision, by=by, answers=answers))
+
+    def end_attempt(self, attempt, trouble):
+        if attempt.job in self.machine.run(attempt.run).services:
+            if self.order(SetServiceHealth(attempt=attempt.id, health="healthy")):
+                self.order(StopService(run=attempt.run, job=attempt.job))
+        elif attempt.id not in self.worker.results:
+            self.order(FinishAttempt(attempt=attempt.id, exit_code=-1, cause="start_failed"))
+        else:
+            if attempt.id in self.worker.resumable and self.chance(0.6):
+                self.dice.choice([self.worker.checkpoint, self.worker.step])(attempt)
+            (self.interrupt if self.chance(trouble) else self.worker.finish)(attempt)
+
+    def interrupt(self, attempt):
+        causes = [
+            "",
+            "start_failed",
+            "out_of_memory",
+            "lost",
+            "preempted",
+            "preempted",
+            "suspended",
+        ]
+        cause = self.dice.choice(causes)
+        if cause == "suspended":
+            done = self.order(SuspendAttempt(waits=(Wait(),), within_ms=1500), attempt=attempt.id)
+        elif cause in ("lost", "preempted"):
+            done = self.order(ReleaseAttempt(attempt=attempt.id, cause=cause))
+        else:
+            done = self.order(FinishAttempt(attempt=attempt.id, exit_code=1, cause=cause))
+        self.counts[cause or "failed"] += done
+
+    # --- the end of a run ---
+
+    def finish(self):
+        """Without further trouble, and with reruns of what has failed, every run must complete."""
+        self.order(PauseRun(run=self.run_id, is_paused=False))
+        for _ in range(TURNS_MAX):
+            state = self.machine.state
+            if state.unsettled or state.kin or not all(run.ended_ms for run in state.runs.values()):
+                self.turn(trouble=0)
+            elif self.owed:
+                self.rerun(self.owed.pop())
+            elif self.run.state == "COMPLETED":
+                return
+            elif "CANCELLED" in self.run.counts and self.chance(0.2):
+                self.owed = [job["id"] for job in self.jobs if "depends_on" not in job]
+            else:
+                self.order(MutateRun(run=self.run_id, edits=(RerunFailed(),)))
+        raise AssertionError(f"the run does not complete: {self.machine.states(self.run_id)}")
+
+    def compare(self):
+        validate(self.machine.state)
+        params = {**self.run.parameters, "p": self.param}
+        self.compare_run(self.run, self.jobs, params)
+        self.counts["compared"] += 1
+
+    def compare_run(self, run, jobs, params):
+        expected = Interpreter(jobs, params, self.world).results
+        manifests = self.machine.state.artifacts.get(run.id, {})
+        for name in dict.fromkeys([*expected, *run.jobs]):
+            if name == "alert":  # whether it ran depends on the failures
+                continue
+            assert name in run.jobs, f"{name} is missing"
+            job, wanted = run.jobs[name], expected.get(name)
+            is_hit = job.reason.startswith("nothing has changed")
+            self.counts["cache hit"] += is_hit
+            about = f"{name} ({'cached' if is_hit else 'rerun' if run.reopened else 'first run'})"
+            assert job.state == (wanted.state if wanted else "SKIPPED"), f"state of {about}"
+            if job.state == "COMPLETED":
+                assert json.loads(job.output or "null") == wanted.output, f"output of {about}"
+                files = self.worker.files_of(manifests.get(name))
+                assert wanted.items is not None or files == wanted.files, f"files of {about}"
+                if below := self.machine.state.runs.get(subrun_of(run, job)):
+                    self.counts["sub-run"] += 1
+                    self.compare_run(below, self.world.saved[below.pipeline], below.parameters)
+
+    def report(self):
+        """Return the pipelines, the commands and the last run's jobs, for debugging a seed."""
+        lines = [f"{name}: {job}" for name, jobs in self.world.saved.items() for job in jobs]
+        quiet = ("AdvanceTime", "PublishBlob", "SavePipeline")
+        lines += [str(one)[:130] for one in self.machine.log if type(one).__name__ not in quiet]
+        jobs = self.run.jobs.values() if self.run_id else ()
+        return "\n".join(lines + [f"{j.id} {j.state.value} {j.output} {j.reason}" for j in jobs])

@@ -1,0 +1,48 @@
+"""A COMPLETED run has the outputs and files of the reference interpreter, whatever happened on the way."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from tests.reference.generator import NEUTRAL, Generator
+from tests.reference.scenario import Scenario
+from titan.fsm.inputs.identity import NOT_INPUTS
+from titan.spec.fields import JOB_FIELDS
+
+
+def play(seed):
+    try:
+        return Scenario(seed).play()
+    except Exception as error:
+        error.add_note(f"to see the scenario: python -m tests.reference {seed}")
+        raise
+
+
+@settings(phases=[Phase.reuse, Phase.generate])
+@given(st.integers(0, 2**32))
+def test_every_run_ends_with_the_results_of_the_interpreter(seed):
+    play(seed)
+
+
+def test_the_scenarios_exercise_every_disturbance():
+    counts = sum(map(play, range(25)), Counter())
+    wanted = {"cache hit", "rerun", "retry", "pause", "preempted", "suspended", "failed", "sub-run"}
+    assert wanted <= set(counts)
+
+
+def test_the_generator_knows_every_job_field():
+    generator = Generator(random.Random(0))
+    used = {name for _ in range(500) for job in generator.pipeline() for name in job}
+    for field in JOB_FIELDS:
+        assert field.name in used, (
+            f'add the line `"{field.name}": [A_VALID_VALUE],` to NEUTRAL in'
+            " tests/reference/generator.py. If the field can change a result, add it to RUNTIMES"
+            " there and to PLAIN_INPUTS in interpreter.py instead."
+        )
+        assert field.name not in NEUTRAL or not field.attr or field.attr in NOT_INPUTS, (
+            f'add "{field.attr}" to NOT_INPUTS in titan/fsm/inputs/identity.py'
+        )

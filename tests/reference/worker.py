@@ -1,0 +1,92 @@
+"""A simulated worker and its tasks. They know only the dispatched message and what tasks can query."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from fnmatch import fnmatch
+
+from tests.reference.interpreter import PLAIN_INPUTS, program
+from titan.api.files import PublishBlob, PublishCheckpoint
+from titan.api.jobs import FinishAttempt, GetOutput
+from titan.api.steps import GetStepValues, RecordStep
+from titan.fsm.views import read
+from titan.master.leader.dispatch import run_message
+from titan.spec.manifest import FileEntry, manifest_of
+from titan.spec.yaml_form import job_form
+
+
+class Worker:
+    def __init__(self, machine, world):
+        self.machine, self.world = machine, world
+        self.blobs = {}
+        self.results = {}  # by attempt
+        self.resumable = set()  # attempts that save their progress
+
+    def put(self, content):
+        digest = hashlib.sha256(json.dumps(content).encode()).hexdigest()
+        if digest not in self.machine.state.blobs:
+            self.blobs[digest] = json.loads(json.dumps(content))
+            self.machine.do(PublishBlob(digest=digest, size=1, holders=("m1",)))
+        return digest
+
+    def manifest(self, files):
+        return manifest_of(
+            [FileEntry(path, self.put(one), 1, 0o644) for path, one in files.items()]
+        )
+
+    def files_of(self, manifest):
+        return {one.path: self.blobs[one.digest] for one in manifest.files} if manifest else {}
+
+    def start(self, attempt):
+        """Compute the result, or resume from whatever Titan says that earlier attempts have saved."""
+        order = run_message(self.machine.state, attempt, epoch=1)
+        if order.spec.type == "service":
+            return
+        steps = read(self.machine.state, GetStepValues(run=attempt.run, job=attempt.job))
+        saved = [*self.files_of(order.checkpoint).values(), *(json.loads(s.value) for s in steps)]
+        self.results[attempt.id] = saved[0] if saved else program(self._given(order))
+        if "READS" not in order.spec.env:
+            self.resumable.add(attempt.id)
+
+    def _given(self, order):
+        spec, form = order.spec, job_form(order.spec)
+        env = {name: text for name, text in spec.env.items() if not name.startswith("TITAN_")}
+        patterns = [text.split(":")[1] for text in spec.artifacts_in]
+        time = order.env.get(env.get("TIME"))
+        fetched = None
+        if "FETCHES" in env:
+            fetched = read(self.machine.state, GetOutput(run=order.run, job=env["FETCHES"]))
+        return {
+            "id": spec.id,
+            "code": [form.get("file"), form.get("command")],
+            "project": [self.blobs[order.bundle][path] for path in env["OPENS"].split()],
+            "plain": {key: form[key] for key in PLAIN_INPUTS if key in form},
+            "args": [one.decode() for one in spec.args],
+            "env": env,
+            "item": order.env.get("TITAN_ITEM_TEXT"),
+            "param": order.env["TITAN_PARAM_p"],
+            "time": time and int(time),
+            "secret": self.world.secret if spec.secrets else None,
+            "data": self.world.data.get(env.get("READS"), 0),
+            "fetched": json.loads(fetched or "null"),
+            "files": {
+                path: content
+                for manifest in order.inputs.values()
+                for path, content in self.files_of(manifest).items()
+                if any(fnmatch(path, pattern) for pattern in patterns)
+            },
+        }
+
+    def checkpoint(self, attempt):
+        manifest = self.manifest({"state": self.results[attempt.id]})
+        self.machine.apply(PublishCheckpoint(attempt=attempt.id, manifest=manifest, taken_ms=1))
+
+    def step(self, attempt):
+        value = json.dumps(self.results[attempt.id]).encode()
+        self.machine.apply(RecordStep(key="k", name="s", work="f", value=value), attempt=attempt.id)
+
+    def finish(self, attempt):
+        output, files = self.results[attempt.id]
+        done = {"output": json.dumps(output).encode(), "artifacts": self.manifest(files)}
+        self.machine.apply(FinishAttempt(attempt=attempt.id, exit_code=0, **done))

@@ -1,0 +1,38 @@
+"""Bundle scans: the facts about project files that cache keys need. Handlers: `titan/fsm/inputs`."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import msgspec
+
+from titan.api.base import Command
+from titan.api.rules import LEADER_ONLY
+from titan.ids import Digest
+
+
+class ScanRequest(msgspec.Struct, frozen=True, array_like=True):
+    """Which files of a bundle count. If `patterns` is None, all do."""
+
+    since: ClassVar[int] = 7
+    bundle: Digest
+    patterns: tuple[str, ...] | None = None
+    code: tuple[str, ...] = ()  # paths that count too if they exist
+
+
+class BundleScan(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of a scan. The defaults are the safe result for a bundle that cannot be read."""
+
+    since: ClassVar[int] = 7
+    files: bytes = b""  # digest of the selected files; empty: the whole bundle counts
+    unmatched: str = ""  # a pattern that selects nothing
+    reads_scheduled_time: bool = True
+
+
+class RecordScan(Command, frozen=True, kw_only=True, tag="cache.scan"):
+    """The leader has read a bundle. Has no effect unless the scan is pending."""
+
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 7
+    key: str
+    scan: BundleScan

@@ -1,0 +1,117 @@
+"""The result cache: a job with `cache` is not run if an earlier run had the same input identity.
+
+An entry points to the job that has the result, so it lasts as long as that run is retained.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from titan.api.states import JobState
+from titan.fsm.files import artifacts
+from titan.fsm.inputs.identity import input_identity
+from titan.fsm.inputs.results import digest
+from titan.fsm.inputs.sources import has_rerun_ancestor
+from titan.fsm.jobs import lifecycle
+from titan.fsm.jobs.filling import filled_spec
+from titan.fsm.jobs.reasons import clock
+from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.state.inputs import Identity, Progress
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import KnownResult
+from titan.fsm.storage import allowances
+from titan.ids import JobId
+from titan.limits import RESULTS_KNOWN_MAX
+from titan.spec.model import JobSpec
+from titan.spec.namespaces import qualified
+from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
+
+_encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+_V5_FIELDS: Final = (
+    *("file", "argv", "shell", "args", "env", "secrets", "call", "strict"),
+    *("isolation", "image", "network", "python", "requirements", "requirements_file"),
+    *("artifacts_in", "artifacts_out"),
+)
+
+
+def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
+    """Complete the job with a cached result, if it may have one. `spec` has its values."""
+    state = turn.state
+    if run.no_cache or job.id in run.reopened:
+        return False
+    if state.version < Since.INPUT_IDENTITY:
+        key = _v5_key(state, run, job, spec)
+    elif job.attempts or (spec.instance_of and spec.instance_of in run.reopened):
+        return False
+    else:
+        key = _key(run, job, input_identity(turn, run, job))
+    known = state.results.get(key)
+    if known is None or turn.at.now_ms - known.ended_ms > spec.cache_ms:
+        return False
+    source = state.job(known.run, known.job)
+    if (
+        source is None
+        or source.state is not JobState.COMPLETED
+        or source.ended_ms != known.ended_ms
+        or known.attempts not in (0, source.attempts)
+    ):
+        return False  # forgotten, or run again
+    manifest = state.artifacts.get(known.run, {}).get(known.job)
+    size = len(source.output) + len(_encode(manifest))
+    if allowances.why_not_expand(state, run.namespace, size=size) is not None:
+        return False
+    allowances.expand(state, run.namespace, size=size)
+    job.output = source.output
+    if manifest is not None:
+        artifacts.keep_outputs(turn, run, job, manifest=manifest)
+    reason = f"nothing has changed since run {known.run} at {clock(known.ended_ms)}"
+    lifecycle.end(turn, run, job, to=JobState.COMPLETED, reason=reason)
+    lifecycle.settle(turn, run, [job])
+    return True
+
+
+def remember(turn: Turn, run: Run, job: Job, *, progress: Progress | None) -> None:
+    """Cache the result of a job that has completed, unless its inputs changed while it ran."""
+    state, spec = turn.state, decode_spec(job)
+    if state.version < Since.INPUT_IDENTITY:
+        with suppress(ExpressionError):
+            key = _v5_key(state, run, job, filled_spec(state, run, spec))
+            _store(state, key, KnownResult(run.id, job.id, job.ended_ms))
+    elif (
+        progress is not None
+        and progress.is_cacheable
+        and progress.identity == input_identity(turn, run, job)
+        and not has_rerun_ancestor(run, job, attempt=progress.attempt)
+    ):
+        result = KnownResult(run.id, job.id, job.ended_ms, job.attempts)
+        _store(state, _key(run, job, progress.identity), result)
+
+
+def _store(state: State, key: str, result: KnownResult) -> None:
+    state.results.pop(key, None)
+    while len(state.results) >= RESULTS_KNOWN_MAX:
+        del state.results[next(iter(state.results))]
+    state.results[key] = result
+
+
+def _key(run: Run, job: Job, identity: Identity) -> str:
+    return qualified(run.namespace, digest(run.name, job.id, identity).hex())
+
+
+def _v5_key(state: State, run: Run, job: Job, spec: JobSpec) -> str:
+    """The incomplete key of versions 5 and 6, for replaying their logs. It never equals a `_key`."""
+    left = state.artifacts.get(run.id, {})
+    parents = [run.jobs[name] for name in job.parents]
+    takes = JobId(spec.id) if not spec.instance_of else spec.instance_of
+    given = (
+        (run.name, takes, spec.bundle or run.bundle, run.parameters),
+        [getattr(spec, name) for name in _V5_FIELDS],
+        [(one.id, one.state.value, one.output, left.get(one.id)) for one in parents],
+    )
+    return qualified(run.namespace, hashlib.sha256(_encode(given)).hexdigest())

@@ -1,0 +1,136 @@
+"""`input_identity`: the one definition of what a job is given.
+
+Cached results (`cache.py`) and checkpoints, steps, recorded waits and added jobs (`progress.py`) are valid
+only under it. A foreach item is part of its instance's environment; `lists.py` keeps it current.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from titan.fsm.inputs import results, scans
+from titan.fsm.inputs.results import digest
+from titan.fsm.jobs.filling import data_for, source_of
+from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.state.inputs import Identity
+from titan.fsm.state.model import Job, Run
+from titan.ids import JobId
+from titan.spec import globs, job_texts, secrets
+from titan.spec.expressions import Expression, parse
+from titan.spec.model import JobSpec
+from titan.spec.namespaces import qualified
+from titan.spec.operations import ExpressionError
+from titan.spec.versions import fields_of
+
+# Every other field of `JobSpec` is an input, so forgetting a new one costs a miss, never a wrong hit.
+NOT_INPUTS: Final = (
+    *("id", "instance_of", "bundle", "requirement", "depends_on"),  # these count in another form
+    *("trigger", "when", "foreach_of", "delay_ms", "priority", "affinity", "preemptible"),
+    *("resources", "numbers", "limits", "on_oom", "concurrency", "rates"),
+    *("retries", "retry_backoff_ms", "retry_backoff_cap_ms", "no_retry_exit_codes"),
+    *("timeout_ms", "queue_timeout_ms", "stop_timeout_ms", "lost_after_ms"),
+    *("cache_ms", "expressions", "bundle_times", "tells_stderr"),
+)
+_INPUTS: Final = tuple([one for one in fields_of(JobSpec) if one.name not in NOT_INPUTS])
+
+
+def input_identity(turn: Turn, run: Run, job: Job, *, as_of: int = 0) -> Identity:
+    """Return the identity of the job's current inputs.
+
+    `as_of`: the log index at which a running attempt was assigned; it has no secret that was set later.
+    """
+    declared = decode_spec(job)
+    spec, unevaluated = _with_values(turn, run, declared)
+    patterns = _patterns_by_source(run, spec)
+    received = (*(spec.call.inputs if spec.call is not None else ()), *unevaluated)
+    return Identity(
+        declared=digest(
+            _input_fields(declared),
+            _input_fields(spec),
+            scans.project_digest(run, declared),
+            scans.parameters_for(run, declared),
+            [results.of_files(turn, run, name, wanted) for name, wanted in patterns.items()],
+            [run.jobs[name].output for name in received if name in run.jobs],
+        ),
+        context=digest(sorted(spec.requirement), _secret_versions(turn, run, spec, as_of=as_of)),
+        upstream=_upstream(turn, run, job, spec, patterns) if spec.cache_ms else b"",
+    )
+
+
+def _input_fields(spec: JobSpec) -> dict[str, Any]:
+    """Defaults are left out, so that a build with more fields computes the same digest."""
+    return {one.name: value for one in _INPUTS if (value := getattr(spec, one.name)) != one.default}
+
+
+def _with_values(turn: Turn, run: Run, spec: JobSpec) -> tuple[JobSpec, list[JobId]]:
+    """Return the declaration as its first attempt gets it, and the jobs whose outputs other attempts may
+    use differently: `job.attempt` is not an input."""
+    unevaluated: list[JobId] = []
+
+    def value_of(expression: Expression) -> Any:
+        data = data_for(turn.state, run, spec, expression, budget=turn.at.budget)
+        if "attempt" in expression.keys_of("job"):
+            data["job"]["attempt"] = 1
+            unevaluated.extend(source_of(run, spec, JobId(one)).id for one in expression.outputs)
+        return expression.value(data)
+
+    try:
+        return job_texts.filled(spec, value_of, version=turn.state.version), unevaluated
+    except ExpressionError:
+        return spec, [JobId(name) for _, one in job_texts.of_spec(spec) for name in one.outputs]
+
+
+def _patterns_by_source(run: Run, spec: JobSpec) -> dict[JobId, list[str]]:
+    found: dict[JobId, list[str]] = {}
+    for wanted in map(globs.read_input, spec.artifacts_in):
+        if wanted.job in run.jobs:
+            source = source_of(run, spec, JobId(wanted.job))
+            found.setdefault(source.id, []).append("**" if spec.expressions else wanted.pattern)
+    return found
+
+
+def _secret_versions(turn: Turn, run: Run, spec: JobSpec, *, as_of: int) -> list[int]:
+    names = sorted(secrets.names_in(spec.secrets))
+    found = [turn.state.secrets.get(qualified(run.namespace, name)) for name in names]
+    return [0 if one is None or 0 < as_of < one.revision else one.revision for one in found]
+
+
+def _upstream(
+    turn: Turn, run: Run, job: Job, spec: JobSpec, patterns: dict[JobId, list[str]]
+) -> bytes:
+    """Digest the parents' results, except for two parts that the job has chosen from: the files of a job
+    in its `artifacts.in`, and the list that its item is from."""
+    list_source, *list_path = _list_path(run, spec) or ("",)
+    parts: dict[JobId, Any] = {}
+    queue = list(job.parents)
+    for name in queue:
+        if name in parts:
+            continue
+        parent = run.jobs[name]
+        if not parent.state.is_over:
+            parts[name] = None
+        elif name in run.gates:
+            parts[name] = results.ending(run, parent), parent.output
+            queue += parent.parents
+        elif name == list_source or (name in patterns and name not in run.foreach):
+            output = parent.output
+            parts[name] = (
+                results.ending(run, parent),
+                results.without(output, tuple(list_path)) if name == list_source else output,
+                None if name in patterns else results.of_files(turn, run, name),
+            )
+        else:
+            parts[name] = results.of_job(turn, run, parent)
+    return digest(parts)
+
+
+def _list_path(run: Run, spec: JobSpec) -> tuple[str, ...]:
+    """Return ("split", "files") for an instance of `foreach: outputs.split.files`."""
+    if spec.instance_of not in run.foreach:
+        return ()
+    owner = decode_spec(run.jobs[spec.instance_of])
+    while owner.foreach_of:
+        owner = decode_spec(run.jobs[owner.foreach_of])
+    path = parse(owner.foreach).path if owner.foreach else ()
+    return path[1:] if path[:1] == ("outputs",) else ()

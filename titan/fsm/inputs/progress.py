@@ -1,0 +1,119 @@
+"""When a job's checkpoint, steps, recorded waits and added jobs stop being valid.
+
+The identity is recorded when a job first saves progress, or starts with `cache`; other jobs pay nothing.
+Each later attempt is checked against it as it is assigned, so nothing that changes an input needs a hook.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from titan.api.base import Command
+from titan.api.coordination import AckSignal
+from titan.api.effects import CommitEffects
+from titan.api.files import PublishCheckpoint
+from titan.api.mutations import MutateRun
+from titan.api.pipelines import SubmitSaved
+from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
+from titan.api.states import JobState
+from titan.api.steps import RecordStep
+from titan.fsm.files import checkpoints
+from titan.fsm.inputs import sources
+from titan.fsm.inputs.identity import input_identity
+from titan.fsm.jobs import steps
+from titan.fsm.jobs.retry_policy import CACHED
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.state.inputs import Identity, Progress
+from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
+from titan.ids import AttemptId, JobId
+from titan.spec.version_gates import Since
+
+# A cache hit would not repeat these, and a signal is an input that no key can contain.
+_UNCACHEABLE: Final = (AddJobs, MutateRun, CancelJob, RetryJob, SubmitRun, SubmitSaved, AckSignal)
+
+
+def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> None:
+    """An attempt is assigned: discard the progress that was made from other inputs."""
+    if turn.state.version < Since.INPUT_IDENTITY:
+        return
+    before = progress_of(turn, run, job)
+    if before is None and CACHED not in job.spec:
+        return
+    now = Progress(input_identity(turn, run, job), attempt.id)
+    if before is not None and _is_valid(run, job, before, now.identity):
+        now.is_cacheable = before.is_cacheable and before.identity == now.identity
+        now.reset_ms = before.reset_ms
+    elif before is not None:
+        checkpoints.discard(turn, run.id, job.id)
+        steps.discard(turn, run.id, job.id)
+        now.reset_ms = turn.at.now_ms
+    inputs_of(run).progress[job.id] = now
+
+
+def _is_valid(run: Run, job: Job, before: Progress, now: Identity) -> bool:
+    """Rotating a secret or rerouting does not restart a job in flight, which would repeat its steps'
+    side effects without anyone asking for it. Both count once the job is rerun."""
+    inputs = inputs_of(run)
+    is_rerun = inputs.reruns.get(job.id, 0) > before.attempt
+    if before.identity.declared != now.declared:
+        return False
+    if is_rerun and before.identity.context != now.context:
+        return False
+    if job.added is not None and job.history[-1].assigned_ms < reset_ms(run, job.added.by):
+        return False
+    return not sources.has_rerun_ancestor(run, job, attempt=before.attempt)
+
+
+def reset_ms(run: Run, job: JobId) -> int:
+    """Return when the job's progress was last discarded, or 0."""
+    found = run.inputs.progress.get(job) if run.inputs is not None else None
+    return 0 if found is None else found.reset_ms
+
+
+def progress_of(turn: Turn, run: Run, job: Job) -> Progress | None:
+    """Return the job's record. Progress from before version 7 has none and gets the current identity."""
+    found = run.inputs.progress.get(job.id) if run.inputs is not None else None
+    if found is None and job.history and _has_saved(turn.state, run, job):
+        found = Progress(
+            input_identity(turn, run, job), job.history[-1].attempt, is_cacheable=False
+        )
+        inputs_of(run).progress[job.id] = found
+    return found
+
+
+def _has_saved(state: State, run: Run, job: Job) -> bool:
+    return job.id in state.steps.get(run.id, ()) or job.id in state.checkpoints.get(run.id, ())
+
+
+def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None:
+    """A command of a running task, or its checkpoint, was applied."""
+    attempt = turn.state.attempts.get(attempt_id)
+    if attempt is None or turn.state.version < Since.INPUT_IDENTITY:
+        return
+    for effect in command.effects if isinstance(command, CommitEffects) else (command,):
+        if isinstance(effect, _UNCACHEABLE):
+            _record(turn, attempt).is_cacheable = False
+        elif isinstance(effect, RecordStep | PublishCheckpoint):
+            _record(turn, attempt)
+
+
+def _record(turn: Turn, attempt: Attempt) -> Progress:
+    run = turn.state.runs[attempt.run]
+    known = inputs_of(run).progress
+    if attempt.job not in known:
+        identity = input_identity(turn, run, run.jobs[attempt.job], as_of=attempt.fence)
+        known[attempt.job] = Progress(identity, attempt.id, is_cacheable=False)
+    return known[attempt.job]
+
+
+def job_is_reopened(turn: Turn, run: Run, job: Job) -> None:
+    """An ended job is about to become PENDING again."""
+    inputs = inputs_of(run)
+    inputs.reruns.pop(job.id, None)
+    inputs.reruns[job.id] = turn.state.next_attempt
+    inputs.results.clear()
+    inputs.checked_lists.clear()
+    if job.state is JobState.COMPLETED:
+        checkpoints.discard(turn, run.id, job.id)
+    elif turn.state.steps:
+        steps.discard_timeouts(turn, run.id, job.id)

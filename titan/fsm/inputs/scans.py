@@ -1,0 +1,140 @@
+"""Which project files and parameters count for a job with `cache`.
+
+The state machine cannot read a bundle. For `cache.files`, and to learn whether a scheduled job reads its
+scheduled time, it blocks the job until the leader has (`titan/master/leader/bundle_scans.py`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+import msgspec
+
+from titan.api.cache import BundleScan, RecordScan, ScanRequest
+from titan.fsm.inputs import sources
+from titan.fsm.kernel.handlers import Stamp, Turn, handles
+from titan.fsm.kernel.outcomes import Outcome
+from titan.fsm.state.inputs import BLOCKED_MS, PendingScan
+from titan.fsm.state.model import Job, Run, State, inputs_of
+from titan.limits import SCAN_REQUEST_BYTES_MAX, SCANS_PENDING_MAX
+from titan.spec.cache import NAMES_SCHEDULED_TIME
+from titan.spec.model import SCHEDULED_TIME, JobSpec, Scalar
+from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
+
+_UNKNOWN: Final = BundleScan()
+_WORD: Final = re.compile(rb"[^\s\"'`;&|<>()=]+")
+# Commands that list the environment, or run code from outside the project.
+_UNSCANNED: Final = re.compile(
+    rb"\b(?:printenv|env)[ \t]*(?:[|>;)]|$)"
+    rb"|(?:^|[;&|(]|\b(?:exec|source|python[0-9.]*|bash|sh|node) |\. )[ \t\"']{0,64}[/~$]"
+    rb"|[ \"'][/~$][^\s]{0,255}\.(?:py|sh|js|rb|pl|R|jar)\b",
+    re.MULTILINE,
+)
+
+
+def blocks(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
+    """Block the job if it needs a scan that has no result yet. Raises `ExpressionError` for a pattern that
+    matches no file: a typo would never invalidate the cache."""
+    request, pending = _request(run, spec), turn.state.scans
+    if request is None:
+        _refuse_unmatched(next(iter(spec.cache_files or ()), ""))
+        return False
+    key, known = _key(run, request), inputs_of(run).scans
+    is_full = key not in pending and len(pending) >= SCANS_PENDING_MAX
+    if is_full or len(msgspec.msgpack.encode(request)) > SCAN_REQUEST_BYTES_MAX:
+        known.setdefault(key, _UNKNOWN)
+    if key in known:
+        _refuse_unmatched(known[key].unmatched)
+        return False
+    pending.setdefault(key, PendingScan(run.id, request)).jobs[job.id] = None
+    job.not_before_ms = BLOCKED_MS
+    return True
+
+
+def _refuse_unmatched(pattern: str) -> None:
+    if pattern:
+        raise ExpressionError(f"cache.files: '{pattern}' matches no uploaded project file")
+
+
+@handles(RecordScan)
+def record_scan(state: State, cmd: RecordScan, at: Stamp) -> Outcome:
+    """Store the result and unblock the jobs."""
+    turn = Turn(state, at)
+    pending = state.scans.pop(cmd.key, None)
+    if pending is not None and (run := state.runs.get(pending.run)) is not None:
+        inputs_of(run).scans[cmd.key] = cmd.scan
+        sources.unblock(turn, run, pending.jobs)
+    return turn.done()
+
+
+def project_digest(run: Run, spec: JobSpec) -> bytes:
+    """Return the digest of the project files that count. `spec` is as declared."""
+    return _scan(run, spec).files or (spec.bundle or run.bundle).encode()
+
+
+def parameters_for(run: Run, spec: JobSpec) -> dict[str, Scalar]:
+    """Return the parameters that the job receives. `spec` is as declared.
+
+    A cached job that shows no use of the scheduled time does not receive it. So it can hit the cache, and
+    a hit is correct even if the search has missed a use.
+    """
+    if not _may_omit_time(run, spec):
+        return run.parameters
+    if (spec.bundle or run.bundle) and _scan(run, spec).reads_scheduled_time:
+        return run.parameters
+    return {name: value for name, value in run.parameters.items() if name != SCHEDULED_TIME}
+
+
+def _may_omit_time(run: Run, spec: JobSpec) -> bool:
+    if not (spec.cache_ms and run.schedule) or run.rules < Since.INPUT_IDENTITY or spec.image:
+        return False
+    command = b" ".join((spec.shell, *spec.argv, *spec.args))
+    texts = command, *(text.encode() for text in spec.env.values())
+    return not any(map(NAMES_SCHEDULED_TIME.search, texts)) and not (
+        not spec.file and _UNSCANNED.search(command)
+    )
+
+
+def _scan(run: Run, spec: JobSpec) -> BundleScan:
+    if run.inputs is None or (request := _request(run, spec)) is None:
+        return _UNKNOWN
+    return run.inputs.scans.get(_key(run, request), _UNKNOWN)
+
+
+def _request(run: Run, spec: JobSpec) -> ScanRequest | None:
+    bundle = spec.bundle or run.bundle
+    if bundle and spec.cache_files is not None:
+        return ScanRequest(bundle, spec.cache_files, _code_paths(spec))
+    return ScanRequest(bundle) if bundle and _may_omit_time(run, spec) else None
+
+
+def _code_paths(spec: JobSpec) -> tuple[str, ...]:
+    """Return the paths that the job itself may name: its script or module, and its command's words."""
+    texts = *spec.argv, *spec.args
+    words = *texts, *_WORD.findall(b" ".join((spec.shell, *texts)))
+    paths = [spec.file, spec.requirements_file, spec.stdin]
+    paths += [word.decode(errors="replace").removeprefix("./") for word in words]
+    if spec.call is not None:
+        module = spec.call.module.replace(".", "/")
+        paths.append(spec.call.path)
+        paths += [
+            f"{root}{module}{end}" for root in ("", "src/") for end in (".py", "/__init__.py")
+        ]
+    return tuple(dict.fromkeys(filter(None, paths)))
+
+
+def _key(run: Run, request: ScanRequest) -> str:
+    return hashlib.sha256(msgspec.msgpack.encode((run.id, request))).hexdigest()[:32]
+
+
+def validate(state: State) -> None:
+    """Invariant: every blocked job waits for a pending scan or for another job."""
+    scanning = {(one.run, name) for one in state.scans.values() for name in one.jobs}
+    for run in state.runs.values():
+        readers = run.inputs.readers.values() if run.inputs is not None else ()
+        for job in run.jobs.values():
+            if job.not_before_ms == BLOCKED_MS and (run.id, job.id) not in scanning:
+                assert any(job.id in names for names in readers), f"nothing unblocks {job.id}"

@@ -1,0 +1,54 @@
+"""Records about the inputs of jobs. Handlers: `titan/fsm/inputs`."""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final
+
+import msgspec
+
+from titan.api.cache import BundleScan, ScanRequest
+from titan.fsm.state.sharing import UNTIL_GRANTED_MS
+from titan.ids import JobId, RunId
+
+BLOCKED_MS: Final = UNTIL_GRANTED_MS + 1  # `Job.not_before_ms` while an input is missing; no timer
+
+
+class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Digests of everything that a job is given."""
+
+    since: ClassVar[int] = 7
+    declared: bytes  # code, arguments, environment, parameters, and the outputs and files it names
+    context: bytes  # secret versions and requirement
+    upstream: bytes  # its parents' results, which its code can fetch; only for jobs with `cache`
+
+
+class Progress(msgspec.Struct, array_like=True):
+    """The inputs under which a job's checkpoint, steps, recorded waits and added jobs are valid."""
+
+    since: ClassVar[int] = 7
+    identity: Identity
+    attempt: int  # the latest attempt that they were checked for
+    is_cacheable: bool = True
+    reset_ms: int = 0  # when earlier progress was last discarded
+
+
+class RunInputs(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """Created on first use. Every table has at most one row per job of the run."""
+
+    since: ClassVar[int] = 7
+    progress: dict[JobId, Progress] = {}
+    reruns: dict[JobId, int] = {}  # `State.next_attempt` when it was last reopened, latest last
+    results: dict[JobId, bytes] = {}  # memoized digests of ended jobs, until the next rerun
+    checked_lists: dict[JobId, None] = {}  # foreach jobs evaluated since the last rerun
+    scans: dict[str, BundleScan] = {}
+    readers: dict[JobId, dict[JobId, None]] = {}  # unfinished job → jobs blocked on its result
+    adopting: dict[JobId, None] = {}  # failed jobs whose sub-run has completed after a rerun
+
+
+class PendingScan(msgspec.Struct, array_like=True):
+    """A bundle that the leader has to read, and the jobs that are blocked until it has."""
+
+    since: ClassVar[int] = 7
+    run: RunId
+    request: ScanRequest
+    jobs: dict[JobId, None] = {}

@@ -1,0 +1,62 @@
+"""The `cache` field of a job: `7d`, or `{for: 7d, files: [package-lock.json]}`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from titan.limits import CACHE_PATTERNS_BYTES_MAX
+from titan.spec import globs, values
+from titan.spec.problems import did_you_mean
+
+# The parameter, or the prefix of all parameters without a name: code that builds or lists names.
+NAMES_SCHEDULED_TIME: Final = re.compile(rb"scheduled_time|TITAN_PARAM(?!_[A-Za-z0-9])")
+
+_KEYS: Final = ("for", "files")
+_DURATION: Final = {"type": ["number", "string"], "minimum": 0}
+SCHEMA: Final[Mapping[str, Any]] = {
+    "anyOf": [
+        _DURATION,
+        {
+            "type": "object",
+            "properties": {
+                "for": _DURATION,
+                "files": {"type": ["array", "string"], "items": {"type": "string"}},
+            },
+            "required": ["for"],
+            "additionalProperties": False,
+        },
+    ]
+}
+
+
+def read_cache(value: object) -> dict[str, Any]:
+    """Return the `JobSpec` fields. Raises `ValueError`."""
+    given = value if isinstance(value, Mapping) else {"for": value}
+    for key in given:
+        if key not in _KEYS:
+            hint = did_you_mean(str(key), _KEYS) or "; the keys are 'for' and 'files'"
+            raise ValueError(f"unknown key {key!r}{hint}")
+    if "for" not in given:
+        raise ValueError("needs a duration, as in {for: 7d, files: [package-lock.json]}")
+    cache_ms = values.seconds(given["for"], low_ms=0)
+    files = _read_files(given["files"]) if "files" in given else None
+    return {"cache_ms": cache_ms, "cache_files": files if cache_ms else None}
+
+
+def _read_files(value: object) -> tuple[str, ...]:
+    listed = value if isinstance(value, list | tuple) else [value]
+    if not all(isinstance(one, str) for one in listed):
+        raise ValueError("files must be a list of paths or glob patterns")
+    patterns = tuple(dict.fromkeys(map(globs.clean, listed)))
+    if problem := why_not_files(patterns):
+        raise ValueError(problem)
+    return patterns
+
+
+def why_not_files(patterns: Sequence[str]) -> str:
+    """Return what is wrong with the patterns, or ""."""
+    if sum(len(one.encode()) + 1 for one in patterns) > CACHE_PATTERNS_BYTES_MAX:
+        return f"files is limited to {CACHE_PATTERNS_BYTES_MAX} bytes; use folders or glob patterns"
+    return "files cannot contain expressions" if any("${{" in one for one in patterns) else ""
