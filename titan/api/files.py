@@ -10,6 +10,7 @@ from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.manifest import Manifest
+from titan.spec.versions import Since7
 
 
 class PublishArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.publish"):
@@ -38,6 +39,7 @@ class PublishBlob(Command, frozen=True, kw_only=True, tag="blob.publish"):
     rules = LEADER_ONLY
     digest: Digest
     size: int
+    uploader: Since7[str] = ""  # see `Blob.uploaders`
     holders: tuple[str, ...]
 
 

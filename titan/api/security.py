@@ -10,7 +10,8 @@ from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.spec.scopes import Scope
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since4, Since6
+from titan.spec.versions import Since4, Since6, Since7
+from titan.spec.worker_policy import WorkerPolicy
 
 
 class TrustRoot(Command, frozen=True, kw_only=True, tag="security.root"):
@@ -35,13 +36,17 @@ class DropRoot(Command, frozen=True, kw_only=True, tag="security.drop_root"):
 class AddJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.token"):
     """Keep the digest of a join token's secret."""
 
-    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for a {cmd.role}"))
+    rules = Rules(
+        Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for a {cmd.role}"), caller="issuer"
+    )
     since: ClassVar[int] = 3
     id: str
     role: str  # master, worker or admin
     digest: bytes  # SHA-256 of the secret
     valid_ms: int
     uses: int = 1  # 0: as often as wanted, until it expires
+    issuer: Since7[str] = ""
+    policy: Since7[WorkerPolicy | None] = None  # of the workers that join with it
 
 
 class RevokeJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_token"):
@@ -56,7 +61,13 @@ class RevokeJoinToken(ClientCommand, frozen=True, kw_only=True, tag="security.re
 class UseJoinToken(Command, frozen=True, kw_only=True, tag="security.use_token"):
     """Somebody shows a token. Committed before anything is signed, so it works as often as it may."""
 
-    rules = LEADER_ONLY
+    _audit = Audit(
+        lambda cmd, _: "user" if cmd.holder.startswith("client/") else "machine",
+        lambda cmd, _: cmd.holder.removeprefix("client/"),
+        "joined with {result} token {cmd.id}",
+        since=Since.TOKEN_ISSUERS,
+    )
+    rules = LEADER_ONLY._replace(audit=_audit)
     since: ClassVar[int] = 3
     id: str
     digest: bytes
@@ -94,18 +105,80 @@ class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
 
 
 class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_user"):
-    """Remove a person, with all tokens."""
+    """Remove a user and revoke the tokens that they hold or issued. Includes a `HandOver`."""
 
     growth = Growth.NONE
-    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("user", "{cmd.name}", "removed"))
+    _audit = Audit("user", "{cmd.name}", lambda cmd, _: ", ".join(["removed", *_handed_over(cmd)]))
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     name: str
+    successor: Since7[str] = ""
+    pause: Since7[bool] = False
+    keep_tokens: Since7[tuple[str, ...]] = ()  # ids of tokens that they issued for others
+
+
+class HandOver(ClientCommand, frozen=True, kw_only=True, tag="security.hand_over"):
+    """Transfer or pause the schedules, triggers and live runs of a current or removed user."""
+
+    _audit = Audit("user", "{cmd.name}", lambda cmd, _: ", ".join(_handed_over(cmd)))
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
+    since: ClassVar[int] = 7
+    name: str
+    successor: str = ""
+    pause: bool = False  # schedules and triggers only
+
+
+def _handed_over(cmd: RemoveUser | HandOver) -> list[str]:
+    parts = [f"ownership transferred to {cmd.successor}"] if cmd.successor else []
+    return [*parts, "schedules and triggers paused"] if cmd.pause else parts
+
+
+class InviteUser(ClientCommand, frozen=True, kw_only=True, tag="security.invite"):
+    """Add or update a user, and store a single-use token that logs in as that user only."""
+
+    _audit = Audit(
+        "user",
+        "{cmd.name}",
+        "as {result}, token {cmd.id}",
+        action=lambda cmd, _: "security.recover" if cmd.is_recovery else "",
+    )
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit, caller="issuer")
+    since: ClassVar[int] = 7
+    name: str
+    id: str
+    digest: bytes
+    valid_ms: int
+    role: str | None = None  # None keeps the role; a new user is a viewer
+    namespaces: dict[str, str] | None = None
+    issuer: str = ""
+    is_recovery: bool = False  # also lifts the restrictions that an admin cannot have
+
+
+class RevokeLogins(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_logins"):
+    """End a user's certificates and sessions, and the join tokens that could restore them."""
+
+    _audit = Audit("user", "{cmd.name}", "certificates and sessions revoked")
+    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
+    since: ClassVar[int] = 7
+    name: str
+
+
+class RecordLogin(ClientCommand, frozen=True, kw_only=True, tag="security.login"):
+    """A master has verified a password and is about to issue a certificate."""
+
+    _audit = Audit("login", "{cmd.name}", "by password from {cmd.address}")
+    rules = Rules(Can.INTERNAL, CLUSTER, _audit)
+    since: ClassVar[int] = 7
+    name: str
+    address: str
 
 
 class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.access"):
     """Keep the digest of a token for a program or a browser."""
 
-    rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for {cmd.owner}"))
+    rules = Rules(
+        Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for {cmd.owner}"), caller="issuer"
+    )
     since: ClassVar[int] = 3
     id: str
     digest: bytes
@@ -115,6 +188,7 @@ class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.acc
     about: str = ""
     may: Since4[tuple[Scope, ...]] = ()  # less than the owner may
     namespaces: Since6[dict[str, str]] = {}  # only these, each with this role at most
+    issuer: Since7[str] = ""
 
 
 class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.revoke_access"):
@@ -144,6 +218,22 @@ class GetTrust(Query, frozen=True, kw_only=True, tag="trust"):
     permission = Can.MANAGE_ACCESS
 
 
+class ListOwned(Query, frozen=True, kw_only=True, tag="owned"):
+    """What a user owns or has issued, in all namespaces → list[OwnedView]."""
+
+    permission = Can.MANAGE_ACCESS
+    name: str
+
+
+class OwnedView(msgspec.Struct, frozen=True, kw_only=True):
+    """`kind` is token, schedule, trigger or run. Tokens have no namespace."""
+
+    kind: str
+    name: str
+    namespace: str = ""
+    detail: str = ""
+
+
 class RootView(msgspec.Struct, frozen=True, kw_only=True):
     """An authority."""
 
@@ -162,6 +252,9 @@ class JoinTokenView(msgspec.Struct, frozen=True, kw_only=True):
     uses_left: int
     is_unlimited: bool
     used: int
+    issuer: str = ""
+    user: str = ""  # of an invitation
+    policy: WorkerPolicy | None = None
 
 
 class UserView(msgspec.Struct, frozen=True, kw_only=True):
@@ -187,6 +280,7 @@ class AccessTokenView(msgspec.Struct, frozen=True, kw_only=True):
     about: str
     may: tuple[str, ...] = ()  # narrowed to these rights
     namespaces: tuple[str, ...] = ()  # narrowed to these
+    issuer: str = ""
 
 
 class TrustView(msgspec.Struct, frozen=True, kw_only=True):

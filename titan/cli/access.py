@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
+import msgspec
 
-from titan.cli import ask, output
+from titan.cli import ask, offboarding, output
 from titan.cli.options import Decorator, json_option, masters_option
+from titan.errors import Conflict, UserError
+from titan.sdk.transport.discovery import first_masters
 from titan.spec import scalars
+from titan.spec.data_folders import CREDENTIALS
 from titan.spec.durations import seconds_in
 from titan.spec.text_files import read_stream
 
@@ -20,6 +27,7 @@ ROLES = ("viewer", "submitter", "operator", "admin")
 
 
 _DAY_S = 86_400
+_RECOVERY_S = 3600
 
 
 def _days(_ctx: click.Context, _param: click.Parameter, text: str | None) -> float | None:
@@ -135,7 +143,7 @@ def set_user(
 @click.argument("name")
 @masters_option(with_namespace=False)
 def sign_out(*, name: str, masters: ask.Masters) -> None:
-    """Sign a person out of the dashboard, in every browser. They can sign in again."""
+    """End a user's dashboard sessions and password logins. `revoke` also ends other certificates."""
 
     async def work(client: AsyncClient) -> None:
         await client.end_sessions(name)
@@ -144,17 +152,111 @@ def sign_out(*, name: str, masters: ask.Masters) -> None:
     output.say(f"{name} is signed out")
 
 
-@users.command("remove")
+@users.command()
+@click.argument("name")
+@click.option(
+    "--role", type=click.Choice(ROLES), help="[default: unchanged; viewer for a new user]"
+)
+@_in_option(
+    "Where the role applies; may be repeated.  [default: unchanged; default for a new user]"
+)
+@click.option("--for", "valid_s", callback=_days, default="7d", show_default=True, metavar="TIME",
+              help="How long the invitation is valid.")  # fmt: skip
+@masters_option(with_namespace=False)
+def invite(
+    *,
+    name: str,
+    role: str | None,
+    namespaces: tuple[str, ...],
+    valid_s: float,
+    masters: ask.Masters,
+) -> None:
+    """Add or update a user, and print a token that logs in once as that user.
+
+    \b
+    titan users invite ann --role submitter --in research
+    """
+
+    async def work(client: AsyncClient) -> str:
+        return await client.invite_user(
+            name, role=role, namespaces=namespaces or None, valid_s=valid_s
+        )
+
+    _show_invitation(ask.run(masters, work), name=name, masters=first_masters(masters))
+
+
+def _show_invitation(token: str, *, name: str, masters: tuple[str, ...]) -> None:
+    output.say(token)
+    login = f"titan login {','.join(masters)} --name {shlex.quote(name)}"
+    output.say(f"{name} runs `{login}` and pastes this token", err=True)
+
+
+@users.command()
+@click.argument("name")
+@click.option("--data", required=True, metavar="DIR", help="The data directory of a running master.",
+              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--revoke", "revokes", is_flag=True,
+              help="First end the user's certificates and sessions, as for a lost laptop.")  # fmt: skip
+def recover(*, name: str, data: Path, revokes: bool) -> None:
+    """Make NAME an admin and print a login token, valid for one hour.
+
+    Run it on a master, as the master's Unix user or root. It needs no login and is audited.
+    """
+    masters = (_use_master_certificate(data),)
+
+    async def work(client: AsyncClient) -> str:
+        if revokes:
+            await client.revoke_logins(name)
+        try:
+            return await client._invite(name, valid_s=_RECOVERY_S, is_recovery=True)
+        except Conflict as error:
+            if error.reason != "not_yet":
+                raise
+            return await client.create_join_token("admin", valid_s=_RECOVERY_S)
+
+    _show_invitation(ask.run(masters, work), name=name, masters=masters)
+
+
+def _use_master_certificate(data: Path) -> str:
+    """Authenticate this process as the master that owns `data`. Returns its address."""
+    from titan.master.membership.identity import IDENTITY_FILE, Identity
+
+    try:
+        identity = msgspec.json.decode((data / IDENTITY_FILE).read_bytes(), type=Identity)
+        next((data / CREDENTIALS).iterdir(), None)
+    except (OSError, msgspec.DecodeError) as error:
+        raise UserError(
+            f"cannot use {data} as the data directory of a secure master: {error}",
+            hint="start the master first, and run this as its Unix user or root",
+        ) from None
+    os.environ["TITAN_CREDENTIALS"] = str(data / CREDENTIALS)
+    return identity.address
+
+
+@users.command("revoke")
 @click.argument("name")
 @masters_option(with_namespace=False)
-def remove_user(*, name: str, masters: ask.Masters) -> None:
-    """Remove a person, with all tokens."""
+def revoke_logins(*, name: str, masters: ask.Masters) -> None:
+    """End a user's certificates and sessions, as for a lost laptop. The user stays."""
 
     async def work(client: AsyncClient) -> None:
-        await client.remove_user(name)
+        if (await client.who_am_i()).name == name:
+            raise UserError(
+                "this would end your own login",
+                hint=f"run on a master: titan users recover {name} --revoke --data DIR",
+            )
+        await client.revoke_logins(name)
 
     ask.run(masters, work)
-    output.say(f"{name} is removed")
+    output.say(
+        f"revoked the certificates and sessions of {name}; new login: titan users invite {name}"
+    )
+    output.say(f"their password and access tokens still work: titan users owned {name}")
+
+
+users.add_command(offboarding.owned)
+users.add_command(offboarding.hand_over)
+users.add_command(offboarding.remove)
 
 
 @click.group(invoke_without_command=True)
@@ -172,9 +274,12 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
     rows = [
         (
             one.id,
-            f"a {one.role} joins",
+            f"{one.user} logs in"
+            if one.user
+            else f"a {one.role} joins" + (f", for {one.policy}" if one.policy else ""),
             "as often as wanted" if one.is_unlimited else f"{one.uses_left} more times",
             output.left(one.expires_ms),
+            one.issuer or "-",
         )
         for one in found.tokens
     ]
@@ -189,10 +294,13 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
                 )
             ),
             output.left(one.expires_ms),
+            one.issuer or "-",
         )
         for one in found.access
     ]
-    output.print_table(("id", "for", "", "left"), rows, empty="no token counts at the moment")
+    output.print_table(
+        ("id", "for", "", "left", "issued by"), rows, empty="no token counts at the moment"
+    )
 
 
 @tokens.command("create")
@@ -209,7 +317,9 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @click.option("--role", type=click.Choice(ROLES), help="Less than the user may do.")
 @click.option("--about", default="", help="Which program it is for.")
 @_may_option("Only that, as submit:etl-*, submit:team=data or keys:etl/*; may be repeated.")
-@_in_option("Only there; may be repeated.")
+@_in_option("Limit a program or worker to this namespace; may be repeated.")
+@click.option("--require-isolation", is_flag=True,
+              help="The worker accepts only sandboxed and container jobs.")  # fmt: skip
 @masters_option(with_namespace=False)
 def create(
     *,
@@ -218,6 +328,7 @@ def create(
     valid_s: float | None,
     role: str | None,
     about: str,
+    require_isolation: bool,
     may: tuple[str, ...],
     namespaces: tuple[str, ...],
     masters: ask.Masters,
@@ -228,11 +339,19 @@ def create(
     """
 
     async def work(client: AsyncClient) -> str:
+        if require_isolation and what != "worker":
+            raise click.UsageError("--require-isolation is for worker tokens")
         if what in ("master", "worker", "admin"):
-            if may or namespaces:
+            if may or (namespaces and what != "worker"):
                 flag = "--may" if may else "--in"
                 raise click.UsageError(f"{flag} is for programs, not for machines that join")
-            return await client.create_join_token(what, uses=uses, valid_s=valid_s or _DAY_S)
+            return await client.create_join_token(
+                what,
+                uses=uses,
+                valid_s=valid_s or _DAY_S,
+                namespaces=namespaces,
+                require_isolation=require_isolation,
+            )
         if (may or namespaces) and all(one.name != what for one in (await client.trust()).users):
             await client.set_user(what, role="submitter", namespaces=namespaces or None)
             output.say(f"{what} is a new user", err=True)

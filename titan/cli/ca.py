@@ -22,14 +22,17 @@ async def _authorities(client: AsyncClient) -> list[AuthorityView]:
 @masters_option()
 @json_option()
 @click.option("--pem", is_flag=True, help="Print the certificates, for programs that use HTTPS.")
+@click.option("--digest", is_flag=True, help="Print the digest that `titan login` asks to confirm.")
 @click.pass_context
-def ca(ctx: click.Context, *, masters: ask.Masters, as_json: bool, pem: bool) -> None:
+def ca(ctx: click.Context, *, masters: ask.Masters, as_json: bool, pem: bool, digest: bool) -> None:
     """The authorities that sign certificates, and how many of each are in use."""
     if ctx.invoked_subcommand is not None:
         return
     found = ask.run(masters, _authorities)
     if as_json:
         output.print_json(found)
+    elif digest and found:
+        output.say(found[0].digest)
     elif pem:
         output.say("".join(one.certificate for one in found).rstrip())
     else:

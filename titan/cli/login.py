@@ -7,7 +7,7 @@ import getpass
 import shutil
 import socket
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -17,6 +17,7 @@ from titan.config import split_addresses
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.transport.discovery import first_masters
+from titan.spec import text_files
 
 if TYPE_CHECKING:
     from titan.api.sign_in import Me
@@ -29,16 +30,17 @@ if TYPE_CHECKING:
 @click.argument("masters", metavar="H:P[,…]")
 @click.option(
     "--token",
-    help="Of `titan tokens create admin`: it makes you an admin. Asked for without --sso.",
+    help="An invitation or an admin token. Prompted for if no method is given.",
 )
-@click.option(
-    "--name", default="", help="What the cluster calls you, with a token.  [default: USER@HOST]"
-)
+@click.option("--name", default="", help="Your user name.  [default for admin tokens: USER@HOST]")
 @click.option(
     "--sso", is_flag=True, help="By the provider that the cluster believes, with a browser."
 )
+@click.option("--password", "wants_password", is_flag=True, help="Prompt for your password.")
+@click.option("--password-file", type=click.File("rb"), metavar="FILE",
+              help="Read your password from a file; - for stdin.")  # fmt: skip
 @click.option("--authority", default="", metavar="DIGEST",
-              help="The cluster's, as `titan sign-in show` prints it; else you are asked.")  # fmt: skip
+              help="The CA to expect, from `titan ca --digest`; otherwise you confirm it.")  # fmt: skip
 @own_files_options()
 @json_option()
 def login(
@@ -47,6 +49,8 @@ def login(
     token: str | None,
     name: str,
     sso: bool,
+    wants_password: bool,
+    password_file: BinaryIO | None,
     authority: str,
     as_json: bool,
     tls_cert: Path | None,
@@ -57,7 +61,8 @@ def login(
 
     \b
     titan login 10.0.0.1:9090 --sso
-    titan login 10.0.0.1:9090 --token titan-join-admin-…
+    titan login 10.0.0.1:9090 --name ann --password
+    titan login 10.0.0.1:9090 --token titan-join-user-…
     """
     from titan.security import own_files
 
@@ -66,12 +71,17 @@ def login(
         _by_files(addresses, files)
         output.say(f"{files.certificate} is shown to {', '.join(addresses)}")
         return
-    if sso:
-        called = asyncio.run(_by_provider(addresses, authority=authority))
+    if wants_password or password_file:
+        if sso or token:
+            raise click.UsageError("choose one of --token, --password and --sso")
+        called = _by_password(addresses, name=name, file=password_file, authority=authority)
+    elif sso:
+        called = asyncio.run(
+            _by_provider(addresses, *_trusted_root(addresses, authority=authority))
+        )
     else:
-        called = name or f"{getpass.getuser()}@{socket.gethostname()}"
         given = token or click.prompt("Token", hide_input=True)
-        asyncio.run(_by_token(addresses, given, name=called))
+        called = asyncio.run(_by_token(addresses, given, name=name))
     if as_json:
         output.print_json({"name": called, "masters": addresses})
         return
@@ -91,35 +101,71 @@ def _by_files(addresses: tuple[str, ...], files: OwnFiles) -> None:
     note_masters(folder, addresses)
 
 
-async def _by_token(addresses: tuple[str, ...], token: str, *, name: str) -> None:
+async def _by_token(addresses: tuple[str, ...], token: str, *, name: str) -> str:
+    from titan.security.certificates import holder_in
     from titan.security.credentials import Credentials
     from titan.security.enrolling import enroll
     from titan.security.login import folder_for, note_masters
     from titan.security.tokens import Token
 
-    folder = folder_for(Token.parse(token).authority)
-    await enroll(Credentials(folder), token, role="admin", masters=addresses, name=name, hosts=())
-    note_masters(folder, addresses)
+    parsed = Token.parse(token)
+    if not name and parsed.role != "user":
+        name = f"{getpass.getuser()}@{socket.gethostname()}"
+    credentials = Credentials(folder_for(parsed.authority))
+    await enroll(credentials, token, role="admin", masters=addresses, name=name, hosts=())
+    note_masters(credentials.folder, addresses)
+    return holder_in(credentials.certificate).id
 
 
-async def _by_provider(addresses: tuple[str, ...], *, authority: str) -> str:
+def _trusted_root(addresses: tuple[str, ...], *, authority: str) -> tuple[bytes, Path]:
+    """Return the cluster's CA, once it is verified, and the folder for its credentials."""
     from titan.security import certificates, device_login
-    from titan.security.credentials import Credentials
-    from titan.security.login import folder_for, note_masters
+    from titan.security.login import find, folder_for
 
-    root = await device_login.authority_of(addresses)
-    digest = certificates.digest_of(root)
-    folder = folder_for(digest)
-    if authority and digest != authority.lower():
+    offered = asyncio.run(device_login.authorities_of(addresses))
+    roots = {certificates.digest_of(root): root for root in offered}
+    known = find(addresses)
+    for digest, root in roots.items():
+        if digest == authority.lower() or (not authority and known and known.trusts(digest)):
+            return root, folder_for(digest)
+    digest = next(iter(roots))
+    if authority:
         raise UserError(
             f"the cluster there has the authority {digest}, not {authority}",
             hint="check the address: whoever answers there may not be who you expect",
         )
-    if not authority and not folder.exists():
+    if known or not folder_for(digest).exists():
         output.say(
             f"The cluster at {addresses[0]} is new to you. Its authority is\n  {digest}", err=True
         )
-        click.confirm("Is that what `titan sign-in show` prints to an admin?", abort=True, err=True)
+        click.confirm("Is that what `titan ca --digest` prints to an admin?", abort=True, err=True)
+    return roots[digest], folder_for(digest)
+
+
+def _by_password(
+    addresses: tuple[str, ...], *, name: str, file: BinaryIO | None, authority: str
+) -> str:
+    from titan.security.credentials import Credentials
+    from titan.security.device_login import by_password
+    from titan.security.login import note_masters
+
+    password = None if file is None else text_files.read_stream(file).rstrip("\r\n")
+    root, folder = _trusted_root(addresses, authority=authority)
+    name = name or click.prompt("Name", err=True)
+    if password is None:
+        password = click.prompt("Password", hide_input=True, err=True)
+    asyncio.run(
+        by_password(Credentials(folder), addresses, root=root, name=name, password=password)
+    )
+    note_masters(folder, addresses)
+    return name
+
+
+async def _by_provider(addresses: tuple[str, ...], root: bytes, folder: Path) -> str:
+    from titan.security import device_login
+    from titan.security.credentials import Credentials
+    from titan.security.login import note_masters
+
     begun = await device_login.begin(addresses, root=root)
     output.say(
         f"Open {begun.page_with_code or begun.page}\nand confirm the code {begun.code}", err=True

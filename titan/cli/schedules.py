@@ -51,7 +51,7 @@ def list_schedules(*, masters: ask.Masters, as_json: bool) -> None:
         output.print_json([as_printed(scheduled(one, count=1, now_ms=_now_ms())) for one in found])
         return
     output.print_table(
-        ("name", "pipeline", "cron", "zone", "next", "overlap", "running", "queued"),
+        ("name", "pipeline", "cron", "zone", "next", "overlap", "running", "queued", "owner"),
         [_row(one) for one in found],
         empty="no schedules; set one with: titan schedules set NAME --cron '0 6 * * *'",
     )
@@ -69,6 +69,7 @@ def _row(one: ScheduleView) -> tuple[str, ...]:
         one.spec.overlap,
         str(len(one.live)),
         str(len(one.queued)),
+        one.owner or "-",
     )
 
 
@@ -101,6 +102,8 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(as_printed(scheduled(one, count=_UPCOMING, now_ms=_now_ms())))
         return
     output.say(f"{one.name}: pipeline {one.pipeline}, {explained(one.spec)}")
+    if one.owner:
+        output.say(f"owner {one.owner}")
     if one.is_paused:
         output.say("paused")
     if one.backfill_until_ms:

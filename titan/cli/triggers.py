@@ -52,7 +52,7 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
-        ("name", "on", "address", "last event", "led to", "problem"),
+        ("name", "on", "address", "last event", "led to", "problem", "owner"),
         [
             (
                 one.name,
@@ -61,6 +61,7 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
                 "paused" if one.is_paused else output.ago(one.last.at_ms) if one.last else "never",
                 _led_to(one.last) if one.last else "-",
                 _problem(one) or "-",
+                one.owner or "-",
             )
             for one in found
         ],
@@ -98,6 +99,8 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
         output.say(f"when {one.spec.when}")
     for key, value in one.spec.parameters.items():
         output.say(f"with {key}: {value}")
+    if one.owner:
+        output.say(f"owner {one.owner}")
     if one.is_paused:
         output.say("paused")
     if problem := _problem(one):

@@ -11,7 +11,9 @@ from titan.fsm.kernel.events import EpochOpened, SpansSent
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.runs import retention
+from titan.fsm.security.ownership import learn_issuers
 from titan.fsm.state.model import State
+from titan.spec.version_gates import Since
 
 
 @handles(OpenEpoch)
@@ -52,6 +54,8 @@ def raise_version(state: State, cmd: RaiseVersion, at: Stamp) -> Outcome:
     if cmd.version <= state.version:
         return Rejected("invalid", f"the cluster is at version {state.version} already")
     learn_kinds(state, version=cmd.version)
+    if state.version < Since.TOKEN_ISSUERS <= cmd.version:
+        learn_issuers(state)
     state.version = cmd.version
     blob_refs.lease_all(state)
     return Turn(state, at).done(cmd.version)

@@ -40,7 +40,7 @@ from titan.api.pipelines import GetPipeline, ListPipelines
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetSchedule, ListSchedules
 from titan.api.secrets import ListSecrets
-from titan.api.security import GetTrust
+from titan.api.security import GetTrust, ListOwned
 from titan.api.services import GetService, ListServices
 from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
@@ -79,6 +79,7 @@ from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.schedules.views import get_schedule, list_schedules
 from titan.fsm.secrets.views import list_secrets
 from titan.fsm.security.authorities import list_authorities
+from titan.fsm.security.ownership import list_owned
 from titan.fsm.security.sign_in import get_sign_in
 from titan.fsm.security.views import get_trust
 from titan.fsm.services.views import get_service, list_services, service_words
@@ -419,6 +420,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetClaim: coordination.get_claim,
     PeekSignal: coordination.peek_signal,
     GetBlob: _get_blob,
+    ListOwned: list_owned,
     GetTrust: get_trust,
     ListSecrets: list_secrets,
     ListChannels: list_channels,

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import msgspec
 
 from titan.api import commands
+from titan.api.base import Command
 from titan.api.commands import encode_command
 from titan.api.fleet import FleetStatus
 from titan.config import split_address
@@ -26,7 +27,7 @@ from titan.consensus.raft import RaftNode
 from titan.consensus.transport import PeerTransport
 from titan.errors import AccessDenied, Unavailable, UserError
 from titan.fsm.kernel.events import AnyEvent, EpochOpened, StateReplaced, TrustChanged
-from titan.ids import new_incarnation
+from titan.ids import AttemptId, new_incarnation
 from titan.limits import OVERVIEW_BEATS
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.ledger import BlobLedger
@@ -49,7 +50,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.event_triggers import EventTriggers
 from titan.master.leader.file_triggers import FileTriggers
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Proposer
+from titan.master.leader.proposer import Proposer, Settled
 from titan.master.leader.services import LeaderService
 from titan.master.leader.version_upgrade import VersionUpgrade
 from titan.master.leader.worker_sessions import WorkerSession
@@ -76,6 +77,7 @@ from titan.master.storage.enforcer import StorageEnforcer
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import TraceExporter, Traces
 from titan.master.watch.runs import RunWatches
+from titan.master.worker_access import WorkerGuard
 from titan.master.worker_relay import WorkerRelay
 from titan.security.keyring import Keyring
 from titan.security.permissions import EVERYBODY, MASTER, Principal
@@ -248,7 +250,7 @@ class Master:
             self._config,
             member_id=self._identity.member_id,
             state=lambda: self._replica.state,
-            propose=lambda command: self._leadership.need().propose(command),
+            propose=self._propose_as,
             cluster=Cluster(
                 routes=lambda: self._routes,
                 leads=lambda: self._proposer.leads,
@@ -256,11 +258,25 @@ class Master:
                 has_left=self._has_left,
                 catch_up=lambda: self._gateway.catch_up(forwarded=False),
                 write=lambda command: self._gateway.write(
-                    Write(client="", request=0, floor=0, command=encode_command(command)),
+                    Write(
+                        client="",
+                        request=0,
+                        floor=0,
+                        command=encode_command(command),
+                        who=MASTER.name,
+                    ),
                     forwarded=False,
                     by=MASTER,
                 ),
             ),
+        )
+
+    async def _propose_as(self, command: Command, who: str) -> Settled:
+        term = self._leadership.need()
+        if not who:
+            return await term.propose(command)
+        return await self._proposer.submit_encoded(
+            encode_command(command), client="", request=0, floor=0, attempt=AttemptId(0), who=who
         )
 
     def _has_left(self, member_id: str) -> bool:
@@ -366,8 +382,9 @@ class Master:
 
     def _make_http(self) -> Http:
         security = None if self._config.is_lenient else self._security
-        seals = None if security is None else security.seals
-        identities = Identities(lambda: self._replica.state, seals=seals)
+        identities = (
+            security.identities if security else Identities(lambda: self._replica.state, seals=None)
+        )
         return Http(
             tls=None if security is None else security.credentials.pages,
             address=self._config.http,
@@ -534,7 +551,10 @@ class Master:
                 welcome = msgspec.structs.replace(
                     welcome, authorities=authorities, namespace=principal.home
                 )
-            return welcome, self._handler_for(connection, hello, principal)
+            handler = self._handler_for(connection, hello, principal)
+            if principal.worker and hello.role == ROLE_WORKER:
+                handler = WorkerGuard(handler, principal, self._gateway.files.check_read)
+            return welcome, handler
         return welcome, self._handler_for(connection, hello, EVERYBODY)
 
     def _handler_for(self, connection: Connection, hello: Hello, principal: Principal) -> Handler:

@@ -26,9 +26,7 @@ from titan.master.key_exchange import KeyExchange
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
 from titan.master.leader.services import LeaderService
-from titan.master.security import new_authority_key
-from titan.security import certificates
-from titan.security.certificates import Authority
+from titan.master.security import new_authority_key, rotation
 from titan.security.keyring import AUTHORITY, Key, Keyring
 from titan.wire.messages import AuthoritiesAre, Ok, ReplaceAuthority
 
@@ -76,18 +74,7 @@ class Authorities:
         self._refuse_older_workers()
         key = self._left_over() or new_authority_key(self._address, now=_now())
         await self._keys.share(key)  # before anybody counts on it
-        old = self._keyring.get(trust.issuer)
-        voucher = Authority.load(certificate=old.certificate, key=old.value).vouch_for(
-            key.certificate, now=_now()
-        )
-        rotate = RotateAuthority(
-            digest=key.id,
-            certificate=key.certificate,
-            voucher=voucher,
-            until_ms=certificates.ends_ms(key.certificate),
-            replaces=trust.issuer,
-            keep_ms=order.keep_ms,
-        )
+        rotate = rotation(self._keyring.get(trust.issuer), key, keep_ms=order.keep_ms)
         settled = await self._proposer.submit_encoded(
             encode_command(rotate),
             client="",

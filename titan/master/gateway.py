@@ -29,6 +29,7 @@ from titan.api.rules import CLUSTER
 from titan.api.runs import SubmitRun
 from titan.api.schedules import TriggerSchedule
 from titan.api.secrets import FinishRotation
+from titan.api.security import AddAccessToken, AddJoinToken, ListOwned
 from titan.api.triggers import SetTriggers
 from titan.consensus.api import Raft
 from titan.errors import AccessDenied, Conflict, NotLeader, ProtocolError, Unavailable, UserError
@@ -36,7 +37,8 @@ from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.limits import WHO_CHARS_MAX
-from titan.master import job_identity, namespaces, rights
+from titan.master import job_identity, namespaces, rights, worker_access
+from titan.master.blobs.access import BlobAccess
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.ledger import BlobLedger
 from titan.master.key_exchange import KeyExchange
@@ -73,6 +75,8 @@ from titan.wire.handler import Refusing
 from titan.wire.messages import (
     AddMaster,
     AskFleet,
+    BlobAt,
+    BlobList,
     BlobMissing,
     BlobOffset,
     BlobStored,
@@ -117,6 +121,7 @@ if TYPE_CHECKING:
 READ_TIMEOUT_S: Final = 5.0
 
 _encode = msgspec.msgpack.Encoder().encode
+_DIGEST: Final = b"\xd9\x40"  # how msgpack begins a string of 64 bytes
 _MARK: Final = MARK.encode()
 _BARRIER: Final = Read(query=_encode(KvGet(key="")))
 
@@ -164,6 +169,7 @@ class Gateway:
         self._foresee = foresee
         self._routes = routes
         self._large_replies = LargeReplies()
+        self.files = BlobAccess(replica, catch_up=lambda: self.catch_up(forwarded=False))
         self.keys, self.secrets = keys, secrets
         self.enroll, self.authorities, self.sign_ins = enroll, authorities, sign_ins  # with TLS
 
@@ -185,11 +191,15 @@ class Gateway:
             message, by = self._admit_write(message, command, by)
         if by is not EVERYBODY and not forwarded:
             message, command = _signed(message, command, by)
-            if by.job is not None or by.scopes:
+            if by.job is not None or by.scopes or self._names_files(command, by):
                 return self._write_checked(message, command, by)
         elif message.token and not forwarded:
             message = msgspec.structs.replace(message, token="")
         return self._write(message, command, forwarded=forwarded)
+
+    def _names_files(self, command: ClientCommand, by: Principal) -> bool:
+        """A cheap filter. The client's own encoding of the command may not be the canonical one."""
+        return self.files.restricts(by) and _DIGEST in encode_command(command)
 
     def _admit_write(
         self, message: Write, command: ClientCommand, by: Principal
@@ -209,6 +219,10 @@ class Gateway:
     def admit(self, message: Message, by: Principal) -> Message:
         """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
         name = type(message).__name__
+        if by.worker:
+            if name not in ANYWHERE:
+                raise worker_access.denied(by)
+            return message
         if name in ANYWHERE:
             by = by.anywhere() if by.namespaces else by
         elif isinstance(message, Scoped):
@@ -223,23 +237,22 @@ class Gateway:
         """The same for those whose rights depend on what the command is about."""
         if any(run not in self._replica.state.runs for run in rights.runs_of(command, by)):
             await self.catch_up(forwarded=False)
+        if self._names_files(command, by):
+            await self.files.check_command(command, by)
         rights.check(seen_from(self._replica.state, by.namespace), command, by)
         return await self._write(message, command, forwarded=False)
 
     async def _write_of_worker(
         self, message: Write, command: ClientCommand, by: Principal
     ) -> Message:
-        """A worker keeps logs; all else it writes for a job, and may do what that may."""
+        """A worker stores logs, and the checkpoints of its own attempts."""
+        worker_access.check_write(self._replica.state, command, by)
         if isinstance(command, KeepLogs):
             return await self._write(message, command, forwarded=False)
-        if not message.attempt:
-            raise AccessDenied(
-                f"{by.name} writes for its jobs only", hint="people sign in: titan login"
-            )
         if message.attempt not in self._replica.state.attempts:
             await self.catch_up(forwarded=False)
         job = job_identity.of_worker(self._replica.state, by.worker, message.attempt)
-        return await self._write_checked(*_signed(message, command, job), job)
+        return await self._write(*_signed(message, command, job), forwarded=False)
 
     def _write(
         self, message: Write, command: ClientCommand, *, forwarded: bool
@@ -249,6 +262,9 @@ class Gateway:
             message, command = _known(message, command, version=version)
         elif version < Since.SUBMITTED_SOURCE and getattr(command, "source_file", ""):
             command = msgspec.structs.replace(command, source_file=Digest(""))
+            message = msgspec.structs.replace(message, command=encode_command(command))
+        elif version < Since.TOKEN_ISSUERS and isinstance(command, AddJoinToken | AddAccessToken):
+            command = msgspec.structs.replace(command, issuer="")
             message = msgspec.structs.replace(message, command=encode_command(command))
         refuse_unreadable(command, version=version)
         if self._proposer.leads and self._storage.try_admit(message, command):
@@ -308,6 +324,9 @@ class Gateway:
             query = decode_query(message.query)
         except msgspec.DecodeError as error:
             raise UserError(f"not a question this master knows: {error}") from None
+        if by.worker:
+            state = worker_access.visible_state(self._replica.state, query, by)
+            return ReadDone(index=state.index, value=_encode(read(state, query)))
         if isinstance(query, ListNamespaces):  # the one answer that depends on who asks
             await self.catch_up(forwarded=forwarded)
             state = self._replica.state
@@ -336,7 +355,9 @@ class Gateway:
         return self._answer(query, message, age_ms=0)
 
     def _answer(self, query: Query, message: Read, *, age_ms: int) -> ReadDone:
-        state = seen_from(self._replica.state, message.namespace)
+        state = self._replica.state
+        if not isinstance(query, ListOwned):  # for admins, across namespaces
+            state = seen_from(state, message.namespace)
         return reply(state, query, message, age_ms=age_ms)
 
     async def explain(self, message: ExplainJob, *, forwarded: bool) -> Message:
@@ -424,10 +445,16 @@ class Gateway:
         return self._own_info()
 
     def ask_of_blobs(
-        self, message: BlobMissing | BlobOffset | BlobStored, *, forwarded: bool
+        self,
+        message: BlobMissing | BlobOffset | BlobStored,
+        *,
+        forwarded: bool,
+        by: Principal = EVERYBODY,
     ) -> Awaitable[Message]:
         """Which blobs would have to be uploaded, and from where on; who holds one."""
         match message:
+            case BlobMissing() | BlobOffset() if self.files.restricts(by):
+                return self._ask_of_usable_blobs(message, by)
             case BlobOffset():
                 return self._blobs.offset(message)
             case BlobMissing():
@@ -440,12 +467,29 @@ class Gateway:
             message, lambda: self._ledger.stored(message), forwarded=forwarded
         )
 
+    async def _ask_of_usable_blobs(
+        self, message: BlobMissing | BlobOffset, by: Principal
+    ) -> Message:
+        """The same, where a blob that the caller may not use counts as missing."""
+        if isinstance(message, BlobOffset):
+            at = await self._blobs.offset(message)
+            return BlobAt(offset=0) if at.is_whole else at
+        missing = await self.files.unusable(message.digests, by)
+        if usable := tuple(one for one in message.digests if one not in missing):
+            gone = await self.ask_of_blobs(BlobMissing(digests=usable), forwarded=False)
+            assert isinstance(gone, BlobList)
+            missing.update(gone.digests)
+        return BlobList(digests=tuple(one for one in message.digests if one in missing))
+
     # --- channels -----------------------------------------------------------------------------
 
-    async def channel(self, message: Message, channel: Stream, *, forwarded: bool) -> Message:
+    async def channel(
+        self, message: Message, channel: Stream, *, forwarded: bool, by: Principal = EVERYBODY
+    ) -> Message:
         """Serve a channel here or relay it to the leader."""
         match message:
             case GetBlob():
+                await self.files.check_read(message.digest, by)
                 return await self._blobs.get(message, channel, may_fetch=not forwarded)
             case WatchRun():
                 await self.catch_up(forwarded=forwarded)
@@ -459,7 +503,12 @@ class Gateway:
             case PutBlob() if (
                 message.replica or self._replica.state.version >= Since.RESUMABLE_UPLOADS
             ):
-                return await self._blobs.put(message, channel)
+                return await self._blobs.put(
+                    message,
+                    channel,
+                    uploader=self.files.uploader(by),
+                    needs_proof=self.files.restricts(by),
+                )
             case PutBlob() | ReadLog() | GetSnapshot():
                 deadline_s = time.monotonic() + LEADER_WAIT_S
                 leader = await self._routes.leader(deadline_s, forwarded=forwarded)
@@ -500,7 +549,9 @@ class ClientHandler(Refusing):
             message = self._gateway.admit(message, self._principal)
         match message:
             case BlobMissing() | BlobOffset() | BlobStored():
-                return self._gateway.ask_of_blobs(message, forwarded=self._forwarded)
+                return self._gateway.ask_of_blobs(
+                    message, forwarded=self._forwarded, by=self._principal
+                )
             case Enroll() if self._forwarded and self._gateway.enroll is not None:
                 return self._gateway.enroll(message)
             case GetRingKeys() | KeepRingKeys() if self._gateway.keys is not None:
@@ -547,7 +598,9 @@ class ClientHandler(Refusing):
             if isinstance(message, Read):
                 return await self._gateway.read_chunked(message, channel, by=self._principal)
             message = self._gateway.admit(message, self._principal)
-        return await self._gateway.channel(message, channel, forwarded=self._forwarded)
+        return await self._gateway.channel(
+            message, channel, forwarded=self._forwarded, by=self._principal
+        )
 
 
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import datetime
 import functools
 import logging
@@ -19,12 +20,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
-from titan.api.authorities import RecordCertificate
+from titan.api.authorities import RecordCertificate, RotateAuthority
 from titan.api.base import ClientCommand, Command
-from titan.api.security import AddJoinToken, TrustRoot, UseJoinToken
+from titan.api.commands import refuse_unreadable
+from titan.api.security import AddJoinToken, RecordLogin, TrustRoot, UseJoinToken
 from titan.config import split_address
 from titan.errors import AccessDenied, ConnectionLost, TitanError, Unavailable, UserError
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.security.handlers import can_log_in
 from titan.fsm.state.model import State
 from titan.fsm.state.security import Certificate, Trust
 from titan.ids import WorkerId
@@ -35,11 +38,12 @@ from titan.limits import (
     WORKER_CERTIFICATE_DAYS,
 )
 from titan.master.config import MasterConfig
-from titan.master.gateway import need_sign_ins
+from titan.master.http.identities import Identities, SignIn
 from titan.master.job_identity import JobIdentities
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.proposer import Settled
 from titan.master.leader_forwarding import LeaderForwarding
+from titan.master.logins import JoinerHandler
 from titan.master.rights import of_user
 from titan.security import certificates, launch_tokens
 from titan.security.certificates import Authority, Holder
@@ -55,28 +59,23 @@ from titan.security.keyring import (
     unpacked,
 )
 from titan.security.own_files import holder_by_subject
-from titan.security.permissions import EVERYBODY, MASTER, ROLES, Principal
+from titan.security.permissions import EVERYBODY, MASTER, ON_MASTER, ROLES, Principal
 from titan.security.seals import Seals
 from titan.security.tokens import JOIN, Token, matches
 from titan.spec.data_folders import CREDENTIALS
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.distrust import distrust
-from titan.wire.handler import Refusing
 from titan.wire.messages import (
     ROLE_CLIENT,
     ROLE_MASTER,
     ROLE_PEER,
     ROLE_WORKER,
-    BeginSignIn,
     Enroll,
     Enrolled,
-    FinishSignIn,
-    GetRoots,
     Hello,
-    Message,
+    PasswordLogin,
     Renew,
-    Roots,
     WriteDone,
 )
 
@@ -110,7 +109,7 @@ _TOKEN_REFUSALS: Final = {  # of the state machine → of `distrust.py`
 }
 _Known = tuple[Principal, tuple[str, ...]]  # somebody let in, and the authorities of that moment
 _SPEAKS_AS: Final = {"worker": ROLE_WORKER, "master": ROLE_PEER}  # in its own name
-Propose = Callable[[Command], Awaitable[Settled]]
+Propose = Callable[[Command, str], Awaitable[Settled]]  # and who asks, for the audit log
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,6 +146,8 @@ class Security:
         self.credentials.client.may_be_plain = config.is_lenient
         self.keyring = Keyring(config.data_dir)
         self.seals = Seals(self.keyring, purpose="session")
+        self.identities = Identities(state, seals=self.seals)
+        self._is_locked_out = False
         self.sign_ins: SignIns | None = None
         self._tokens: tuple[Token, ...] = ()  # of a cluster that was just founded
         self._is_invited = asyncio.Event()
@@ -251,8 +252,31 @@ class Security:
             await self._cluster.keys().get(self._state().trust.issuer)
         except KeyringMissing:
             await self._announce_again()
+        await self._repeat_rotations()
         await self._follow(self._state().trust)
+        self._warn_of_lockout()
         return True
+
+    async def _repeat_rotations(self) -> None:
+        """A restored backup can be older than CA rotations that the key ring and all clients have seen."""
+        issuer = self.keyring.get(self._state().trust.issuer)
+        newer = [k for k in self.keyring.keys if k.kind == AUTHORITY and k.made_ms > issuer.made_ms]
+        if not newer or not self.credentials.exist:
+            return
+        # During a live rotation, a master gets the new key first and its certificate last.
+        if any(certificates.is_of(self.credentials.certificate, key.certificate) for key in newer):
+            for key in sorted(newer, key=lambda key: key.made_ms):
+                await self._commit(rotation(issuer, key))
+                issuer = key
+
+    def _warn_of_lockout(self) -> None:
+        state = self._state()
+        admins = [name for name, user in state.trust.users.items() if user.role == "admin"]
+        is_locked_out = bool(admins) and not any(can_log_in(state, name) for name in admins)
+        if is_locked_out and not self._is_locked_out:
+            data = self._config.data_dir
+            log.warning("no admin can log in; run here: titan users recover NAME --data %s", data)
+        self._is_locked_out = is_locked_out
 
     async def _announce_again(self) -> None:
         """A restored backup names an authority that was replaced since: everybody has certificates of the
@@ -380,7 +404,7 @@ class Security:
             f"  titan node --listen HOST:PORT --data DIR --join {address} --token {master}",
             f"  titan worker --data DIR --masters {address} --token {worker}",
             f"  titan login {address} --token {admin}",
-            "Later ones: titan tokens create master|worker|admin",
+            "Later ones: titan tokens create master|worker, titan users invite NAME",
         )
 
     def _hosts(self) -> tuple[str, ...]:
@@ -392,7 +416,7 @@ class Security:
         )
 
     async def _commit(self, command: Command) -> Settled:
-        settled = await self._propose(command)
+        settled = await self._propose(command, "")
         if isinstance(settled.outcome, Rejected):
             raise AccessDenied(f"{settled.outcome.why} ({settled.outcome.code})")
         return settled
@@ -414,7 +438,7 @@ class Security:
             raise distrust("other_role", role=holder.role, wanted=hello.role)
         if hello.role in (ROLE_WORKER, ROLE_PEER) and hello.role == _SPEAKS_AS.get(holder.role):
             if self.credentials.own_files is not None:  # one certificate may be for many machines
-                holder = Holder(holder.role, hello.id)
+                holder = dataclasses.replace(holder, id=hello.id)
             if hello.id != holder.id:
                 raise distrust("other_machine", role=holder.role, id=hello.id, holder=holder.id)
         if hello.role != ROLE_PEER and self._cluster.has_left(
@@ -422,6 +446,8 @@ class Security:
         ):  # a peer is told by consensus
             raise distrust("removed_master", id=holder.id)
         principal = self._principal(holder)
+        if principal is MASTER and hello.role == ROLE_CLIENT:
+            principal = ON_MASTER
         self._let_in[connection] = principal, self.authorities
         return principal
 
@@ -473,20 +499,25 @@ class Security:
             raise self._refusal("barred", holder=f"this {holder.role}", id=holder.id)
         if holder.role == "master":
             return MASTER
-        if holder.role == "worker":  # also for the jobs that it runs
+        if holder.role == "worker":  # see `worker_access.py`
             return Principal(
                 f"worker {holder.id}",
-                ROLES["submitter"],
+                frozenset(),
                 "certificate",
                 worker=WorkerId(holder.id),
+                policy=holder.policy,
             )
         if holder.role == "admin":  # a certificate of the company says so
             return Principal(holder.id, ROLES["admin"], "certificate")
+        if holder.since > self._state().index:
+            raise Unavailable("this master has not caught up with the login yet")
         user = self._state().trust.users.get(holder.id)
         if user is None:
             raise self._refusal("removed", id=holder.id)
         if user.added_at != holder.since and self.credentials.own_files is None:
             raise self._refusal("removed_before", id=holder.id)
+        if 0 < holder.session < user.sessions_from:
+            raise self._refusal("signed_out", id=holder.id)
         return of_user(holder.id, user, how="certificate")
 
     def _refusal(self, reason: str, **facts: str) -> TitanError:
@@ -512,29 +543,33 @@ class Security:
     async def enrolled(self, message: Enroll) -> Enrolled:
         """A certificate for whoever shows a token that works."""
         token = Token.parse(message.token)
-        if not 0 < len(message.id) <= NAME_CHARS_MAX or not message.id.isprintable():
+        is_named = bool(message.id) or token.role == "user"  # an invitation has its own name
+        if not is_named or len(message.id) > NAME_CHARS_MAX or not message.id.isprintable():
             raise UserError(f"a name has 1 to {NAME_CHARS_MAX} printable characters")
         if launch_tokens.launch_of(token) in self._state().launches:
             return await self._enrolled_launch(token, message)
         known = self._state().trust.tokens.get(token.id)
         if known is None or not matches(token.secret, known.digest):  # strangers write no log
             raise distrust("token_unknown")
-        role = "client" if token.role == "admin" else token.role
-        holder = Holder(role, message.id)
+        role = "client" if token.role in ("admin", "user") else token.role
+        name = message.id or known.user
+        holder = Holder(role, name, policy=known.policy)
         use = UseJoinToken(id=token.id, digest=token.digest, holder=f"{holder.role}/{holder.id}")
         if token.role != known.role:
             raise distrust("token_for_other_role", given=known.role, role=token.role)
-        outcome = (await self._propose(use)).outcome
+        outcome = (
+            await self._propose(use, f"{name} (token of {known.issuer or MASTER.name})")
+        ).outcome
         if isinstance(outcome, Rejected):
             reason = _TOKEN_REFUSALS.get(outcome.code)
             if reason is None:
                 raise AccessDenied(f"{outcome.why} ({outcome.code})")
-            raise distrust(reason, holder=f"this {role}", id=message.id)
+            raise distrust(reason, holder=f"this {role}", id=name)
         if role == "client":
-            since = self._state().trust.users[message.id].added_at
-            holder = Holder(role, message.id, since=since)
+            since = self._state().trust.users[name].added_at
+            holder = Holder(role, name, since=since)
         keys = packed(self.keyring.keys) if role == "master" else b""
-        log.info("%s %s has joined", role, message.id)
+        log.info("%s %s has joined", role, name)
         return await self._issued(message.request, holder, hosts=message.hosts, keys=keys)
 
     def launch_token(self, launch: str) -> str:
@@ -562,6 +597,20 @@ class Security:
         if holder.role == "client" and self._state().trust.users[holder.id].subject:
             raise AccessDenied("the provider is asked again", hint="titan login H:P --sso")
         return await self._issued(message.request, holder, hosts=message.hosts, keys=b"")
+
+    async def log_in(self, message: PasswordLogin, *, address: str) -> Enrolled:
+        """Issue a certificate for a password. Shares its rate limit with the dashboard."""
+        await self._cluster.catch_up()
+        state, name = self._state(), message.name
+        record = RecordLogin(name=name, address=address)
+        refuse_unreadable(record, version=state.version)
+        since = state.trust.users[name].added_at if name in state.trust.users else 0
+        holder = Holder("client", name, since=since, session=state.index)
+        await self.identities.check(SignIn(name, message.password), address=address)
+        self._principal(holder)  # raises if access was revoked during the check
+        issued = await self._issued(message.request, holder, hosts=(), keys=b"")
+        await self._cluster.write(record)
+        return issued
 
     async def certify(self, name: str, request: bytes) -> Enrolled:
         """A certificate for somebody whom a provider knows, for as long as a session lasts."""
@@ -595,30 +644,6 @@ class Security:
         return Enrolled(certificate=made, roots=self.roots(), keys=keys)
 
 
-class JoinerHandler(Refusing):
-    """The handler of a connection of somebody who is not known yet, or who renews."""
-
-    def __init__(self, security: Security, routes: LeaderForwarding) -> None:
-        self._security = security
-        self._routes = routes
-
-    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
-        """Serve a call."""
-        match message:
-            case GetRoots():
-                now_ms = int(_now().timestamp() * 1000)
-                return Roots(certificates=self._security.vouched_roots(), now_ms=now_ms)
-            case Enroll():
-                return self._routes.at_leader(
-                    message, lambda: self._security.enrolled(message), forwarded=False
-                )
-            case BeginSignIn() | FinishSignIn():
-                return need_sign_ins(self._security.sign_ins).serve(message)
-            case Renew():
-                return self._security.renewed(connection, message)
-        return super().on_call(connection, message)
-
-
 def new_authority_key(listen: str, *, now: datetime.datetime) -> Key:
     """A new authority, for the key ring."""
     made = Authority.found(f"Titan cluster of {listen}", now=now)
@@ -628,6 +653,18 @@ def new_authority_key(listen: str, *, now: datetime.datetime) -> Key:
         value=made.key,
         certificate=made.certificate,
         made_ms=int(now.timestamp() * 1000),
+    )
+
+
+def rotation(old: Key, new: Key, *, keep_ms: int = 0) -> RotateAuthority:
+    """The command that replaces one CA by another, cross-signed for clients that are offline."""
+    return RotateAuthority(
+        digest=new.id,
+        certificate=new.certificate,
+        voucher=_authority_of(old).vouch_for(new.certificate, now=_now()),
+        until_ms=certificates.ends_ms(new.certificate),
+        replaces=old.id,
+        keep_ms=keep_ms,
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
 
 from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
 from titan.api.security import (
@@ -11,9 +12,14 @@ from titan.api.security import (
     Bar,
     EndSessions,
     GetTrust,
+    HandOver,
+    InviteUser,
+    ListOwned,
+    OwnedView,
     RemoveUser,
     RevokeAccessToken,
     RevokeJoinToken,
+    RevokeLogins,
     SetUser,
     TrustView,
 )
@@ -21,7 +27,11 @@ from titan.errors import Conflict, UserError
 from titan.sdk.transport.session import ClientCore
 from titan.spec.namespaces import read_roles
 from titan.spec.scopes import Scope, read_scopes
+from titan.spec.worker_policy import worker_policy
 from titan.wire.messages import Ok, ReplaceAuthority
+
+if TYPE_CHECKING:
+    from titan.security.tokens import Token
 
 
 class AccessApi(ClientCore):
@@ -53,8 +63,59 @@ class AccessApi(ClientCore):
         if drop_old:
             await self._write(HurryRotation())
 
-    async def create_join_token(self, role: str, *, uses: int = 1, valid_s: float = 86_400) -> str:
-        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always."""
+    async def create_join_token(
+        self,
+        role: str,
+        *,
+        uses: int = 1,
+        valid_s: float = 86_400,
+        namespaces: Iterable[str] = (),
+        require_isolation: bool = False,
+    ) -> str:
+        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always.
+
+        `namespaces` and `require_isolation` limit the jobs of the workers that join with it.
+        """
+        policy = worker_policy(namespaces, requires_isolation=require_isolation)
+        if policy is not None:
+            await self._need_version(policy.since, what="a limited worker token")
+        token, valid_ms = await self._draw_join_token(role), int(valid_s * 1000)
+        await self._write(
+            AddJoinToken(
+                id=token.id,
+                role=role,
+                digest=token.digest,
+                valid_ms=valid_ms,
+                uses=uses,
+                policy=policy,
+            )
+        )
+        return str(token)
+
+    async def invite_user(
+        self,
+        name: str,
+        *,
+        role: str | None = None,
+        namespaces: Iterable[str] | None = None,
+        valid_s: float = 604_800,
+    ) -> str:
+        """Add or update a user, and return a token that logs in once, as that user only.
+
+        `role` and `namespaces` work as in `set_user`. It replaces the user's previous invitation.
+        """
+        roles = None if namespaces is None else read_roles(namespaces)
+        return await self._invite(name, valid_s=valid_s, role=role, namespaces=roles)
+
+    async def _invite(self, name: str, *, valid_s: float, **fields: Any) -> str:
+        await self._need_version(InviteUser.since, what="an invitation")
+        token, valid_ms = await self._draw_join_token("user"), int(valid_s * 1000)
+        await self._write(
+            InviteUser(name=name, id=token.id, digest=token.digest, valid_ms=valid_ms, **fields)
+        )
+        return str(token)
+
+    async def _draw_join_token(self, role: str) -> Token:
         from titan.security.tokens import JOIN, Token
 
         issuer = next((root.digest for root in (await self.trust()).roots if root.issues), "")
@@ -64,12 +125,7 @@ class AccessApi(ClientCore):
                 hint="a cluster is safe when its first master listens beyond this machine, or by --tls",
                 reason="not_safe",
             )
-        token = Token.draw(JOIN, role=role, authority=issuer)
-        valid_ms = int(valid_s * 1000)
-        await self._write(
-            AddJoinToken(id=token.id, role=role, digest=token.digest, valid_ms=valid_ms, uses=uses)
-        )
-        return str(token)
+        return Token.draw(JOIN, role=role, authority=issuer)
 
     async def create_access_token(
         self,
@@ -144,12 +200,39 @@ class AccessApi(ClientCore):
         )
 
     async def end_sessions(self, name: str) -> None:
-        """Sign a person out of the dashboard, in every browser."""
+        """End a user's dashboard sessions and password logins."""
         await self._write(EndSessions(owner=name))
 
-    async def remove_user(self, name: str) -> None:
-        """Remove a person, with all tokens."""
-        await self._write(RemoveUser(name=name))
+    async def revoke_logins(self, name: str) -> None:
+        """End a user's certificates and sessions. Their role, password and access tokens stay."""
+        await self._need_version(RevokeLogins.since, what="revoking certificates")
+        await self._write(RevokeLogins(name=name))
+
+    async def list_owned(self, name: str) -> list[OwnedView]:
+        """Return a user's schedules, triggers and live runs, and the tokens they hold or issued."""
+        await self._need_version(HandOver.since, what="listing what a user owns")
+        return await self._read(ListOwned(name=name), list[OwnedView])
+
+    async def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
+        """Transfer the schedules, triggers and live runs of a current or removed user to another.
+
+        `pause` pauses the schedules and triggers.
+        """
+        await self._need_version(HandOver.since, what="a handover")
+        await self._write(HandOver(name=name, successor=to, pause=pause))
+
+    async def remove_user(
+        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+    ) -> None:
+        """Remove a user, and revoke the tokens that they hold or issued, except `keep_tokens` (ids).
+
+        `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
+        """
+        if to or pause or keep_tokens:
+            await self._need_version(HandOver.since, what="a handover")
+        await self._write(
+            RemoveUser(name=name, successor=to, pause=pause, keep_tokens=tuple(keep_tokens))
+        )
 
     async def bar(self, holder: str, *, lift: bool = False) -> None:
         """Shut a machine out at once, or let it in again. `holder`: worker/w-… or master/m-…"""

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from titan.api.runs import RunView
     from titan.api.schedules import ScheduleView
     from titan.api.secrets import SecretView
-    from titan.api.security import TrustView
+    from titan.api.security import OwnedView, TrustView
     from titan.api.services import ServiceView
     from titan.api.sign_in import Grant, Me, SignInView
     from titan.api.steps import StepView
@@ -1417,9 +1417,44 @@ class TitanClient(ClientBase):
         """
         self._call(self._there().rotate_authority(keep_s=keep_s, drop_old=drop_old))
 
-    def create_join_token(self, role: str, *, uses: int = 1, valid_s: float = 86400) -> str:
-        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always."""
-        return self._call(self._there().create_join_token(role, uses=uses, valid_s=valid_s))
+    def create_join_token(
+        self,
+        role: str,
+        *,
+        uses: int = 1,
+        valid_s: float = 86400,
+        namespaces: Iterable[str] = (),
+        require_isolation: bool = False,
+    ) -> str:
+        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always.
+
+        `namespaces` and `require_isolation` limit the jobs of the workers that join with it.
+        """
+        return self._call(
+            self._there().create_join_token(
+                role,
+                uses=uses,
+                valid_s=valid_s,
+                namespaces=namespaces,
+                require_isolation=require_isolation,
+            )
+        )
+
+    def invite_user(
+        self,
+        name: str,
+        *,
+        role: str | None = None,
+        namespaces: Iterable[str] | None = None,
+        valid_s: float = 604800,
+    ) -> str:
+        """Add or update a user, and return a token that logs in once, as that user only.
+
+        `role` and `namespaces` work as in `set_user`. It replaces the user's previous invitation.
+        """
+        return self._call(
+            self._there().invite_user(name, role=role, namespaces=namespaces, valid_s=valid_s)
+        )
 
     def create_access_token(
         self,
@@ -1476,12 +1511,32 @@ class TitanClient(ClientBase):
         )
 
     def end_sessions(self, name: str) -> None:
-        """Sign a person out of the dashboard, in every browser."""
+        """End a user's dashboard sessions and password logins."""
         self._call(self._there().end_sessions(name))
 
-    def remove_user(self, name: str) -> None:
-        """Remove a person, with all tokens."""
-        self._call(self._there().remove_user(name))
+    def revoke_logins(self, name: str) -> None:
+        """End a user's certificates and sessions. Their role, password and access tokens stay."""
+        self._call(self._there().revoke_logins(name))
+
+    def list_owned(self, name: str) -> list[OwnedView]:
+        """Return a user's schedules, triggers and live runs, and the tokens they hold or issued."""
+        return self._call(self._there().list_owned(name))
+
+    def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
+        """Transfer the schedules, triggers and live runs of a current or removed user to another.
+
+        `pause` pauses the schedules and triggers.
+        """
+        self._call(self._there().hand_over(name, to=to, pause=pause))
+
+    def remove_user(
+        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+    ) -> None:
+        """Remove a user, and revoke the tokens that they hold or issued, except `keep_tokens` (ids).
+
+        `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
+        """
+        self._call(self._there().remove_user(name, to=to, pause=pause, keep_tokens=keep_tokens))
 
     def bar(self, holder: str, *, lift: bool = False) -> None:
         """Shut a machine out at once, or let it in again. `holder`: worker/w-… or master/m-…"""

@@ -11,7 +11,7 @@ import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -21,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from titan.errors import AccessDenied, UserError
 from titan.limits import AUTHORITY_DAYS
+from titan.spec.worker_policy import WorkerPolicy, worker_policy
 from titan.wire.distrust import distrust
 
 LEEWAY: Final = datetime.timedelta(
@@ -37,12 +38,21 @@ class Holder:
     role: str
     id: str
     since: int = 0  # of a person: a later one of that name is somebody else
+    session: int = 0  # the log index of a password login: it ends with the user's sessions
+    policy: WorkerPolicy | None = None  # of a worker, from its join token
 
     @property
     def uri(self) -> str:
         """As it stands in the certificate."""
-        since = f"?since={self.since}" if self.since else ""
-        return f"{_SCHEME}://{self.role}/{quote(self.id, safe='')}{since}"
+        policy = self.policy or WorkerPolicy()
+        fields = {
+            "since": self.since,
+            "session": self.session,
+            "namespaces": ",".join(policy.namespaces),
+            "isolation": "required" if policy.requires_isolation else "",
+        }
+        query = urlencode({name: value for name, value in fields.items() if value}, safe=",")
+        return f"{_SCHEME}://{self.role}/{quote(self.id, safe='')}?{query}".removesuffix("?")
 
 
 class Authority:
@@ -192,11 +202,16 @@ def holder_of(names: Iterable[tuple[str, str]]) -> Holder:
     """
     for kind, value in names:
         if kind == "URI" and (parts := urlsplit(value)).scheme == _SCHEME:
-            since = parts.query.removeprefix("since=")
+            query = dict(parse_qsl(parts.query))
+            since, session = query.get("since", ""), query.get("session", "")
             return Holder(
                 role=parts.netloc,
                 id=unquote(parts.path.removeprefix("/")),
                 since=int(since) if since.isdecimal() else 0,
+                session=int(session) if session.isdecimal() else 0,
+                policy=worker_policy(
+                    query.get("namespaces", ()), requires_isolation="isolation" in query
+                ),
             )
     raise AccessDenied(
         "the certificate names no role in a Titan cluster",

@@ -1,5 +1,4 @@
-"""Getting a certificate at a terminal by signing in elsewhere, with a browser: the terminal's side of
-`titan/master/sign_in/service.py`.
+"""Terminal login by password or single sign-on: the client side of `titan/master/logins.py`.
 
 The cluster's authority has to be known before anything is asked: who approves a code that a stranger's
 machine has shown signs that stranger in.
@@ -9,12 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 
 from titan.errors import AccessDenied, TitanError, Unavailable
 from titan.security import certificates
 from titan.security.credentials import Credentials, trusting
 from titan.security.enrolling import TIMEOUT_S
+from titan.spec.version_gates import Since
+from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import ask_roots, dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import (
@@ -25,6 +27,7 @@ from titan.wire.messages import (
     GetRoots,
     Hello,
     Message,
+    PasswordLogin,
     SignInBegun,
     SignInPending,
 )
@@ -32,22 +35,40 @@ from titan.wire.messages import (
 HASTY_S = 5  # RFC 8628: so much longer the pauses get when the provider asks for it
 
 
-async def authority_of(masters: Sequence[str]) -> bytes:
-    """The authority, as PEM, by which the first master that answers proves itself. Whether it is the right
-    one, only a person can say. Raises the `TitanError` of the last master."""
-    last: TitanError = Unavailable("no master was named")
-    for address in masters:
+async def authorities_of(masters: Sequence[str]) -> list[bytes]:
+    """Return the CAs (PEM) that sign for these masters, the most common first. None is trusted yet."""
+    failures: list[TitanError] = []
+    found: Counter[bytes] = Counter()
+
+    async def look(address: str) -> None:
         try:
             for root in certificates.split((await ask_roots(address)).certificates):
                 try:
                     await _ask([address], GetRoots(), root=root)
-                except TitanError as error:
-                    last = error
+                except AccessDenied as error:
+                    failures.append(error)
                 else:
-                    return root
+                    found[root] += 1
         except TitanError as error:
-            last = error
-    raise last
+            failures.append(error)
+
+    await asyncio.gather(*map(look, masters))
+    if not found:
+        raise dial_error(failures)
+    return [root for root, _ in found.most_common()]
+
+
+async def by_password(
+    credentials: Credentials, masters: Sequence[str], *, root: bytes, name: str, password: str
+) -> None:
+    """Get a certificate for a password, which only masters signed by `root` see."""
+    key = certificates.new_key()
+    request = PasswordLogin(name=name, password=password, request=certificates.request_for(key))
+    answer = await _ask(masters, request, root=root, since=Since.PASSWORD_LOGIN)
+    assert isinstance(answer, Enrolled)
+    credentials.keep(
+        certificate=answer.certificate, key=certificates.key_pem(key), roots=answer.roots
+    )
 
 
 async def begin(masters: Sequence[str], *, root: bytes) -> SignInBegun:
@@ -80,24 +101,29 @@ async def finish(
     raise AccessDenied("nobody has signed in with that code in time", hint="titan login --sso")
 
 
-async def _ask(masters: Sequence[str], message: Message, *, root: bytes) -> Message:
-    """The first master that answers."""
-    last: TitanError = Unavailable("no master was named")
+async def _ask(masters: Sequence[str], message: Message, *, root: bytes, since: int = 0) -> Message:
+    """Ask the first master that responds. `since`: the cluster version that the message needs."""
+    failures: list[TitanError] = []
+    last: TitanError | None = None
+    hello = Hello(role=ROLE_JOINER)
     for address in masters:
         try:
             connection = await dial(
-                address,
-                Hello(role=ROLE_JOINER),
-                Refusing(),
-                timeout_s=TIMEOUT_S,
-                tls=trusting(root),
+                address, hello, Refusing(), timeout_s=TIMEOUT_S, tls=trusting(root)
             )
-            try:
-                return await connection.call(message, timeout_s=2 * TIMEOUT_S)
-            finally:
-                connection.close()
+        except TitanError as error:
+            failures.append(error)
+            continue
+        try:
+            if connection.welcome.cluster_version < since:
+                raise Unavailable(
+                    f"this login needs cluster version {since}", hint="upgrade the masters"
+                )
+            return await connection.call(message, timeout_s=2 * TIMEOUT_S)
         except TitanError as error:
             if not error.retryable:
                 raise
             last = error
-    raise last
+        finally:
+            connection.close()
+    raise last or dial_error(failures)

@@ -15,6 +15,7 @@ from titan.errors import AccessDenied
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId, WorkerId
 from titan.spec.namespaces import ALL
 from titan.spec.scopes import Scopes
+from titan.spec.worker_policy import WorkerPolicy
 
 VIEW: Final = "view"
 SUBMIT: Final = "submit"
@@ -73,6 +74,7 @@ class Principal(NamedTuple):
         DEFAULT_NAMESPACE  # where `rights` hold; those of the default one are the cluster's
     )
     namespaces: Mapping[str, frozenset[str]] = MappingProxyType({})  # its rights by namespace
+    policy: WorkerPolicy | None = None  # that a worker's certificate binds it to
 
     def within(self, namespace: str) -> Principal:
         """The same with the rights that it has in a namespace. An admin has the same in all."""
@@ -103,11 +105,14 @@ class Principal(NamedTuple):
 
     def signed(self, claim: str) -> str:
         """Who asks, for the audit: as it was proved, else as `claim` says. Masters are believed."""
+        if self is ON_MASTER:
+            return f"master certificate: {claim}"
         return claim if self is EVERYBODY or self is MASTER else f"{self.name} ({self.how})"
 
 
 EVERYBODY: Final = Principal("", ROLES["admin"], "claim")  # of a cluster that is open
 MASTER: Final = Principal("master", frozenset({*ROLES["admin"], NOBODY}), "certificate")
+ON_MASTER: Final = Principal(*MASTER)  # a client that uses the files of a master
 
 
 def role_of(rights: frozenset[str]) -> str:

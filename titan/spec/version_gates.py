@@ -86,3 +86,7 @@ class Since:
     SUBMITTED_SOURCE: Final = 7  # runs and saved pipelines record what was submitted
     PIPELINE_CHANGES: Final = 7  # atomic and conditional changes to pipelines and schedules
     INPUT_IDENTITY: Final = 7  # earlier work is valid only for the inputs that it was made from
+    TOKEN_ISSUERS: Final = 7  # tokens end with their issuer, and their use is audited
+    RECORDED_CERTIFICATES: Final = 7  # a CA rotation waits only for users with a certificate
+    BLOB_ACCESS: Final = 7  # a digest alone does not grant access to a blob
+    PASSWORD_LOGIN: Final = 7  # at the terminal

@@ -20,6 +20,14 @@ class Reason(NamedTuple):
 
 
 _JOIN_AGAIN: Final = "join again with a token that an admin makes: titan tokens create {role}"
+_LOG_IN: Final = (
+    "people sign in: titan login; machines join with a token: titan tokens create; "
+    "an admin who is locked out runs on a master: titan users recover"
+)
+_LOG_IN_AGAIN: Final = (
+    "log in again with a password or an invitation (titan users invite NAME); "
+    "if no admin can log in, run on a master: titan users recover NAME --data DIR"
+)
 
 REASONS: Final[dict[str, Reason]] = {
     # --- told by whoever dials --------------------------------------------------------------
@@ -37,7 +45,8 @@ REASONS: Final[dict[str, Reason]] = {
     ),
     "foreign_master": Reason(
         "the master at {address} belongs to another cluster: a stranger has signed its certificate",
-        "check the address, or join with a token of that cluster",
+        "check the address and that master's data directory; after a restore without the key ring, "
+        "run on a master: titan users recover NAME --data DIR",
     ),
     "own_expired": Reason(
         "{address} refuses the certificate that is shown here: it has expired", _JOIN_AGAIN
@@ -54,11 +63,11 @@ REASONS: Final[dict[str, Reason]] = {
     # --- told by a master -------------------------------------------------------------------
     "no_tls": Reason(
         "this cluster speaks TLS only, and knows everybody who asks",
-        "people sign in: titan login; machines join with a token: titan tokens create",
+        _LOG_IN,
     ),
     "no_certificate": Reason(
         "this cluster wants to know who asks, and the caller shows no certificate",
-        "people sign in: titan login; machines join with a token: titan tokens create",
+        _LOG_IN,
     ),
     "other_role": Reason(
         "a certificate of a {role} does not let greet as a {wanted}",
@@ -78,11 +87,13 @@ REASONS: Final[dict[str, Reason]] = {
     ),
     "removed": Reason(
         "{id} is no user of this cluster any more",
-        "an admin lets people in: titan tokens create admin",
+        "ask an admin for an invitation: titan users invite {id}",
     ),
     "removed_before": Reason(
-        "this certificate is of an earlier {id}, who was removed",
-        "sign in again with a token that an admin makes: titan tokens create admin",
+        "this certificate was revoked, or is of an earlier {id}, who was removed", _LOG_IN_AGAIN
+    ),
+    "signed_out": Reason(
+        "{id} was signed out or has a new password", "titan login HOST:PORT --name {id} --password"
     ),
     "own_authority": Reason(
         "this cluster takes certificates of its owner's authority, and makes none itself",
@@ -119,7 +130,9 @@ REASONS: Final[dict[str, Reason]] = {
 def distrust(reason: str, **facts: object) -> TitanError:
     """The error of a row, with its facts."""
     row = REASONS[reason]
-    error = row.kind(row.says.format(**facts), hint=row.remedy.format(**facts))
+    is_person = row.remedy == _JOIN_AGAIN and facts["role"] == "admin"
+    hint = _LOG_IN_AGAIN if is_person else row.remedy.format(**facts)
+    error = row.kind(row.says.format(**facts), hint=hint)
     if isinstance(error, AccessDenied):
         error.reason = reason
     return error

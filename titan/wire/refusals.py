@@ -49,6 +49,7 @@ _HINTS: Final = {
     "gate_changed": "review the current answers (titan gates), then approve again",
     "stale_base": "nothing was changed; review the current version, then try again",
     "job_over": "only a job that has not ended can be told something",
+    "last_admin": "to end the logins of the only admin, run on a master: titan users recover NAME --revoke",
     "lock_lost": "somebody else may hold the lock by now; acquire it again and begin anew",
     "mailbox_full": "let a task take the signals that wait, then try again",
     "namespace_in_use": "delete what it holds; runs that have ended go as `titan cluster retention` says",

@@ -9,7 +9,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import Blob, State
 from titan.ids import Digest, is_digest
-from titan.limits import LOG_PACK_ATTEMPTS_MAX
+from titan.limits import BLOB_UPLOADERS_MAX, LOG_PACK_ATTEMPTS_MAX
 
 
 @handles(PublishBlob)
@@ -28,6 +28,9 @@ def publish_blob(state: State, cmd: PublishBlob, at: Stamp) -> Outcome:
             digest=cmd.digest, size=cmd.size, holders=holders, published_ms=at.now_ms
         )
     blob.holders = holders
+    if cmd.uploader:
+        others = [one for one in blob.uploaders if one != cmd.uploader]
+        blob.uploaders = (*others, cmd.uploader)[-BLOB_UPLOADERS_MAX:]
     blob_refs.renew(state, blob)
     if is_news:
         turn.events.append(BlobPublished(cmd.digest, cmd.size))

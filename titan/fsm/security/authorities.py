@@ -30,6 +30,7 @@ from titan.limits import (
     WAITS_FOR_MAX,
     WORKER_CERTIFICATE_DAYS,
 )
+from titan.spec.version_gates import Since
 
 
 @handles(RotateAuthority)
@@ -61,8 +62,10 @@ def rotate(state: State, cmd: RotateAuthority, at: Stamp) -> Outcome:
 def _known(state: State) -> Iterator[tuple[str, int]]:
     for worker in state.workers:
         yield f"worker/{worker}", WORKER_CERTIFICATE_DAYS
-    for name in state.trust.users:
-        yield f"client/{name}", PERSON_CERTIFICATE_DAYS
+    for name, user in state.trust.users.items():
+        # Only users from before certificates were recorded (`added_at` 0) can have an unknown one.
+        if not user.added_at or state.version < Since.RECORDED_CERTIFICATES:
+            yield f"client/{name}", PERSON_CERTIFICATE_DAYS
 
 
 @handles(HurryRotation)

@@ -15,9 +15,13 @@ from titan.api.security import (
     Bar,
     DropRoot,
     EndSessions,
+    HandOver,
+    InviteUser,
+    RecordLogin,
     RemoveUser,
     RevokeAccessToken,
     RevokeJoinToken,
+    RevokeLogins,
     SetUser,
     TrustRoot,
     UseJoinToken,
@@ -26,6 +30,7 @@ from titan.api.workers import ExpireWorker
 from titan.fsm.kernel.events import TrustChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.security import ownership
 from titan.fsm.state.model import State
 from titan.fsm.state.security import ANYBODY, AccessToken, JoinToken, Root, User
 from titan.fsm.workers.handlers import expire_worker
@@ -34,6 +39,7 @@ from titan.limits import (
     ACCESS_TOKENS_MAX,
     APPROVERS_MAX,
     BARRED_MAX,
+    DURATION_MS_MAX,
     ERROR_TEXT_BYTES_MAX,
     JOIN_TOKENS_MAX,
     NAME_CHARS_MAX,
@@ -41,7 +47,8 @@ from titan.limits import (
     SESSIONS_ENDED_MAX,
     USERS_MAX,
 )
-from titan.spec.namespaces import why_not_roles
+from titan.security.permissions import MASTER
+from titan.spec.namespaces import why_not_roles, written_roles
 from titan.spec.scopes import why_not_scopes
 from titan.spec.version_gates import Since
 
@@ -86,9 +93,11 @@ def add_join_token(state: State, cmd: AddJoinToken, at: Stamp) -> Outcome:
         return Rejected("not_safe", "this cluster is open: machines join it without a token")
     if cmd.role not in ROLES:
         return Rejected("invalid", f"a token is for one of {', '.join(ROLES)}, not {cmd.role!r}")
+    if cmd.policy is not None and not (cmd.role == "worker" and cmd.policy.is_valid):
+        return Rejected("invalid", "only a worker token can be limited, and to valid namespaces")
     if cmd.valid_ms <= 0 or cmd.uses < 0:
         return Rejected("invalid", "a token is valid for some time and for some uses")
-    if refusal := _why_too_long(cmd.id):
+    if refusal := _why_too_long(cmd.id, cmd.issuer):
         return refusal
     tokens = state.trust.tokens
     for name in [name for name, one in tokens.items() if one.is_over(now_ms=at.now_ms)]:
@@ -98,9 +107,94 @@ def add_join_token(state: State, cmd: AddJoinToken, at: Stamp) -> Outcome:
     if cmd.id in tokens:
         return Rejected("conflict", f"there is a token {cmd.id} already")
     tokens[cmd.id] = JoinToken(
-        role=cmd.role, digest=cmd.digest, expires_ms=at.now_ms + cmd.valid_ms, uses=cmd.uses
+        role=cmd.role,
+        digest=cmd.digest,
+        expires_ms=at.now_ms + cmd.valid_ms,
+        uses=cmd.uses,
+        issuer=cmd.issuer,
+        policy=cmd.policy,
     )
     return Turn(state, at).done()
+
+
+@handles(InviteUser)
+def invite_user(state: State, cmd: InviteUser, at: Stamp) -> Outcome:
+    """Returns the role and namespaces. The user holds them, so a later change also binds the token."""
+    if refusal := _why_no_certificates(state) or _why_no_invitation(state, cmd, at):
+        return refusal
+    change = SetUser(name=cmd.name, role=cmd.role, namespaces=cmd.namespaces)
+    if cmd.is_recovery:
+        change = SetUser(name=cmd.name, role="admin", may=(), namespaces={})
+    if isinstance(outcome := set_user(state, change, at), Rejected):
+        return outcome
+    trust = state.trust
+    trust.tokens = _other_tokens(state, cmd, at)
+    trust.tokens[cmd.id] = JoinToken(
+        role="user",
+        digest=cmd.digest,
+        expires_ms=at.now_ms + cmd.valid_ms,
+        uses=1,
+        issuer=cmd.issuer,
+        user=cmd.name,
+    )
+    user = trust.users[cmd.name]
+    where = f" in {', '.join(written_roles(user.namespaces))}" if user.namespaces else ""
+    return Applied(user.role + where, events=outcome.events)
+
+
+def _other_tokens(state: State, cmd: InviteUser, at: Stamp) -> dict[str, JoinToken]:
+    """The tokens that stay: an invitation replaces the user's previous one."""
+    return {
+        name: one
+        for name, one in state.trust.tokens.items()
+        if one.user != cmd.name and not one.is_over(now_ms=at.now_ms)
+    }
+
+
+def _why_no_invitation(state: State, cmd: InviteUser, at: Stamp) -> Rejected | None:
+    others = _other_tokens(state, cmd, at)
+    if not 0 < cmd.valid_ms <= DURATION_MS_MAX:
+        return Rejected("invalid", "the invitation's lifetime is out of range")
+    if len(others) >= JOIN_TOKENS_MAX:
+        return Rejected("limit", f"at most {JOIN_TOKENS_MAX} tokens can be pending; revoke some")
+    if cmd.id in others:
+        return Rejected("conflict", f"token {cmd.id} already exists")
+    return _why_too_long(cmd.id, cmd.issuer)
+
+
+def _why_no_certificates(state: State) -> Rejected | None:
+    if not state.trust.issuer:
+        return Rejected("not_safe", "TLS is not enabled, so this cluster has no logins")
+    if not state.certificates:  # masters record their own, unless an external CA signs
+        return Rejected("own_authority", "an external CA issues the certificates of this cluster")
+    return None
+
+
+@handles(RevokeLogins)
+def revoke_logins(state: State, cmd: RevokeLogins, at: Stamp) -> Outcome:
+    """The user keeps their role, password and access tokens."""
+    trust = state.trust
+    if refusal := _why_no_certificates(state):
+        return refusal
+    if (user := trust.users.get(cmd.name)) is None:
+        return Rejected("not_found", f"there is no user {cmd.name[:100]}")
+    trust.users[cmd.name] = msgspec.structs.replace(
+        user, added_at=at.index, sessions_from=at.index, joined_with=""
+    )
+    state.certificates.pop(f"client/{cmd.name}", None)
+    trust.tokens = {
+        name: one
+        for name, one in trust.tokens.items()
+        if one.role == "worker"
+        or (cmd.name not in (one.user, one.issuer) and name != user.joined_with)
+    }
+    return _changed(state, at)
+
+
+@handles(RecordLogin)
+def record_login(_state: State, _cmd: RecordLogin, _at: Stamp) -> Outcome:
+    """Changes only the audit log."""
+    return Applied()
 
 
 @handles(RevokeJoinToken)
@@ -123,12 +217,50 @@ def use_join_token(state: State, cmd: UseJoinToken, at: Stamp) -> Outcome:
         return Rejected("used_up", "the token has been used as often as it may")
     if cmd.holder in state.trust.barred:
         return Rejected("barred", f"{cmd.holder} was shut out of the cluster")
+    name = cmd.holder.partition("/")[2]
+    is_checked = state.version >= Since.TOKEN_ISSUERS
+    if is_checked and (refusal := _why_not_as(state, cmd.id, name=name)):
+        return refusal
     token.used += 1
     if token.role == "admin":  # how the first person comes in
-        name = cmd.holder.partition("/")[2]
         known = state.trust.users.get(name) or new_user(state, at, role="admin")
-        state.trust.users[name] = msgspec.structs.replace(known, role="admin")
+        joined_with = cmd.id if is_checked else ""
+        state.trust.users[name] = msgspec.structs.replace(
+            known, role="admin", joined_with=joined_with
+        )
     return Turn(state, at).done(token.role)
+
+
+def _why_not_as(state: State, token_id: str, *, name: str) -> Rejected | None:
+    """Why the token cannot be used under this name."""
+    token, users = state.trust.tokens[token_id], state.trust.users
+    if token.role == "worker":
+        if token.policy is not None and name in state.workers:
+            return Rejected(
+                "name_taken", "a limited token needs a worker with an empty data directory"
+            )
+        return None
+    if token.issuer not in ("", MASTER.name) and (
+        token.issuer not in users or users[token.issuer].role != "admin"
+    ):
+        return Rejected("issuer_gone", f"the token's issuer {token.issuer} is no longer an admin")
+    if token.user and name != token.user:
+        return Rejected("other_user", f"this invitation is for {token.user}")
+    if token.role != "admin" or name not in users or token.issuer in (name, MASTER.name):
+        return None
+    if users[name].joined_with != token_id and can_log_in(state, name):
+        return Rejected(
+            "name_taken",
+            f"user {name} already exists; choose another --name, or ask for `titan users invite {name}`",
+        )
+    return None
+
+
+def can_log_in(state: State, name: str) -> bool:
+    """Whether the user has an unexpired certificate, a password or single sign-on."""
+    user, held = state.trust.users[name], state.certificates.get(f"client/{name}")
+    has_certificate = held is not None and held.until_ms > state.now_ms
+    return has_certificate or bool(user.password or (user.subject and state.trust.provider))
 
 
 @handles(Bar)
@@ -226,17 +358,20 @@ def _is_last_admin(state: State, name: str) -> bool:
 
 @handles(RemoveUser)
 def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Outcome:
-    """With all that they have been given."""
+    """Before version 7, tokens have no issuer, so only the user's own are revoked."""
     if cmd.name not in state.trust.users:
         return Rejected("not_found", f"there is no user {cmd.name}")
     if _is_last_admin(state, cmd.name):
         return Rejected("last_admin", f"{cmd.name} is the only admin")
-    del state.trust.users[cmd.name]
-    state.certificates.pop(f"client/{cmd.name}", None)
-    access = state.trust.access
-    for name in [name for name, one in access.items() if one.owner == cmd.name]:
-        del access[name]
-    return _changed(state, at)
+    order = HandOver(name=cmd.name, successor=cmd.successor, pause=cmd.pause)
+    outcome = ownership.why_not_kept(state, cmd) or (
+        ownership.hand_over(state, order, at) if cmd.successor or cmd.pause else _changed(state, at)
+    )
+    if isinstance(outcome, Applied):
+        del state.trust.users[cmd.name]
+        state.certificates.pop(f"client/{cmd.name}", None)
+        ownership.revoke_tokens(state, cmd)
+    return outcome
 
 
 @handles(AddAccessToken)
@@ -249,7 +384,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
         return Rejected("invalid", "a token is valid for some time, and for a role there is")
     if problem := why_not_scopes(cmd.may) or why_not_roles(cmd.namespaces):
         return Rejected("invalid", problem)
-    if refusal := _why_too_long(cmd.id, cmd.about):
+    if refusal := _why_too_long(cmd.id, cmd.about, cmd.issuer):
         return refusal
     for name in [name for name, one in access.items() if at.now_ms >= one.expires_ms]:
         del access[name]
@@ -263,6 +398,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
         about=cmd.about,
         may=cmd.may,
         namespaces=cmd.namespaces,
+        issuer=cmd.issuer,
     )
     return Turn(state, at).done()
 

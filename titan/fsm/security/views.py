@@ -36,6 +36,9 @@ def get_trust(state: State, _: GetTrust) -> TrustView:
                 uses_left=max(0, one.uses - one.used),
                 is_unlimited=not one.uses,
                 used=one.used,
+                issuer=one.issuer,
+                user=one.user,
+                policy=one.policy,
             )
             for name, one in trust.tokens.items()
             if not one.is_over(now_ms=state.now_ms)
@@ -61,6 +64,7 @@ def get_trust(state: State, _: GetTrust) -> TrustView:
                 role=one.role,
                 expires_ms=one.expires_ms,
                 about=one.about,
+                issuer=one.issuer,
                 may=tuple(map(str, one.may)),
                 namespaces=written_roles(one.namespaces),
             )

@@ -8,7 +8,8 @@ import msgspec
 
 from titan.api.sign_in import Provider
 from titan.spec.scopes import Scope
-from titan.spec.versions import Since4, Since6
+from titan.spec.versions import Since4, Since6, Since7
+from titan.spec.worker_policy import WorkerPolicy
 
 ANYBODY: Final = "*"  # the next one whom the provider of sign-ins calls so is this person
 
@@ -40,6 +41,9 @@ class JoinToken(msgspec.Struct, kw_only=True):
     expires_ms: int
     uses: int  # 0: as often as wanted
     used: int = 0
+    issuer: Since7[str] = ""
+    user: Since7[str] = ""  # an invitation logs in as this user only
+    policy: Since7[WorkerPolicy | None] = None  # of the workers that join with it
 
     def is_over(self, *, now_ms: int) -> bool:
         """Whether nobody can use it any more."""
@@ -58,9 +62,10 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     may: Since4[tuple[Scope, ...]] = ()  # narrows what a submitter may
     subject: Since4[str] = ""  # who this is at the provider of sign-ins
     is_provided: Since4[bool] = False  # its claims give the role, each time anew
-    added_at: Since4[int] = 0  # the log's index: certificates of an earlier one of that name end
+    added_at: Since4[int] = 0  # the log index in valid certificates; revoking them changes it
     # Where they have rights, and in which role: "" is `role`. Empty: the default one, for an admin all.
     namespaces: Since6[dict[str, str]] = {}
+    joined_with: Since7[str] = ""  # the id of the join token of the last login
 
 
 class AccessToken(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +79,7 @@ class AccessToken(msgspec.Struct, frozen=True, kw_only=True):
     about: str = ""  # for people: which program
     may: Since4[tuple[Scope, ...]] = ()  # less than the owner may
     namespaces: Since6[dict[str, str]] = {}  # only these, each with this role at most
+    issuer: Since7[str] = ""
 
 
 class Trust(msgspec.Struct, kw_only=True):

@@ -19,6 +19,7 @@ from titan.fsm.kernel.events import AnyEvent, BlobForgotten, BlobPublished, Stat
 from titan.fsm.state.model import Blob
 from titan.ids import Digest
 from titan.limits import BLOB_LEASE_MS, BLOB_SWEEP_PERIOD_S, BLOBS_FETCHED_AT_ONCE
+from titan.master.blobs.access import verify_content
 from titan.master.blobs.replication import BlobReplication
 from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
@@ -77,18 +78,29 @@ class BlobKeeper:
         offset = min(self.uploads.offset(message.digest), message.size)
         return BlobAt(offset=offset, is_whole=self.store.has(message.digest))
 
-    async def put(self, message: PutBlob, channel: Stream) -> Ok:
-        """Take an upload, see that enough masters hold it, publish it."""
+    async def put(
+        self, message: PutBlob, channel: Stream, *, uploader: str = "", needs_proof: bool = False
+    ) -> Ok:
+        """Take an upload, see that enough masters hold it, publish it.
+
+        `needs_proof`: the uploader must send the content even if it is stored here.
+        """
         await self._replica.wait_applied(message.after, timeout_s=_APPLY_TIMEOUT_S)
         if message.replica:
             await self.uploads.receive(
                 message.digest, message.size, aiter(channel), offset=message.offset
             )
             return Ok()
+        if needs_proof and self.store.has(message.digest):
+            await verify_content(message, channel)
         if self._published(message.digest) is not None and self.store.has(message.digest):
-            await self._publish_held(message.digest, message.size, ())  # for another lease
+            await self._publish_held(
+                message.digest, message.size, (), uploader
+            )  # for another lease
             return Ok()
-        await self._take(message.digest, message.size, aiter(channel), offset=message.offset)
+        await self._take(
+            message.digest, message.size, aiter(channel), offset=message.offset, uploader=uploader
+        )
         return Ok()
 
     async def keep(self, digest: Digest, data: bytes) -> None:
@@ -96,7 +108,13 @@ class BlobKeeper:
         await self._take(digest, len(data), _one(data), offset=0)
 
     async def _take(
-        self, digest: Digest, size: int, pieces: AsyncIterator[bytes], *, offset: int
+        self,
+        digest: Digest,
+        size: int,
+        pieces: AsyncIterator[bytes],
+        *,
+        offset: int,
+        uploader: str = "",
     ) -> None:
         growth = Growth()
         copies = BlobReplication(
@@ -113,10 +131,16 @@ class BlobKeeper:
                 others = await copies.enough()
         finally:
             growth.close()
-        await self._publish_held(digest, size, others)
+        await self._publish_held(digest, size, others, uploader)
 
-    async def _publish_held(self, digest: Digest, size: int, others: Sequence[str]) -> None:
-        await self._publish(BlobStored(digest=digest, size=size, holders=(self._address, *others)))
+    async def _publish_held(
+        self, digest: Digest, size: int, others: Sequence[str], uploader: str
+    ) -> None:
+        await self._publish(
+            BlobStored(
+                digest=digest, size=size, holders=(self._address, *others), uploader=uploader
+            )
+        )
 
     # --- down ---------------------------------------------------------------------------------
 

@@ -23,7 +23,12 @@ class BlobLedger:
     async def stored(self, message: BlobStored) -> Ok:
         """Commit that masters hold a blob."""
         await self._commit(
-            PublishBlob(digest=message.digest, size=message.size, holders=message.holders)
+            PublishBlob(
+                digest=message.digest,
+                size=message.size,
+                holders=message.holders,
+                uploader=message.uploader,
+            )
         )
         return Ok()
 

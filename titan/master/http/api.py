@@ -104,6 +104,11 @@ class Api:
         return mine
 
     @property
+    def caller(self) -> Principal:
+        """The authenticated caller."""
+        return self._by
+
+    @property
     def is_for_admin(self) -> bool:
         """Whether the caller has every right in every namespace, as all have in an open cluster."""
         return ADMIN in self._by.rights

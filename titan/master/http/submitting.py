@@ -61,7 +61,7 @@ async def store(api: Api, bundle: Bundle) -> Digest:
     """See that the cluster holds the bundle."""
     message = PutBlob(digest=bundle.digest, size=bundle.size)
     async with asyncio.timeout(_BLOB_TIMEOUT_S):
-        await api.gateway.channel(message, _Pieces(bundle), forwarded=False)
+        await api.gateway.channel(message, _Pieces(bundle), forwarded=False, by=api.caller)
     return bundle.digest
 
 

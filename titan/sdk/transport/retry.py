@@ -47,7 +47,7 @@ from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
-from titan.wire.messages import ROLE_CLIENT, ClusterInfo, Hello, Message, Welcome
+from titan.wire.messages import ROLE_CLIENT, ClusterInfo, GetCluster, Hello, Message, Welcome
 from titan.wire.messages.base import Scoped
 
 if TYPE_CHECKING:
@@ -271,6 +271,12 @@ class Transport:
     def is_safe(self) -> bool:
         """Whether the cluster that answered last wants proof of who asks."""
         return self._connection is not None and self._connection.is_encrypted
+
+    async def cluster_version(self) -> int:
+        """The cluster's current version; 0 if the master is too old to report it."""
+        info = await self.call(GetCluster())
+        assert isinstance(info, ClusterInfo)
+        return max((one.cluster_version for one in info.masters), default=0)
 
     async def close(self) -> None:
         """End the connection; later exchanges fail."""

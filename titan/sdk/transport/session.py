@@ -14,7 +14,7 @@ import msgspec
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
 from titan.api.paging import rest_of
-from titan.errors import NotLeader, ProtocolError, ReplyTooLarge
+from titan.errors import Conflict, NotLeader, ProtocolError, ReplyTooLarge
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
@@ -187,6 +187,15 @@ class ClientCore:
                 if update.index >= told and update.value != last:
                     told, last = update.index, update.value
                     yield msgspec.msgpack.decode(update.value, type=answer)
+
+    async def _need_version(self, version: int, *, what: str) -> None:
+        """Raise `Conflict` instead of sending what an older master would ignore or not understand."""
+        if await self._transport.cluster_version() < version:
+            raise Conflict(
+                f"{what} needs cluster version {version}",
+                hint="upgrade all masters",
+                reason="not_yet",
+            )
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
         return _expect(await self._transport.call(message), answer)

@@ -77,7 +77,7 @@ from titan.wire.messages.cluster import (
     TakeSnapshot,
     TransferLeadership,
 )
-from titan.wire.messages.joining import Enroll, Enrolled, GetRoots, Renew, Roots
+from titan.wire.messages.joining import Enroll, Enrolled, GetRoots, PasswordLogin, Renew, Roots
 from titan.wire.messages.keyring import GetRingKeys, KeepRingKeys, RingKeys
 from titan.wire.messages.logs import LogEnd, ReadLog
 from titan.wire.messages.secrets import PutSecret, RotateSecrets
@@ -163,6 +163,7 @@ __all__ = [
     "Message",
     "Ok",
     "OwnTrouble",
+    "PasswordLogin",
     "PutBlob",
     "PutSecret",
     "PutSignIn",

@@ -54,6 +54,7 @@ class BlobStored(Message, frozen=True, kw_only=True, tag="blob.stored"):
     digest: Digest
     size: int
     holders: tuple[str, ...]
+    uploader: str = ""
 
 
 class GetBlob(Message, frozen=True, kw_only=True, tag="blob.get"):

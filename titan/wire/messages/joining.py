@@ -31,6 +31,17 @@ class Enroll(Message, frozen=True, kw_only=True, tag="join.enroll"):
         return f"<enroll {self.id!r}>"  # the token is for nobody's log
 
 
+class PasswordLogin(Message, frozen=True, kw_only=True, tag="join.password"):
+    """Call → `Enrolled`, once the caller has verified the master's CA."""
+
+    name: str
+    password: str
+    request: bytes
+
+    def __repr__(self) -> str:
+        return f"<password login {self.name!r}>"
+
+
 class Renew(Message, frozen=True, kw_only=True, tag="join.renew"):
     """Call → `Enrolled`, over a connection that the caller's present certificate has proved."""
 

@@ -1,0 +1,138 @@
+"""What a user owns or has issued: listing it, revoking tokens, and handing over the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+import msgspec
+
+from titan.api.security import HandOver, ListOwned, OwnedView, RemoveUser
+from titan.fsm.kernel.events import ScheduleChanged, TriggerChanged, TrustChanged
+from titan.fsm.kernel.handlers import Stamp, Turn, handles
+from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import Schedule
+from titan.fsm.state.security import User
+from titan.fsm.state.triggers import Trigger
+from titan.fsm.state.watched import read_only
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import LIST_PAGE_MAX
+from titan.spec.namespaces import ALL, namespace_of, plain
+
+
+def learn_issuers(state: State) -> None:
+    """Fill in the issuers of tokens from before version 7, where the audit log still has them."""
+    trust = state.trust
+    for entry in state.orders.get("token", ()):
+        issuer = entry.who.rpartition(" (")[0]
+        if entry.action == "security.token" and entry.object in trust.tokens:
+            trust.tokens[entry.object].issuer = issuer
+        elif entry.action == "security.access" and (token := trust.access.get(entry.object)):
+            trust.access[entry.object] = msgspec.structs.replace(token, issuer=issuer)
+
+
+def list_owned(state: State, query: ListOwned) -> list[OwnedView]:
+    """Needs the whole state, not the view of one namespace."""
+    return [*_tokens(state, query.name), *islice(_work(state, query.name), LIST_PAGE_MAX)]
+
+
+def _tokens(state: State, user: str) -> Iterator[OwnedView]:
+    for name, join in state.trust.tokens.items():
+        if user in (join.issuer, join.user) and not join.is_over(now_ms=state.now_ms):
+            detail = f"invitation for {join.user}" if join.user else f"{join.role} join token"
+            yield OwnedView(kind="token", name=name, detail=detail)
+    for name, access in state.trust.access.items():
+        if user in (access.issuer, access.owner) and state.now_ms < access.expires_ms:
+            yield OwnedView(kind="token", name=name, detail=f"access token of {access.owner}")
+
+
+def _work(state: State, user: str) -> Iterator[OwnedView]:
+    for kind, table in (("schedule", state.schedules), ("trigger", state.triggers)):
+        for key, row in table.items():
+            if row.owner == user:
+                detail = "paused" if row.is_paused else "active"
+                yield OwnedView(
+                    kind=kind, name=plain(key), namespace=namespace_of(key), detail=detail
+                )
+    for run in _live_runs(state, user):
+        yield OwnedView(kind="run", name=run.id, namespace=run.namespace, detail=run.name)
+
+
+def _live_runs(state: State, user: str) -> list[Run]:
+    return [run for run in read_only(state.runs).values() if run.owner == user and not run.ended_ms]
+
+
+def why_not_kept(state: State, cmd: RemoveUser) -> Rejected | None:
+    """Only tokens that the user issued for somebody else can outlive the user."""
+    for name in cmd.keep_tokens:
+        join, access = state.trust.tokens.get(name), state.trust.access.get(name)
+        issuer = join.issuer if join else access.issuer if access else ""
+        holder = join.user if join else access.owner if access else ""
+        if issuer != cmd.name or holder == cmd.name:
+            return Rejected("invalid", f"{cmd.name} issued no token {name[:100]} for somebody else")
+    return None
+
+
+def revoke_tokens(state: State, cmd: RemoveUser) -> None:
+    """Revoke the tokens that the user holds or issued."""
+    trust = state.trust
+    ended = [name for name, one in trust.tokens.items() if cmd.name in (one.issuer, one.user)]
+    ended += [name for name, one in trust.access.items() if one.issuer == cmd.name]
+    for name in ended:
+        if name not in cmd.keep_tokens:
+            trust.tokens.pop(name, None)
+            trust.access.pop(name, None)
+        elif name in trust.tokens:
+            trust.tokens[name].issuer = ""  # no longer depends on the user's role
+    for name in [name for name, one in trust.access.items() if one.owner == cmd.name]:
+        del trust.access[name]
+
+
+@handles(HandOver)
+def hand_over(state: State, cmd: HandOver, at: Stamp) -> Outcome:
+    """Jobs act with the successor's permissions from now on, including those that are running."""
+    if refusal := _why_not(state, cmd):
+        return refusal
+    turn = Turn(state, at, [TrustChanged()])
+    for key, schedule in state.schedules.items():
+        if schedule.owner == cmd.name and _change(schedule, cmd):
+            schedule.changed_ms = at.now_ms
+            turn.events.append(ScheduleChanged(key))
+    for key, trigger in state.triggers.items():
+        if trigger.owner == cmd.name and _change(trigger, cmd):
+            turn.events.append(TriggerChanged(key))
+    for seen in _live_runs(state, cmd.name) if cmd.successor else ():
+        run = state.runs[seen.id]  # through the table, for copy-on-write snapshots
+        run.owner, run.token = cmd.successor, ""
+    return turn.done()
+
+
+def _change(row: Schedule | Trigger, cmd: HandOver) -> bool:
+    """Returns whether it was paused just now."""
+    if cmd.successor:
+        row.owner, row.token = cmd.successor, ""
+    pauses = cmd.pause and not row.is_paused
+    row.is_paused = row.is_paused or pauses
+    return pauses
+
+
+def _why_not(state: State, cmd: HandOver) -> Rejected | None:
+    if not cmd.name or cmd.name == cmd.successor:
+        return Rejected("invalid", "owner and successor must be two different users")
+    if not cmd.successor:
+        return None
+    successor = state.trust.users.get(cmd.successor)
+    if successor is None:
+        return Rejected("not_found", f"there is no user {cmd.successor[:100]}")
+    for one in _work(state, cmd.name):
+        if not _may_submit(successor, one.namespace):
+            where = f"namespace {one.namespace}, which has {one.kind} {one.name}"
+            return Rejected("invalid", f"{cmd.successor} may not submit in {where}")
+    return None
+
+
+def _may_submit(user: User, namespace: str) -> bool:
+    roles = user.namespaces or {DEFAULT_NAMESPACE: ""}
+    role = roles.get(namespace, roles.get(ALL, "viewer")) or user.role
+    return user.role == "admin" or role != "viewer"

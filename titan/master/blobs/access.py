@@ -1,0 +1,155 @@
+"""Who may use a blob in a secure cluster. Knowing its digest is not enough.
+
+A worker downloads the inputs of its live attempts. Other callers use blobs that a namespace of theirs
+refers to, or that they have uploaded. Any other blob looks missing, so a client with the same content
+uploads it again and thereby proves that it has it. The content is still stored once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable
+
+from titan.api.base import Command
+from titan.errors import Conflict, NotFound, TimedOut
+from titan.fsm.state.model import Attempt
+from titan.ids import AttemptId, Digest
+from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SCAN_STEP, BLOB_STALL_S
+from titan.master import worker_access
+from titan.master.blobs.references import digests_in, references
+from titan.master.leader.dispatch import run_message
+from titan.master.state.replica import Replica
+from titan.security.permissions import ADMIN, EVERYBODY, Principal
+from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
+from titan.wire.channel import Stream
+from titan.wire.messages import PutBlob
+
+
+class BlobAccess:
+    """Decides by this master's state, and catches up with the leader before it refuses."""
+
+    def __init__(self, replica: Replica, *, catch_up: Callable[[], Awaitable[None]]) -> None:
+        self._replica = replica
+        self._catch_up = catch_up
+        self._used_in: dict[Digest, tuple[str, ...]] = {}  # namespaces, from earlier scans
+        self._inputs: dict[AttemptId, frozenset[Digest]] = {}
+        self._inputs_size = 0
+
+    def restricts(self, by: Principal) -> bool:
+        """Whether the caller needs more than a digest to refer to a blob."""
+        is_exempt = ADMIN in by.rights or bool(by.worker)
+        return not is_exempt and self._replica.state.version >= Since.BLOB_ACCESS
+
+    def uploader(self, by: Principal) -> str:
+        """The caller's entry in `Blob.uploaders`; "" where none is recorded."""
+        if by is EVERYBODY or self._replica.state.version < Since.BLOB_ACCESS:
+            return ""
+        if not self.restricts(by):
+            return "-"
+        name = f"jobs {by.namespace}" if by.job is not None else f"user {by.token} {by.name}"
+        return hashlib.sha256(name.encode()).hexdigest()[:24]
+
+    async def check_read(self, digest: Digest, by: Principal) -> None:
+        """Raises `NotFound`. A worker gets `AccessDenied`, which it retries."""
+        if by.worker:
+            if not self._is_input(digest, by, refresh=False):
+                await self._catch_up()
+                if not self._is_input(digest, by, refresh=True):
+                    raise worker_access.denied(by)
+        elif await self.unusable((digest,), by):
+            raise NotFound(f"there is no blob {digest[:12]}…")
+
+    async def check_command(self, command: Command, by: Principal) -> None:
+        """Refuse a reference that would bring another namespace's blob into the caller's."""
+        for digest in await self.unusable(digests_in(command), by):
+            blob = self._replica.state.blobs.get(digest)
+            # The state machine refuses unknown blobs. Uploads before version 7 have no uploader.
+            if blob is not None and (blob.uploaders or digest in self._replica.state.blob_refs):
+                raise Conflict(f"no master holds {digest}; upload it first", reason="unknown_blob")
+
+    async def unusable(self, digests: Iterable[Digest], by: Principal) -> set[Digest]:
+        """Return the digests that are unknown or hidden from a restricted caller."""
+        if not self.restricts(by):
+            return set()
+        left = {one for one in set(digests) if not self._is_granted(one, by)}
+        if left:
+            await self._catch_up()
+            left = {one for one in left if not self._is_granted(one, by)}
+        if used := left & self._replica.state.blob_refs.keys():
+            left -= await self._scan(used, by)
+        return left
+
+    def _is_granted(self, digest: Digest, by: Principal) -> bool:
+        state = self._replica.state
+        blob = state.blobs.get(digest)
+        if blob is None:
+            return False
+        if not state.namespaces and by.rights and digest in state.blob_refs:
+            return True
+        used_in = self._used_in.get(digest, ())
+        return self.uploader(by) in blob.uploaders or any(by.within(one).rights for one in used_in)
+
+    async def _scan(self, wanted: set[Digest], by: Principal) -> set[Digest]:
+        """Find blobs in the caller's namespaces. Reads a little further, for the next download."""
+        found: set[Digest] = set()
+        is_visible = functools.cache(lambda namespace: bool(by.within(namespace).rights))
+        steps = 0
+        for namespace, digests in references(self._replica.state, is_visible):
+            if len(self._used_in) > BLOB_ACCESS_CACHE_MAX:
+                self._used_in.clear()
+            for digest in digests:
+                steps += 1
+                if namespace not in (known := self._used_in.get(digest, ())):
+                    self._used_in[digest] = (*known, namespace)
+                if digest in wanted:
+                    found.add(digest)
+            steps += 1
+            if steps >= BLOB_ACCESS_SCAN_STEP:
+                if found == wanted:
+                    break
+                steps = 0
+                await asyncio.sleep(0)
+        return found
+
+    def _is_input(self, digest: Digest, by: Principal, *, refresh: bool) -> bool:
+        state = self._replica.state
+        worker = state.workers.get(by.worker)
+        return worker is not None and any(
+            digest in self._inputs_of(attempt, refresh=refresh)
+            for attempt in map(state.attempts.__getitem__, worker.live)
+            if by.policy is None or by.policy.serves(state.runs[attempt.run].namespace)
+        )
+
+    def _inputs_of(self, attempt: Attempt, *, refresh: bool) -> frozenset[Digest]:
+        known = self._inputs.get(attempt.id, frozenset())
+        if refresh or attempt.id not in self._inputs:
+            with contextlib.suppress(ExpressionError):
+                known = known.union(digests_in(run_message(self._replica.state, attempt, epoch=0)))
+            if self._inputs_size > BLOB_ACCESS_CACHE_MAX:
+                self._inputs, self._inputs_size = {}, 0
+            self._inputs[attempt.id] = known
+            self._inputs_size += 1 + len(known)
+        return known
+
+
+async def verify_content(message: PutBlob, channel: Stream) -> None:
+    """Read the whole upload of a blob that is already stored. Raises `Conflict` if it differs."""
+    if message.offset:
+        raise Conflict("the upload has to start from the beginning", reason="offset_mismatch")
+    content, pieces, size = hashlib.sha256(), aiter(channel), 0
+    try:
+        while size <= message.size:
+            async with asyncio.timeout(BLOB_STALL_S):
+                piece = await anext(pieces, None)
+            if piece is None:
+                break
+            await asyncio.to_thread(content.update, piece)
+            size += len(piece)
+    except TimeoutError:
+        raise TimedOut("the upload has stalled") from None
+    if (content.hexdigest(), size) != (message.digest, message.size):
+        raise Conflict("the content does not match its digest", reason="digest_mismatch")

@@ -1,0 +1,52 @@
+"""Requests from callers without a certificate: join tokens, passwords and single sign-on."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING
+
+from titan.config import split_address
+from titan.master.gateway import need_sign_ins
+from titan.master.leader_forwarding import LeaderForwarding
+from titan.wire.connection import Connection
+from titan.wire.handler import Refusing
+from titan.wire.messages import (
+    BeginSignIn,
+    Enroll,
+    FinishSignIn,
+    GetRoots,
+    Message,
+    PasswordLogin,
+    Renew,
+    Roots,
+)
+
+if TYPE_CHECKING:
+    from titan.master.security import Security
+
+
+class JoinerHandler(Refusing):
+    """The handler of a connection of somebody who is not known yet, or who renews."""
+
+    def __init__(self, security: Security, routes: LeaderForwarding) -> None:
+        self._security = security
+        self._routes = routes
+
+    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
+        """Serve a call."""
+        match message:
+            case GetRoots():
+                now_ms = time.time_ns() // 1_000_000
+                return Roots(certificates=self._security.vouched_roots(), now_ms=now_ms)
+            case Enroll():
+                return self._routes.at_leader(
+                    message, lambda: self._security.enrolled(message), forwarded=False
+                )
+            case BeginSignIn() | FinishSignIn():
+                return need_sign_ins(self._security.sign_ins).serve(message)
+            case PasswordLogin():
+                return self._security.log_in(message, address=split_address(connection.remote)[0])
+            case Renew():
+                return self._security.renewed(connection, message)
+        return super().on_call(connection, message)

@@ -1,0 +1,87 @@
+"""What a worker's certificate allows. Jobs may be able to read it, so it has no role.
+
+It registers the worker within the policy of its join token, uploads files, stores logs and checkpoints,
+and downloads the inputs of the worker's live attempts (`blobs/access.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import msgspec
+
+from titan.api.backups import ListBackupPlans
+from titan.api.base import Command, Query
+from titan.api.channels import ListChannels
+from titan.api.files import KeepLogs, PublishCheckpoint
+from titan.api.workers import ListWorkers
+from titan.errors import AccessDenied
+from titan.fsm.state.model import State
+from titan.ids import Digest
+from titan.security.permissions import Principal
+from titan.wire.channel import Channel
+from titan.wire.connection import Connection
+from titan.wire.handler import Handler
+from titan.wire.messages import GetBlob, Message, Register
+
+_DOCTOR_QUERIES: Final = (ListWorkers, ListChannels, ListBackupPlans)
+
+
+def denied(by: Principal) -> AccessDenied:
+    """The error for any other request."""
+    return AccessDenied(
+        f"the certificate of {by.name} grants only what its attempts need",
+        hint="people use `titan login`; jobs get a token of their own",
+    )
+
+
+def visible_state(state: State, query: Query, by: Principal) -> State:
+    """`titan doctor` uses the certificate. It sees a cluster with nothing but this worker."""
+    if not isinstance(query, _DOCTOR_QUERIES):
+        raise denied(by)
+    own = state.workers.get(by.worker)
+    return State(index=state.index, workers={} if own is None else {own.id: own})
+
+
+def check_write(state: State, command: Command, by: Principal) -> None:
+    """Raise `AccessDenied` unless the worker itself sends such a command."""
+    if not isinstance(command, KeepLogs | PublishCheckpoint):
+        raise denied(by)
+    if isinstance(command, KeepLogs) and by.policy is not None:
+        runs = filter(None, map(state.runs.get, command.runs))
+        if not all(by.policy.serves(run.namespace) for run in runs):
+            raise denied(by)
+
+
+class WorkerGuard:
+    """Wraps the handler of a worker's session, on the leader or on a master that relays it."""
+
+    def __init__(
+        self,
+        inner: Handler,
+        by: Principal,
+        check_read: Callable[[Digest, Principal], Awaitable[None]],
+    ) -> None:
+        self._inner = inner
+        self._by = by
+        self._check_read = check_read
+        self.on_note, self.on_raw = inner.on_note, inner.on_raw
+        self.after_read, self.on_closed = inner.after_read, inner.on_closed
+
+    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
+        """Apply the certificate's policy to a registration."""
+        if isinstance(message, Register) and self._by.policy is not None:
+            if connection.welcome.cluster_version < self._by.policy.since:
+                raise AccessDenied("a worker with a policy waits until all masters are upgraded")
+            policy = self._by.policy.narrowed(message.policy)
+            message = msgspec.structs.replace(message, policy=policy)
+        return self._inner.on_call(connection, message)
+
+    async def on_channel(
+        self, connection: Connection, message: Message, channel: Channel
+    ) -> Message:
+        """Check a download."""
+        if isinstance(message, GetBlob):
+            await self._check_read(message.digest, self._by)
+        return await self._inner.on_channel(connection, message, channel)
