@@ -19,7 +19,14 @@ from tests.fsm.driver import START_MS, call, gate, job
 from titan import limits
 from titan.api import mutations as mutation
 from titan.api.authorities import HurryRotation, RecordCertificate, RotateAuthority
-from titan.api.backups import DropBackups, NoteBackup, PlanBackups
+from titan.api.backups import (
+    DropBackups,
+    EncryptedKeyring,
+    NoteBackup,
+    PlanBackups,
+    SetRecoveryKey,
+    StoreKeyring,
+)
 from titan.api.base import Command
 from titan.api.budgets import SetBudget, Spend
 from titan.api.cache import BundleScan, RecordScan
@@ -79,9 +86,13 @@ from titan.api.security import (
     Bar,
     DropRoot,
     EndSessions,
+    HandOver,
+    InviteUser,
+    RecordLogin,
     RemoveUser,
     RevokeAccessToken,
     RevokeJoinToken,
+    RevokeLogins,
     SetUser,
     TrustRoot,
     UseJoinToken,
@@ -469,6 +480,7 @@ def _trust(state: State, dice: Dice) -> Command:
             *_rotation(state, dice, holder=dice.choice([holder, f"client/{person}", "master/m"])),
             SetUser(name=person, role=dice.choice([None, "viewer", "admin"]), password="kept"),
             RemoveUser(name=person),
+            *_onboarding(state, dice, person=person),
             AddAccessToken(id=dice.choice("xyz"), digest=b"d" * 32, owner=person, valid_ms=600_000),
             SetUser(name=person, role="submitter", may=dice.choice([SCOPES, ()])),
             AddAccessToken(id="n", digest=b"n", owner=person, valid_ms=600_000, may=SCOPES),
@@ -485,6 +497,24 @@ def _trust(state: State, dice: Dice) -> Command:
             ),
         ]
     )
+
+
+def _onboarding(state: State, dice: Dice, *, person: str) -> list[Command]:
+    if state.version < InviteUser.since:
+        return []
+    other = dice.choice([*state.trust.users, ""])
+    owner = dice.choice([*(one.owner for one in state.schedules.values()), person])
+    return [
+        InviteUser(
+            name=person, id=dice.choice("tuvw"), digest=b"d" * 32, valid_ms=600_000, issuer=other
+        ),
+        RevokeLogins(name=person),
+        RecordLogin(name=person, address="127.0.0.1"),
+        HandOver(name=owner, successor=other, pause=dice.random() < 0.5),
+        RemoveUser(name=person, successor=other, pause=True),
+        SetRecoveryKey(public_key=dice.choice(["", "a" * 64, "a" * 64])),
+        StoreKeyring(keyring=EncryptedKeyring(recipient="a" * 64, labels=("1",), data=b"x")),
+    ]
 
 
 def _rotation(state: State, dice: Dice, *, holder: str) -> list[Command]:

@@ -51,6 +51,32 @@ class NoteBackup(Command, frozen=True, kw_only=True, tag="backup.note"):
     problem: str = ""
 
 
+class SetRecoveryKey(ClientCommand, frozen=True, kw_only=True, tag="backup.recovery_key"):
+    """Include the key ring in all backups, encrypted for this X25519 key (hex); "" stops that."""
+
+    _audit = Audit("cluster", "recovery key", lambda cmd, _: cmd.public_key[:12] or "removed")
+    rules = Rules(Can.MANAGE_MASTERS, CLUSTER, _audit)
+    since: ClassVar[int] = 7
+    public_key: str
+
+
+class EncryptedKeyring(msgspec.Struct, frozen=True, kw_only=True):
+    """The masters' key ring as snapshots hold it."""
+
+    since: ClassVar[int] = 7
+    recipient: str  # the public recovery key
+    labels: tuple[str, ...]  # `Keyring.labels`
+    data: bytes
+
+
+class StoreKeyring(Command, frozen=True, kw_only=True, tag="backup.keyring"):
+    """Replace the encrypted key ring."""
+
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 7
+    keyring: EncryptedKeyring
+
+
 class ListBackupPlans(Query, frozen=True, kw_only=True, tag="backups"):
     """Every place where the cluster makes backups → list[BackupPlanView]."""
 

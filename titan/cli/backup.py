@@ -7,20 +7,22 @@ import os
 import shlex
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from titan.cli import ask, output
+from titan.cli import ask, output, recovery_key
 from titan.cli.options import json_option, masters_option
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import ConnectionLost, NotFound, TitanError, UserError
 from titan.limits import MIB
+from titan.spec import text_files
 from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
 if TYPE_CHECKING:
     from titan.ids import Digest
     from titan.master.state.backup_place import BackupPlace
+    from titan.master.state.restoring import Restored
     from titan.sdk import AsyncClient
 
 SNAPSHOT_TIMEOUT_S: Final = 150.0
@@ -45,6 +47,8 @@ def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.
         raise UserError("--output and --to are two kinds of backup", hint="choose one")
     if keep is not None and not place:
         raise UserError("--keep counts the backups of --to", hint="--to DIR --keep N")
+    if place or target is not None:
+        recovery_key.warn(masters)
     if place:
         asyncio.run(_back_up(masters, place, keep=keep))
         return
@@ -75,21 +79,39 @@ def snapshots(*, place: str, as_json: bool) -> None:
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
               help="Address of the master that will use it.")  # fmt: skip
-def restore(*, backup: str, name: str, data: Path, listen: str) -> None:
+@click.option("--recovery-key", "key_file", type=click.File("rb"), metavar="FILE",
+              help="Decrypt the key ring in the backup; - for stdin.")  # fmt: skip
+@click.option("--keyring", "keyrings", multiple=True, metavar="FILE",
+              type=click.Path(exists=True, dir_okay=False, path_type=Path),
+              help="A saved keyring.json, checked against the backup; may be repeated.")  # fmt: skip
+@click.option("--allow-missing-keys", is_flag=True, help="Restore even if these lack some keys.")
+def restore(
+    *,
+    backup: str,
+    name: str,
+    data: Path,
+    listen: str,
+    key_file: BinaryIO | None,
+    keyrings: tuple[Path, ...],
+    allow_missing_keys: bool,
+) -> None:
     """Make the data directory of a new cluster of one from BACKUP; other masters then join it.
 
     BACKUP is the folder or address of `titan cluster snapshot --to`, a file of --output, or the data
     directory of a stopped master: for when most masters are lost for good.
 
     \b
-    titan cluster restore /mnt/backups --data DIR
+    titan cluster restore /mnt/backups --data DIR --recovery-key FILE
     titan node --data DIR
     """
     from titan.master.runtime import wall_clock_ms
     from titan.master.state.backup_place import BackupPlace, is_place
+    from titan.master.state.restored_keys import KeySources
     from titan.master.state.restoring import restore as make
 
     split_address(listen)
+    key = text_files.decode(key_file.read(), name="the recovery key") if key_file else None
+    keys = KeySources(key, keyrings, allow_missing_keys)
     if is_place(backup):
         place = BackupPlace(backup)
         chosen = place.find(name)
@@ -97,10 +119,15 @@ def restore(*, backup: str, name: str, data: Path, listen: str) -> None:
             state = Path(folder) / "state"
             place.get_state(chosen, state)
             made = make(
-                state, data=data, address=listen, now_ms=wall_clock_ms(), bring=place.get_file
+                state,
+                data=data,
+                address=listen,
+                now_ms=wall_clock_ms(),
+                bring=place.get_file,
+                keys=keys,
             )
     elif Path(backup).exists():
-        made = make(Path(backup), data=data, address=listen, now_ms=wall_clock_ms())
+        made = make(Path(backup), data=data, address=listen, now_ms=wall_clock_ms(), keys=keys)
     else:
         raise UserError(f"there is no {backup}", hint="titan cluster snapshots DIR lists backups")
     output.say(
@@ -117,12 +144,21 @@ def restore(*, backup: str, name: str, data: Path, listen: str) -> None:
             f"{made.files_missing} files (bundles, artifacts, logs) are not in it: copy blobs/ of an old "
             f"master into {data}, or deploy again what needs them"
         )
+    _report_keys(made, data)
+    output.say(f"start it: titan node --listen {listen} --data {shlex.quote(str(data))}")
+
+
+def _report_keys(made: Restored, data: Path) -> None:
+    if made.keys_missing:
+        remedy = f"copy a fitting keyring.json into {data} before the start"
+        if made.recovery_key:
+            remedy = f"restore again with --recovery-key (key {made.recovery_key[:12]})"
+        output.say(f"no key for {made.keys_missing}: {remedy}")
     if made.wants_keys:
         output.say(
-            "the keys of a safe cluster are in no backup: put keyring.json of an old master into "
-            f"{data} before the start, or everybody has to join again"
+            "if keyring.json is lost, start with --tls; everybody has to join again, an admin first: "
+            f"titan users recover NAME --data {shlex.quote(str(data))}"
         )
-    output.say(f"start it: titan node --listen {listen} --data {shlex.quote(str(data))}")
 
 
 async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> None:

@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from titan.api.backups import BackupPlanView
-from titan.cli import ask, output
+from titan.cli import ask, output, recovery_key
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
@@ -67,6 +67,7 @@ def set_backups(
 
     ask.run(masters, work)
     output.say("the first one is made now; see how it goes: titan cluster backups show")
+    recovery_key.warn(masters)
 
 
 @backups.command()

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from titan.cli import ask, output
+from titan.cli import ask, output, recovery_key
 from titan.cli.options import json_option, masters_option
 
 if TYPE_CHECKING:
@@ -77,3 +77,4 @@ def rotate(*, keep_h: float, drop_old: bool, masters: ask.Masters) -> None:
         return await client.list_authorities()
 
     _show(ask.run(masters, work))
+    recovery_key.warn(masters, after_rotation=True)

@@ -12,7 +12,7 @@ from titan.api.backups import BackupPlanView
 from titan.api.masters import masters_of, version_of
 from titan.api.printed import as_printed
 from titan.api.workers import WorkerView
-from titan.cli import ask, backup, backups, output
+from titan.cli import ask, backup, backups, output, recovery_key
 from titan.cli.cluster_inspect import inspect
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
@@ -202,6 +202,7 @@ def retention(
 for _command in (backup.snapshot, backup.snapshots, backup.restore, backups.backups):
     cluster.add_command(_command)
 cluster.add_command(inspect)
+cluster.add_command(recovery_key.recovery_key)
 
 
 def tell(masters: ask.Masters, message: Message, *, timeout_s: float = ask.DEADLINE_S) -> Message:

@@ -47,14 +47,13 @@ def pause(
         _list(masters, as_json=as_json)
         return
 
-    async def work(client: AsyncClient) -> bool:
-        return await client.pause(
-            run or None, pipeline=pipeline, everything=everything, reason=reason
-        )
+    async def work(client: AsyncClient) -> str:
+        await client.pause(run or None, pipeline=pipeline, everything=everything, reason=reason)
+        return client.namespace
 
-    ask.run(masters, work)
-    what = paused_thing(run, pipeline, output.namespace())
-    how = how_to_resume(run, pipeline, output.namespace())
+    namespace = ask.run(masters, work)
+    what = paused_thing(run, pipeline, namespace)
+    how = how_to_resume(run, pipeline, namespace)
     output.say(f"{what} is paused: nothing new starts; let it go on: {how}")
 
 
@@ -64,12 +63,12 @@ def pause(
 def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -> None:
     """Let RUN, a pipeline or everything go on after `titan pause`."""
 
-    async def work(client: AsyncClient) -> tuple[bool, list[PauseView]]:
+    async def work(client: AsyncClient) -> tuple[bool, list[PauseView], str]:
         was_paused = await client.resume(run or None, pipeline=pipeline, everything=everything)
-        return was_paused, await client.list_pauses()
+        return was_paused, await client.list_pauses(), client.namespace
 
-    was_paused, others = ask.run(masters, work)
-    what = paused_thing(run, pipeline, output.namespace())
+    was_paused, others, namespace = ask.run(masters, work)
+    what = paused_thing(run, pipeline, namespace)
     output.say(f"{what} goes on" if was_paused else f"{what} was not paused")
     for one in others:
         if not one.run and (run or pipeline or not one.pipeline):

@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from titan.api.secrets import SecretView
-from titan.cli import ask, output
+from titan.cli import ask, output, recovery_key
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
@@ -122,3 +122,4 @@ def rotate(*, masters: ask.Masters) -> None:
 
     count = ask.run(masters, work)
     output.say(f"{count} secret{'' if count == 1 else 's'} encrypted by a new key")
+    recovery_key.warn(masters, after_rotation=True)

@@ -40,6 +40,7 @@ from titan.master.http.health import Operations
 from titan.master.http.identities import Identities
 from titan.master.http.server import Http
 from titan.master.http.trusted_proxies import TrustedProxies
+from titan.master.key_escrow import KeyEscrow
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.bundle_scans import BundleScanner
 from titan.master.leader.clock import LeaderClock
@@ -72,6 +73,7 @@ from titan.master.providers.webhook import WebhookProvider
 from titan.master.public_url import PublicUrl
 from titan.master.runtime import Runtime
 from titan.master.secrets import Secrets
+from titan.master.state import secure_start
 from titan.master.state.replica import Replica
 from titan.master.storage.enforcer import StorageEnforcer
 from titan.master.storage.monitor import StorageMonitor
@@ -147,13 +149,17 @@ class Master:
             version=lambda: self._replica.state.version,
         )
         self._peers = Peers(self._others, hello=self._greeting, tls=self._client_tls)
-        keyring = self._security.keyring if self._security else Keyring(config.data_dir)
+        self._escrow: KeyEscrow | None = None  # of the latest term
+        self._keyring = keyring = (
+            self._security.keyring if self._security else Keyring(config.data_dir)
+        )
         self._keys = KeyExchange(
             keyring,
             self._peers,
             address=config.listen,
             voters=lambda: self._raft.status.voters,
             version=lambda: self._replica.state.version,
+            on_shared=self._escrow_keys,
             now_ms=around.now_ms,
         )
         self._secrets = Secrets(
@@ -212,7 +218,9 @@ class Master:
         """The services that run during one term."""
         raft, peers, config, now_ms = self._raft, self._peers, self._config, self._clock.now_ms
         pages = str(PublicUrl.parse(config.public_url))
+        self._escrow = KeyEscrow(term, self._keyring, self._keys)
         services = [
+            self._escrow,
             VersionUpgrade(term, raft, peers, self._reads),
             ClockCheck(term, raft, peers, self._time_of_day_ms),
             CronScheduler(term, self._clock.time_of_day_ms),
@@ -242,6 +250,10 @@ class Master:
                 )
             )
         return services
+
+    async def _escrow_keys(self) -> None:
+        if self._escrow is not None and self._escrow.term.is_on:
+            await self._escrow.tick()
 
     def _make_security(self) -> Security:
         from titan.master.security import Cluster, Security  # open clusters need none of it
@@ -447,6 +459,13 @@ class Master:
         # 2. The log: snapshot and journal are loaded and checked before anything is answered.
         if self._is_real:
             self._traces.set_up(os.environ)
+        if self._security is None and not self._config.insecure:
+            secure_start.guard(
+                self._replica,
+                self._config,
+                has_peers=lambda: self._is_open and bool(self._others()),
+                started_ms=self._time_of_day_ms(),
+            )
         await self._raft.open()
         stack.push_async_callback(self._raft.close)
         self._learn_cluster_id(0, ())

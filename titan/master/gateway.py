@@ -80,6 +80,7 @@ from titan.wire.messages import (
     BlobMissing,
     BlobOffset,
     BlobStored,
+    CheckKeyring,
     ClusterInfo,
     Enroll,
     ExplainJob,
@@ -92,6 +93,7 @@ from titan.wire.messages import (
     GetStorage,
     JobExplained,
     KeepRingKeys,
+    KeyringChecked,
     MasterInfo,
     Message,
     PutBlob,
@@ -426,6 +428,11 @@ class Gateway:
         serve = self.secrets.serve
         return await self._routes.at_leader(message, lambda: serve(message), forwarded=forwarded)
 
+    async def check_keyring(self, by: Principal) -> KeyringChecked:
+        """Check this master's key ring against the current state."""
+        await self.catch_up(forwarded=False)
+        return KeyringChecked(status=await self.secrets.check(by))
+
     async def replace_authority(self, message: ReplaceAuthority, *, forwarded: bool) -> Message:
         """Let another authority sign certificates: the leader's to do."""
         authorities = self.authorities
@@ -568,6 +575,8 @@ class ClientHandler(Refusing):
                 return need_sign_ins(self._gateway.sign_ins).put(
                     msgspec.structs.replace(message, who=by)
                 )
+            case CheckKeyring():
+                return self._gateway.check_keyring(self._principal)
             case WhoAmI():
                 return _you_are(self._principal, message.namespace)
             case ExplainJob():

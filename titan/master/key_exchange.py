@@ -1,7 +1,8 @@
 """Keys that all masters share: held by a majority before they are used, fetched by whoever lacks one.
 
 Keys travel over the masters' own connections and lie in their key rings, `titan/security/keyring.py`: never
-in the log, a snapshot or a backup. Every key has an id that is drawn, so two masters that make one at the
+unencrypted in the log, a snapshot or a backup.
+Every key has an id that is drawn, so two masters that make one at the
 same time make two, and whatever is encrypted names its own.
 """
 
@@ -9,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
@@ -41,6 +42,7 @@ class KeyExchange:
         voters: Callable[[], tuple[str, ...]],
         version: Callable[[], int],
         now_ms: Callable[[], int],
+        on_shared: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._keyring = keyring
         self._peers = peers
@@ -48,6 +50,7 @@ class KeyExchange:
         self._voters = voters
         self._version = version
         self._now_ms = now_ms
+        self._on_shared = on_shared
         self._first = asyncio.Lock()  # one secret makes the first key, the others wait for it
         self._shared: set[str] = set()  # ids that a majority has held
         self._asking: set[asyncio.Task[tuple[str, str]]] = set()  # `run` ends them
@@ -63,6 +66,8 @@ class KeyExchange:
         if key.id in self._shared:
             return
         await self._ask_majority(KeepRingKeys(keys=packed([key])), what=f"keep the key {key.id}")
+        if self._on_shared is not None:
+            await self._on_shared()
         self._shared.add(key.id)
 
     async def get(self, key_id: str) -> Key:

@@ -17,13 +17,15 @@ from titan.fsm.secrets import uses
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.limits import WHO_CHARS_MAX
+from titan.master.key_escrow import is_escrowed, unreadable_secrets
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.proposer import Proposer, Settled, write_done
 from titan.master.membership.audit_notes import UNDECLARED
 from titan.security.keyring import SECRETS, Keyring, KeyringMissing
+from titan.security.permissions import Principal
 from titan.spec.namespaces import as_option, namespace_of, plain, qualified, spelt
 from titan.spec.secrets import why_not_name, why_not_value
-from titan.wire.messages import PutSecret, RotateSecrets, WriteDone
+from titan.wire.messages import KeyringStatus, PutSecret, RotateSecrets, WriteDone
 
 
 class Secrets:
@@ -96,6 +98,18 @@ class Secrets:
                 if old != key:
                     await self._keys.drop(old)
         return done
+
+    async def check(self, by: Principal) -> KeyringStatus:
+        """Try to decrypt every secret, and report those that the caller may know of."""
+        await self._keys.catch_up()
+        state = self._state()
+        lost = unreadable_secrets(state, self._keyring)
+        return KeyringStatus(
+            has_keys=bool(self._keyring.keys),
+            recovery_key=state.trust.recovery_key,
+            is_in_backups=is_escrowed(state, self._keyring),
+            unreadable=tuple(spelt(one) for one in lost if by.within(namespace_of(one)).rights),
+        )
 
     # --- for jobs -----------------------------------------------------------------------------
 

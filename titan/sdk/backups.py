@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Mapping
 
-from titan.api.backups import BackupPlanView, DropBackups, ListBackupPlans, PlanBackups
-from titan.errors import UserError
+from titan.api.backups import (
+    BackupPlanView,
+    DropBackups,
+    ListBackupPlans,
+    PlanBackups,
+    SetRecoveryKey,
+)
+from titan.errors import TimedOut, UserError
 from titan.sdk.transport.session import ClientCore
 from titan.spec.backups import why_not, why_not_times
+from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
+
+_POLL_S = 0.1
 
 
 class BackupsApi(ClientCore):
@@ -48,3 +59,21 @@ class BackupsApi(ClientCore):
     async def drop_backups(self, to: str) -> None:
         """Make none there any more; those that are there stay. Raises `NotFound`."""
         await self._write(DropBackups(to=to))
+
+    async def check_keyring(self) -> KeyringStatus:
+        """Return whether the masters can decrypt every secret, and whether backups include the keys."""
+        await self._need_version(SetRecoveryKey.since, what="a recovery key")
+        return (await self._ask(CheckKeyring(), KeyringChecked)).status
+
+    async def set_recovery_key(self, public_key: str) -> None:
+        """Include the key ring in backups, encrypted for this X25519 key (hex); "" stops that.
+
+        `titan.security.recovery` generates keys. Returns once new backups include the key ring.
+        """
+        await self._need_version(SetRecoveryKey.since, what="a recovery key")
+        await self._write(SetRecoveryKey(public_key=public_key))
+        until_s = time.monotonic() + self._transport.deadline_s
+        while public_key and not (await self.check_keyring()).is_in_backups:
+            if time.monotonic() > until_s:
+                raise TimedOut("the recovery key is set, but the leader has not used it yet")
+            await asyncio.sleep(_POLL_S)

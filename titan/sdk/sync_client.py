@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from titan.sdk.transport.key_watch import KeyChange
     from titan.sdk.views import RunChange
     from titan.spec.model import GitSource, Scalar
-    from titan.wire.messages import ClusterInfo
+    from titan.wire.messages import ClusterInfo, KeyringStatus
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -1674,6 +1674,17 @@ class TitanClient(ClientBase):
     def drop_backups(self, to: str) -> None:
         """Make none there any more; those that are there stay. Raises `NotFound`."""
         self._call(self._there().drop_backups(to))
+
+    def check_keyring(self) -> KeyringStatus:
+        """Return whether the masters can decrypt every secret, and whether backups include the keys."""
+        return self._call(self._there().check_keyring())
+
+    def set_recovery_key(self, public_key: str) -> None:
+        """Include the key ring in backups, encrypted for this X25519 key (hex); "" stops that.
+
+        `titan.security.recovery` generates keys. Returns once new backups include the key ring.
+        """
+        self._call(self._there().set_recovery_key(public_key))
 
     # --- pauses.py --------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 """The key ring of a master: keys that encrypt secrets, and the key of the cluster's authority.
 
-It lies in a file beside the data and never enters the log, a snapshot or a backup. The replicated state
+It lies in a file beside the data and enters snapshots only encrypted (`recovery.py`). The state
 names keys by their ids only; masters give them to one another: `titan/master/key_exchange.py`.
 """
 
@@ -71,6 +71,10 @@ class Keyring:
     def __contains__(self, key_id: str) -> bool:
         key = self._keys.get(key_id)
         return key is not None and key.kind != _DROPPED
+
+    def knows(self, key_id: str) -> bool:
+        """Whether it holds the key or has dropped it."""
+        return key_id in self._keys
 
     @property
     def keys(self) -> tuple[Key, ...]:
@@ -181,6 +185,15 @@ def new_secrets_key(key_id: str, *, made_ms: int = 0) -> Key:
     """A key for secrets."""
     value = os.urandom(_KEY_BITS // 8)
     return Key(id=key_id, kind=SECRETS, value=value, made_ms=made_ms)
+
+
+def merged(keys: Iterable[Key]) -> list[Key]:
+    """Combine key rings. An old backup needs old data keys; a dropped CA stays dropped."""
+    rank = {AUTHORITY: 2, _DROPPED: 1}
+    found: dict[str, Key] = {}
+    for key in sorted(keys, key=lambda key: rank.get(key.kind, 0)):
+        found.setdefault(key.id, key)
+    return list(found.values())
 
 
 def holds_authority(folder: Path) -> bool:

@@ -45,6 +45,7 @@ MESSAGES: Final = {
     **dict.fromkeys(("PutSignIn", "AddMaster", "RemoveMaster"), ADMIN),
     **dict.fromkeys(("TransferLeadership", "ReplaceAuthority", "TakeSnapshot"), ADMIN),
     **dict.fromkeys(("GetSnapshot",), ADMIN),
+    "CheckKeyring": VIEW,
     **dict.fromkeys(("BlobStored", "GetRingKeys", "KeepRingKeys"), NOBODY),
 }
 # A role in any namespace is enough for these: they reveal no namespace.

@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import msgspec
 
-from titan.api.backups import DropBackups, NoteBackup, PlanBackups
+from titan.api.backups import DropBackups, NoteBackup, PlanBackups, SetRecoveryKey, StoreKeyring
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.model import State
+from titan.ids import is_digest
 from titan.limits import BACKUP_PLACES_MAX, NOTICE_CHARS_MAX
 from titan.spec.backups import why_not
 from titan.spec.stores import plain_credentials
@@ -79,3 +80,23 @@ def note_backup(state: State, cmd: NoteBackup, at: Stamp) -> Outcome:
     plan.new_files, plan.new_bytes = cmd.new_files, cmd.new_bytes
     plan.left_out, plan.left_out_count = cmd.left_out, cmd.left_out_count
     return turn.done()
+
+
+@handles(SetRecoveryKey)
+def set_recovery_key(state: State, cmd: SetRecoveryKey, _at: Stamp) -> Outcome:
+    """The key ring stays encrypted for the previous key until the leader replaces it."""
+    if not cmd.public_key:
+        state.trust.keyring = None
+    elif not is_digest(cmd.public_key):
+        return Rejected("invalid", "a public recovery key has 64 lowercase hex digits")
+    state.trust.recovery_key = cmd.public_key
+    return Applied()
+
+
+@handles(StoreKeyring)
+def store_keyring(state: State, cmd: StoreKeyring, _at: Stamp) -> Outcome:
+    """Refused if the recovery key has changed meanwhile."""
+    if cmd.keyring.recipient != state.trust.recovery_key:
+        return Rejected("conflict", "the recovery key has changed")
+    state.trust.keyring = cmd.keyring
+    return Applied()

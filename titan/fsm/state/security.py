@@ -6,6 +6,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from titan.api.backups import EncryptedKeyring
 from titan.api.sign_in import Provider
 from titan.spec.scopes import Scope
 from titan.spec.versions import Since4, Since6, Since7
@@ -96,3 +97,5 @@ class Trust(msgspec.Struct, kw_only=True):
     kept_until_ms: Since4[int] = 0  # so long an old authority counts at least
     hurries: Since4[bool] = False  # old ones go without waiting for whoever is away
     provider: Since4[Provider | None] = None
+    recovery_key: Since7[str] = ""  # public, in hex
+    keyring: Since7[EncryptedKeyring | None] = None

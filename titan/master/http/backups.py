@@ -6,13 +6,21 @@ from typing import Final
 
 import msgspec
 
-from titan.api.backups import BackupPlanView, DropBackups, ListBackupPlans, PlanBackups
+from titan.api.backups import (
+    BackupPlanView,
+    DropBackups,
+    ListBackupPlans,
+    PlanBackups,
+    SetRecoveryKey,
+)
 from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import ReadQuery
+from titan.security import recovery
 from titan.spec.backups import why_not, why_not_times
+from titan.wire.messages import KeyringStatus
 
 
 class NewBackups(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -64,6 +72,25 @@ async def drop_backups(api: Api, call: Call) -> BackupsChange:
     return BackupsChange(done.index, "dropped")
 
 
+class RecoveryKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An X25519 public key in hex; "" removes the recovery key."""
+
+    public_key: str
+
+
+async def check_keyring(api: Api, call: Call) -> KeyringStatus:
+    """Whether every secret can be decrypted, and whether backups include the key ring."""
+    return (await api.gateway.check_keyring(api.caller)).status
+
+
+async def set_recovery_key(api: Api, call: Call) -> BackupsChange:
+    """Backups include the key ring once `is_in_backups` is true."""
+    if key := call.body.public_key:
+        recovery.encrypt(b"", recipient=key)  # validates it
+    done = await api.write(SetRecoveryKey(public_key=key), key=call.idempotency_key)
+    return BackupsChange(done.index, "changed" if key else "dropped")
+
+
 _PATH: Final = "/api/v1/cluster/backups"
 ENDPOINTS: Final = (
     Endpoint("GET", _PATH, Can.VIEW, list_backup_plans, "Backups", Page[BackupPlanView], ReadQuery),
@@ -71,4 +98,8 @@ ENDPOINTS: Final = (
              body=NewBackups),
     Endpoint("DELETE", _PATH, Can.MANAGE_MASTERS, drop_backups, "Drop backups", BackupsChange,
              Place),
+    Endpoint("GET", "/api/v1/cluster/keyring", Can.VIEW, check_keyring, "Check the key ring",
+             KeyringStatus),
+    Endpoint("PUT", "/api/v1/cluster/recovery-key", Can.MANAGE_MASTERS, set_recovery_key,
+             "Set the recovery key", BackupsChange, body=RecoveryKey),
 )  # fmt: skip

@@ -141,7 +141,7 @@ class Operations:
             f'titan_trigger_events_total{{outcome="{outcome}"}} {count}\n'
             for outcome, count in events_by_outcome(state).items()
         )
-        text += "".join((*self._jobs.text(), *backups.text(state.backups.values())))
+        text += "".join((*self._jobs.text(), *backups.text(state)))
         text += "".join(storage_figures(self._storage))
         text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
         return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
-from titan.fsm.state.backups import BackupPlan
+from titan.fsm.state.model import State
 from titan.master.metrics.exposition import family, line
 
 _ROWS: Final = (
@@ -15,9 +15,11 @@ _ROWS: Final = (
 )
 
 
-def text(plans: Iterable[BackupPlan]) -> Iterator[str]:
+def text(state: State) -> Iterator[str]:
     """A figure for each place."""
-    places = list(plans)
+    name, about = "titan_backup_has_keyring", "1 if backups include the encrypted key ring."
+    yield family(name, "gauge", about, [line(name, int(state.trust.keyring is not None), {})])
+    places = list(state.backups.values())
     for name, field, unit, about in _ROWS:
         full = f"titan_backup_{name}"
         rows = [line(full, getattr(plan, field) // unit, {"to": plan.to}) for plan in places]

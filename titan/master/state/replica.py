@@ -1,7 +1,7 @@
 """This master's copy of the replicated state, and who hears of what happens to it.
 
 Owns the `Machine` that consensus drives. Listeners run right after each apply, in the loop, in the
-order they were added; they get events as hints and must not raise or block.
+order they were added; they get events as hints and must not block. Raising stops the master.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ from titan.fsm import new_age
 from titan.ids import Digest
 from titan.master.membership.identity import IDENTITY_FILE, load_identity, save_identity
 from titan.master.state.replica import Replica
+from titan.master.state.restored_keys import KeySources, restore_keys
 from titan.spec.data_folders import KEYRING
 
 Bring = Callable[[Digest, Path], bool]
@@ -36,6 +37,8 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     files: int  # that came along
     files_missing: int  # that the state names and nobody brought
     wants_keys: bool  # of a safe cluster whose key ring is not in the new directory
+    keys_missing: str  # what cannot be used without more keys
+    recovery_key: str  # the public key for which the backup holds its key ring
     is_whole: bool  # from a master's own directory, its log included
 
 
@@ -63,7 +66,13 @@ def read(backup: Path) -> Contents:
 
 
 def restore(
-    source: Path, *, data: Path, address: str, now_ms: int, bring: Bring | None = None
+    source: Path,
+    *,
+    data: Path,
+    address: str,
+    now_ms: int,
+    bring: Bring | None = None,
+    keys: KeySources | None = None,
 ) -> Restored:
     """Fill `data`, which must be empty or new, for the master at `address`. Raises `UserError`.
 
@@ -86,6 +95,9 @@ def restore(
         else:
             consensus.read_backup(disk, source, machine=replica, scratch=scratch)
         shutil.rmtree(scratch)
+        if is_whole and (source / KEYRING).is_file():
+            shutil.copy(source / KEYRING, data / KEYRING)  # with its mode
+        keys_missing = restore_keys(replica.state, data, keys or KeySources())
         index, written_ms = replica.state.index, replica.state.now_ms
         begin = new_age.beginning(replica.state, now_ms=now_ms)
         new_age.begin(replica.state, at=begin)
@@ -102,12 +114,11 @@ def restore(
             files += sum(
                 _brought(bring, one, data / "blobs") for one in sorted(replica.state.blobs)
             )
-        if is_whole and (source / KEYRING).is_file():
-            shutil.copy(source / KEYRING, data / KEYRING)  # with its mode
     except BaseException:
         shutil.rmtree(scratch, ignore_errors=True)
         shutil.rmtree(data / "raft", ignore_errors=True)
         shutil.rmtree(data / "blobs", ignore_errors=True)
+        (data / KEYRING).unlink(missing_ok=True)
         raise
     identity.cluster_id = replica.state.cluster_id
     save_identity(data, identity)
@@ -120,6 +131,8 @@ def restore(
             not (data / "blobs" / digest[:2] / digest).is_file() for digest in replica.state.blobs
         ),
         wants_keys=bool(replica.state.trust.issuer) and not (data / KEYRING).is_file(),
+        keys_missing=keys_missing,
+        recovery_key=stored.recipient if (stored := replica.state.trust.keyring) else "",
         is_whole=is_whole,
     )
 

@@ -78,7 +78,14 @@ from titan.wire.messages.cluster import (
     TransferLeadership,
 )
 from titan.wire.messages.joining import Enroll, Enrolled, GetRoots, PasswordLogin, Renew, Roots
-from titan.wire.messages.keyring import GetRingKeys, KeepRingKeys, RingKeys
+from titan.wire.messages.keyring import (
+    CheckKeyring,
+    GetRingKeys,
+    KeepRingKeys,
+    KeyringChecked,
+    KeyringStatus,
+    RingKeys,
+)
 from titan.wire.messages.logs import LogEnd, ReadLog
 from titan.wire.messages.secrets import PutSecret, RotateSecrets
 from titan.wire.messages.sign_in import (
@@ -131,6 +138,7 @@ __all__ = [
     "BlobOffset",
     "BlobStored",
     "CardUse",
+    "CheckKeyring",
     "ClusterInfo",
     "Confirmed",
     "Enroll",
@@ -152,6 +160,8 @@ __all__ = [
     "JobExplained",
     "KeepRingKeys",
     "KeyUpdate",
+    "KeyringChecked",
+    "KeyringStatus",
     "KeysMark",
     "KillAttempt",
     "LeaderNamed",

@@ -1,9 +1,11 @@
-"""The key rings of masters: keys that travel between masters alone and enter no log, snapshot or backup.
+"""The key rings of masters: exchanging keys, and checking them.
 
-Only who greets as a master is answered: `titan/master/key_exchange.py`.
+Only who greets as a master gets keys: `titan/master/key_exchange.py`.
 """
 
 from __future__ import annotations
+
+import msgspec
 
 from titan.wire.messages.base import Message
 
@@ -30,3 +32,22 @@ class KeepRingKeys(Message, frozen=True, kw_only=True, tag="keyring.keep"):
 
     def __repr__(self) -> str:
         return "<keep keys>"
+
+
+class CheckKeyring(Message, frozen=True, kw_only=True, tag="keyring.check"):
+    """Call, of a client → `KeyringChecked`. The master tries to decrypt every secret."""
+
+
+class KeyringStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether the key ring fits the state, and whether backups include it."""
+
+    has_keys: bool
+    recovery_key: str  # public; "" if there is none
+    is_in_backups: bool
+    unreadable: tuple[str, ...]  # secrets of the caller's namespaces that cannot be decrypted
+
+
+class KeyringChecked(Message, frozen=True, kw_only=True, tag="keyring.checked"):
+    """The reply to `CheckKeyring`."""
+
+    status: KeyringStatus

@@ -2,7 +2,7 @@
 
 import type { OrderView } from "../api/types";
 
-export const KINDS = ["run", "job", "gate", "worker", "pool", "service", "pipeline", "schedule", "trigger", "budget", "team", "artifact", "signal", "key", "secret", "channel"] as const;
+export const KINDS = ["run", "job", "gate", "worker", "pool", "service", "pipeline", "schedule", "trigger", "budget", "team", "artifact", "signal", "key", "secret", "channel", "user", "token", "login", "machine"] as const;
 
 export interface AuditFilter {
   readonly who: string;

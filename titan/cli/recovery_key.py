@@ -1,0 +1,99 @@
+"""`titan cluster recovery-key`: the key for which backups hold the masters' key ring."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+
+import click
+
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import json_option, masters_option
+from titan.errors import AccessDenied, Conflict, TitanError, UserError
+
+CREATE = "titan cluster recovery-key create --output FILE"
+
+
+@click.group("recovery-key", cls=Group)
+def recovery_key() -> None:
+    """Include the key ring in backups, encrypted for a key that you keep."""
+
+
+@recovery_key.command()
+@click.option("--output", "target", required=True, metavar="FILE", help="A new file for the private key.",
+              type=click.Path(dir_okay=False, path_type=Path))  # fmt: skip
+@click.option(
+    "--replace", is_flag=True, help="Replace the current key. Older backups still need it."
+)
+@masters_option(with_namespace=False)
+def create(*, target: Path, replace: bool, masters: ask.Masters) -> None:
+    """Generate a recovery key. The cluster gets only its public half."""
+    from titan.security import recovery
+
+    current = ask.run(masters, lambda client: client.check_keyring()).recovery_key
+    if current and not replace:
+        raise Conflict(f"the cluster already has recovery key {current[:12]}", hint="use --replace")
+    key = recovery.new_key()
+    public = recovery.public_key(key)
+    _save(target, f"# Titan recovery key {public[:12]}\n{key}\n")
+    try:
+        ask.run(masters, lambda client: client.set_recovery_key(public))
+    except AccessDenied:
+        target.unlink()  # after any other error the key may be in use
+        raise
+    output.say(f"new backups include the key ring, encrypted for recovery key {public[:12]}")
+    output.say(f"store {target} apart from the masters and the backups")
+
+
+def _save(target: Path, text: str) -> None:
+    try:
+        with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError as error:
+        raise UserError(f"cannot create {target}: {error.strerror}") from None
+
+
+@recovery_key.command()
+@masters_option(with_namespace=False)
+@json_option()
+def show(*, masters: ask.Masters, as_json: bool) -> None:
+    """Show whether backups include the key ring, and for which key."""
+    status = ask.run(masters, lambda client: client.check_keyring())
+    if as_json:
+        output.print_json(status)
+    elif status.recovery_key:
+        verb = "include" if status.is_in_backups else "do not yet include"
+        output.say(
+            f"recovery key {status.recovery_key[:12]}; new backups {verb} the current key ring"
+        )
+    else:
+        output.say(f"no recovery key; create one: {CREATE}")
+
+
+@recovery_key.command()
+@masters_option(with_namespace=False)
+def remove(*, masters: ask.Masters) -> None:
+    """Stop including the key ring in backups."""
+    ask.run(masters, lambda client: client.set_recovery_key(""))
+    output.say("new backups do not include the key ring")
+
+
+def warn(masters: ask.Masters, *, after_rotation: bool = False) -> None:
+    """Warn if a backup alone cannot restore the cluster. Never fails the command."""
+    status = None
+    with contextlib.suppress(TitanError):
+        status = ask.run(masters, lambda client: client.check_keyring())
+    if after_rotation:
+        output.say(
+            "warning: saved copies of keyring.json are now out of date; "
+            "keep them for older backups that do not include the key ring",
+            err=True,
+        )
+    if status is not None and status.has_keys and not status.recovery_key:
+        output.say(
+            f"warning: backups lack the key ring; save keyring.json, or run: {CREATE}", err=True
+        )
