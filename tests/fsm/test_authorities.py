@@ -24,6 +24,8 @@ def safe(machine: MachineDriver):
     machine.apply(TrustRoot(digest="old", certificate=b"PEM", issues=True))
     for name, role in (("ann", "admin"), ("bob", "viewer")):
         machine.apply(SetUser(name=name, role=role))
+        machine.do(RecordCertificate(holder=f"client/{name}", authority="old", until_ms=2**50))
+    machine.do(SetUser(name="never-logged-in"))
     return machine
 
 

@@ -80,6 +80,7 @@ def leader(tmp_path):
 
 async def test_the_old_authority_goes_when_nobody_has_a_certificate_of_it(leader):
     leader.machine.do(SetUser(name="ann", role="admin"))
+    leader.certify("client/ann")
     leader.certify("master/m-gone")
     await leader.rotate()
     await leader.rotate()  # an order that was repeated

@@ -67,7 +67,7 @@ class World:
         [(port, _)] = quiet_ports(1)
         self.address = f"127.0.0.1:{port}"
 
-        async def propose(command):
+        async def propose(command, _who):
             return Settled(self.machine.state.index, self.machine.apply(command))
 
         async def write(command):
@@ -248,6 +248,14 @@ async def an_earlier_person_of_that_name(world):
     await a_person_who_was_removed(world, comes_back=True)
 
 
+async def a_password_login_after_a_new_password(world):
+    world.machine.do(SetUser(name="ann", password="old"))
+    index = world.machine.state.index
+    login = world.credentials(c.Holder("client", "ann", since=index, session=index))
+    world.machine.do(SetUser(name="ann", password="new"))
+    await world.dial(login.client, Hello(role=ROLE_CLIENT))
+
+
 async def a_used_token(world):
     token = world.token()
     await world.join(token)
@@ -285,6 +293,7 @@ CASES = {
     "barred": a_worker_that_was_shut_out,
     "removed": a_person_who_was_removed,
     "removed_before": an_earlier_person_of_that_name,
+    "signed_out": a_password_login_after_a_new_password,
     "no_token": lambda world: world.join("hunter2"),
     "token_cut": lambda world: world.join(str(world.token())[:-9]),
     "token_for_programs": lambda world: world.join(Token.draw(ACCESS)),

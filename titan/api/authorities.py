@@ -10,7 +10,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import CLUSTER, RUN, Audit, Can, Rules
+from titan.api.rules import CLUSTER, RUN, Audit, Can, Growth, Rules
 
 
 class RotateAuthority(Command, frozen=True, kw_only=True, tag="authority.rotate"):
@@ -39,6 +39,7 @@ class HurryRotation(ClientCommand, frozen=True, kw_only=True, tag="authority.hur
 class RecordCertificate(ClientCommand, frozen=True, kw_only=True, tag="authority.record"):
     """Somebody gets a certificate. Given by masters alone."""
 
+    growth = Growth.NONE
     rules = Rules(Can.INTERNAL, CLUSTER, audit=None)
     since: ClassVar[int] = 4
     holder: str  # worker/w-…

@@ -67,6 +67,7 @@ class UseJoinToken(Command, frozen=True, kw_only=True, tag="security.use_token")
         "joined with {result} token {cmd.id}",
         since=Since.TOKEN_ISSUERS,
     )
+    growth = Growth.NONE
     rules = LEADER_ONLY._replace(audit=_audit)
     since: ClassVar[int] = 3
     id: str
@@ -121,6 +122,7 @@ class HandOver(ClientCommand, frozen=True, kw_only=True, tag="security.hand_over
     """Transfer or pause the schedules, triggers and live runs of a current or removed user."""
 
     _audit = Audit("user", "{cmd.name}", lambda cmd, _: ", ".join(_handed_over(cmd)))
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 7
     name: str
@@ -142,6 +144,7 @@ class InviteUser(ClientCommand, frozen=True, kw_only=True, tag="security.invite"
         "as {result}, token {cmd.id}",
         action=lambda cmd, _: "security.recover" if cmd.is_recovery else "",
     )
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit, caller="issuer")
     since: ClassVar[int] = 7
     name: str
@@ -158,6 +161,7 @@ class RevokeLogins(ClientCommand, frozen=True, kw_only=True, tag="security.revok
     """End a user's certificates and sessions, and the join tokens that could restore them."""
 
     _audit = Audit("user", "{cmd.name}", "certificates and sessions revoked")
+    growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 7
     name: str
@@ -167,6 +171,7 @@ class RecordLogin(ClientCommand, frozen=True, kw_only=True, tag="security.login"
     """A master has verified a password and is about to issue a certificate."""
 
     _audit = Audit("login", "{cmd.name}", "by password from {cmd.address}")
+    growth = Growth.NONE
     rules = Rules(Can.INTERNAL, CLUSTER, _audit)
     since: ClassVar[int] = 7
     name: str
@@ -222,6 +227,7 @@ class ListOwned(Query, frozen=True, kw_only=True, tag="owned"):
     """What a user owns or has issued, in all namespaces → list[OwnedView]."""
 
     permission = Can.MANAGE_ACCESS
+    since: ClassVar[int] = 7
     name: str
 
 

@@ -222,7 +222,7 @@ class Gateway:
         """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
         name = type(message).__name__
         if by.worker:
-            if name not in ANYWHERE:
+            if name not in worker_access.REQUESTS:
                 raise worker_access.denied(by)
             return message
         if name in ANYWHERE:

@@ -25,6 +25,7 @@ from titan.wire.connection import Connection
 from titan.wire.handler import Handler
 from titan.wire.messages import GetBlob, Message, Register
 
+REQUESTS: Final = ("GetCluster", "WhoAmI", "GetBlob", "BlobMissing", "BlobOffset", "PutBlob")
 _DOCTOR_QUERIES: Final = (ListWorkers, ListChannels, ListBackupPlans)
 
 

@@ -49,7 +49,15 @@ MESSAGES: Final = {
     **dict.fromkeys(("BlobStored", "GetRingKeys", "KeepRingKeys"), NOBODY),
 }
 # A role in any namespace is enough for these: they reveal no namespace.
-ANYWHERE: Final = ("GetCluster", "WhoAmI", "GetBlob", "BlobMissing", "BlobOffset", "PutBlob")
+ANYWHERE: Final = (
+    "CheckKeyring",
+    "GetCluster",
+    "WhoAmI",
+    "GetBlob",
+    "BlobMissing",
+    "BlobOffset",
+    "PutBlob",
+)
 
 
 class JobScope(NamedTuple):

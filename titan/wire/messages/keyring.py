@@ -5,6 +5,8 @@ Only who greets as a master gets keys: `titan/master/key_exchange.py`.
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import msgspec
 
 from titan.wire.messages.base import Message
@@ -36,6 +38,8 @@ class KeepRingKeys(Message, frozen=True, kw_only=True, tag="keyring.keep"):
 
 class CheckKeyring(Message, frozen=True, kw_only=True, tag="keyring.check"):
     """Call, of a client → `KeyringChecked`. The master tries to decrypt every secret."""
+
+    since: ClassVar[int] = 7
 
 
 class KeyringStatus(msgspec.Struct, frozen=True, kw_only=True):
