@@ -1,5 +1,6 @@
 """Replacing the cluster's authority: who counts as having a certificate of the old one."""
 
+import msgspec
 import pytest
 
 from tests.fsm.driver import MachineDriver
@@ -24,7 +25,8 @@ def safe(machine: MachineDriver):
     machine.apply(TrustRoot(digest="old", certificate=b"PEM", issues=True))
     for name, role in (("ann", "admin"), ("bob", "viewer")):
         machine.apply(SetUser(name=name, role=role))
-        machine.do(RecordCertificate(holder=f"client/{name}", authority="old", until_ms=2**50))
+        users = machine.state.trust.users  # as added before certificates were recorded
+        users[name] = msgspec.structs.replace(users[name], added_at=0)
     machine.do(SetUser(name="never-logged-in"))
     return machine
 

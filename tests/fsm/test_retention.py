@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
-from titan.api.cluster import Retention, SetRetention
+from titan.api.cluster import OpenEpoch, Retention, SetRetention
 from titan.api.runs import AddJobs, CancelRun, RetryJob, SubmitRun
 from titan.fsm.kernel.events import RunForgotten
 from titan.fsm.machine import Machine
@@ -172,3 +172,16 @@ def test_a_policy_out_of_bounds_is_refused_and_changes_nothing(
 ) -> None:
     assert machine.refuse(wrong) == "invalid"
     assert machine.state.retention == Retention()
+
+
+def test_runs_that_expired_during_downtime_stay_for_a_week() -> None:
+    machine, day_ms = MachineDriver(), 86_400_000
+    run = machine.submit([job("a")])
+    machine.run_job(run, "a")
+    machine.now_ms += 40 * day_ms
+    machine.epoch += 1
+    machine.do(OpenEpoch(epoch=machine.epoch, cluster_id="c", leader="m"))
+    machine.wait(6 * day_ms)
+    assert run in machine.state.runs
+    machine.wait(day_ms)
+    assert run not in machine.state.runs

@@ -286,4 +286,4 @@ async def test_the_manual_brings_a_new_member_to_a_terminal(place: Place, tmp_pa
         )
         said, _ = await shell.communicate()
         assert shell.returncode == 0
-    assert said.startswith(b"ann, submitter in the namespace research")
+    assert said.splitlines()[-1].startswith(b"ann, submitter in the namespace research")

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from titan.config import split_address
@@ -29,15 +28,18 @@ if TYPE_CHECKING:
 class JoinerHandler(Refusing):
     """The handler of a connection of somebody who is not known yet, or who renews."""
 
-    def __init__(self, security: Security, routes: LeaderForwarding) -> None:
+    def __init__(
+        self, security: Security, routes: LeaderForwarding, *, now_ms: Callable[[], int]
+    ) -> None:
         self._security = security
         self._routes = routes
+        self._now_ms = now_ms
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
         """Serve a call."""
         match message:
             case GetRoots():
-                now_ms = time.time_ns() // 1_000_000
+                now_ms = self._now_ms()
                 return Roots(certificates=self._security.vouched_roots(), now_ms=now_ms)
             case Enroll():
                 return self._routes.at_leader(

@@ -529,7 +529,9 @@ class Security:
 
     def joiner(self) -> JoinerHandler:
         """The handler for somebody who is not known yet."""
-        return JoinerHandler(self, self._cluster.routes())
+        return JoinerHandler(
+            self, self._cluster.routes(), now_ms=lambda: int(_now().timestamp() * 1000)
+        )
 
     def roots(self) -> bytes:
         """The authorities that count, as PEM."""
@@ -557,9 +559,8 @@ class Security:
         use = UseJoinToken(id=token.id, digest=token.digest, holder=f"{holder.role}/{holder.id}")
         if token.role != known.role:
             raise distrust("token_for_other_role", given=known.role, role=token.role)
-        outcome = (
-            await self._propose(use, f"{name} (token of {known.issuer or MASTER.name})")
-        ).outcome
+        how = f"token of {known.issuer}" if known.issuer else "join token"
+        outcome = (await self._propose(use, f"{name} ({how})")).outcome
         if isinstance(outcome, Rejected):
             reason = _TOKEN_REFUSALS.get(outcome.code)
             if reason is None:

@@ -114,6 +114,8 @@ def _why(
             now_ms=now_ms,
         )
         change = _without_strangers(state, run, _first_that_works(rehearsals, tries))
+        if change.kind == "worker" and need.traits is not None:
+            change = msgspec.structs.replace(change, text=f"{change.text} that accepts this job")
         binding = msgspec.structs.replace(
             binding, text=binding.text + _possible_circle(state, run, job, binding), change=change
         )

@@ -113,6 +113,8 @@ async def enroll_if_needed(
                 hint="start this one with --token; `titan tokens create worker` creates one",
             )
     if works and (not token or credentials.is_of(Token.parse(token).authority)):
+        if token:
+            log.info("the token is not used: %s has a valid certificate", credentials.folder)
         return b""
     try:
         return await enroll(credentials, token, role=role, masters=masters, name=name, hosts=hosts)

@@ -130,8 +130,9 @@ REASONS: Final[dict[str, Reason]] = {
 def distrust(reason: str, **facts: object) -> TitanError:
     """The error of a row, with its facts."""
     row = REASONS[reason]
-    is_person = row.remedy == _JOIN_AGAIN and facts["role"] == "admin"
-    hint = _LOG_IN_AGAIN if is_person else row.remedy.format(**facts)
+    hint = row.remedy.format(**facts)
+    if row.remedy == _JOIN_AGAIN and facts["role"] == "admin":
+        hint += f"; or {_LOG_IN_AGAIN}"
     error = row.kind(row.says.format(**facts), hint=hint)
     if isinstance(error, AccessDenied):
         error.reason = reason

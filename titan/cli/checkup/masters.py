@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from titan.api.workers import ListWorkers, WorkerView
 from titan.cli import ask
-from titan.cli.checkup import integrations
+from titan.cli.checkup import integrations, recovery
 from titan.cli.checkup.findings import OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import WORKER, Process, members
 from titan.errors import TimedOut, TitanError
@@ -112,10 +112,14 @@ async def _ask(
             up = [each for each in info.masters if each.role != "down"]
             versions = its_own or min(up, key=lambda one: one.version, default=None)  # via an alias
             checked = await integrations.look(connection, versions) if versions else ()
+            checked = (*checked, *await recovery.look(connection))
             workers: tuple[WorkerView, ...] = ()
             if about_workers:
                 workers = await integrations.read(
-                    connection, ListWorkers(), tuple[WorkerView, ...], namespace_of_process()
+                    connection,
+                    ListWorkers(),
+                    tuple[WorkerView, ...],
+                    namespace_of_process() or connection.welcome.namespace,
                 )
         finally:
             connection.close()

@@ -190,6 +190,8 @@ class IsolationLauncher:
         if not (lines or spec.python or spec.isolation == "sandbox"):
             return
         path = pythons.find(spec.python, search=self._search) if spec.python else self._python.path
+        if spec.python and spec.isolation == "sandbox":
+            self._sandbox().check_interpreter(Path(path))
         ground.python = await self._pythons.ask(path)
         if lines:
             self._layer_of[order.attempt] = await self._clone(order, ground, lines, log_to=log_to)

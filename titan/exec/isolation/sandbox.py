@@ -19,6 +19,7 @@ from typing import Final
 
 import titan
 from titan.exec.isolation.limits import NotPrepared
+from titan.exec.launch.command_line import CannotStart
 from titan.exec.workspaces.workspace import Workspace
 
 ARGUMENTS_FD: Final = 3
@@ -33,6 +34,7 @@ _OF_ETC: Final = (  # no more: each costs about a millisecond, for the kernel wa
     "alternatives", "group", "hosts", "ld.so.cache", "localtime", "nsswitch.conf", "os-release",
     "passwd", "pki", "protocols", "resolv.conf", "services", "ssl",
 )  # fmt: skip
+_JOB_FOLDERS: Final = ("work", "bundles", "environments", "files", "scratch")
 
 
 class Sandbox:
@@ -109,6 +111,19 @@ class Sandbox:
                 f"{path} is not to be seen from inside a sandbox",
                 hint=f"titan worker --sandbox-bind {path.parent}",
             )
+
+    def check_interpreter(self, path: Path) -> None:
+        """The worker runs `python:` outside the sandbox to inspect it, so no job may supply it."""
+        for named in (path, path.parent):
+            real = named.resolve()
+            is_here = real.exists() and real.samefile(named)  # not through /proc into a sandbox
+            if not is_here or any(
+                real.is_relative_to((self._data_dir / one).resolve()) for one in _JOB_FOLDERS
+            ):
+                raise CannotStart(
+                    f"a sandboxed job cannot use the Python {path}, which is among the files of jobs",
+                    hint="name an interpreter that is installed on the worker",
+                )
 
     def search(self, path: bytes, binds: Iterable[Path]) -> bytes:
         """The folders of a PATH that are to be seen from inside."""

@@ -118,9 +118,9 @@ def all_references(state: State) -> dict[Digest, int]:
     return refs
 
 
-def by_namespace(state: State) -> Iterator[tuple[str, Iterable[Digest]]]:
+def by_namespace(state: State, *, with_logs: bool = True) -> Iterator[tuple[str, Iterable[Digest]]]:
     """Every reference, in small batches with their namespace. The state may change between batches."""
-    for run in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
+    for run in (*reversed(state.runs.values()), *(stage.run for stage in state.stages.values())):
         yield run.namespace, of_run(msgspec.structs.replace(run, jobs={}))
         jobs = list(run.jobs.values())
         for start in range(0, len(jobs), _JOBS_PER_BATCH):
@@ -136,6 +136,8 @@ def by_namespace(state: State) -> Iterator[tuple[str, Iterable[Digest]]]:
             yield namespace_of(name), version.digests
     for name, key in list(state.artifact_keys.items()):
         yield namespace_of(name), (key.digest,)
+    if not with_logs:
+        return
     for pack in list(state.log_packs.values()):  # one with several runs counts for the first
         owners = (state.runs[name].namespace for name in pack.runs if name in state.runs)
         yield next(owners, DEFAULT_NAMESPACE), (pack.digest,)

@@ -235,11 +235,7 @@ def _why_not_as(state: State, token_id: str, *, name: str) -> Rejected | None:
     """Why the token cannot be used under this name."""
     token, users = state.trust.tokens[token_id], state.trust.users
     if token.role == "worker":
-        if token.policy is not None and name in state.workers:
-            return Rejected(
-                "name_taken", "a limited token needs a worker with an empty data directory"
-            )
-        return None
+        return _why_not_worker(state, token, WorkerId(name))
     if token.issuer not in ("", MASTER.name) and (
         token.issuer not in users or users[token.issuer].role != "admin"
     ):
@@ -254,6 +250,17 @@ def _why_not_as(state: State, token_id: str, *, name: str) -> Rejected | None:
             f"user {name} already exists; choose another --name, or ask for `titan users invite {name}`",
         )
     return None
+
+
+def _why_not_worker(state: State, token: JoinToken, name: WorkerId) -> Rejected | None:
+    """A limited token must not take over the id of a worker that serves other namespaces."""
+    known = state.workers.get(name)
+    if token.policy is None or not token.policy.namespaces or known is None:
+        return None
+    served = known.policy.namespaces if known.policy else ()
+    if served and all(map(token.policy.serves, served)):
+        return None
+    return Rejected("name_taken", "this token needs a worker with an empty data directory")
 
 
 def can_log_in(state: State, name: str) -> bool:

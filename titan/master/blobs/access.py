@@ -11,15 +11,17 @@ import asyncio
 import contextlib
 import functools
 import hashlib
+import time
 from collections.abc import Awaitable, Callable, Iterable
 
 from titan.api.base import Command
 from titan.errors import Conflict, NotFound, TimedOut
+from titan.fsm.files.blob_refs import by_namespace
 from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest
-from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SCAN_STEP, BLOB_STALL_S
+from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SLICE_S, BLOB_STALL_S
 from titan.master import worker_access
-from titan.master.blobs.references import digests_in, references
+from titan.master.blobs.references import digests_in
 from titan.master.leader.dispatch import run_message
 from titan.master.state.replica import Replica
 from titan.security.permissions import ADMIN, EVERYBODY, Principal
@@ -97,23 +99,25 @@ class BlobAccess:
         """Find blobs in the caller's namespaces. Reads a little further, for the next download."""
         found: set[Digest] = set()
         is_visible = functools.cache(lambda namespace: bool(by.within(namespace).rights))
-        steps = 0
-        for namespace, digests in references(self._replica.state, is_visible):
-            if len(self._used_in) > BLOB_ACCESS_CACHE_MAX:
-                self._used_in.clear()
-            for digest in digests:
-                steps += 1
-                if namespace not in (known := self._used_in.get(digest, ())):
-                    self._used_in[digest] = (*known, namespace)
+        pause_at_s = time.perf_counter() + BLOB_ACCESS_SLICE_S
+        # One log pack holds the logs of several namespaces.
+        for namespace, digests in by_namespace(self._replica.state, with_logs=False):
+            for digest in digests if is_visible(namespace) else ():
+                self._remember(digest, namespace)
                 if digest in wanted:
                     found.add(digest)
-            steps += 1
-            if steps >= BLOB_ACCESS_SCAN_STEP:
+            if time.perf_counter() >= pause_at_s:
                 if found == wanted:
                     break
-                steps = 0
                 await asyncio.sleep(0)
+                pause_at_s = time.perf_counter() + BLOB_ACCESS_SLICE_S
         return found
+
+    def _remember(self, digest: Digest, namespace: str) -> None:
+        if len(self._used_in) >= BLOB_ACCESS_CACHE_MAX:
+            self._used_in.clear()
+        if namespace not in (known := self._used_in.get(digest, ())):
+            self._used_in[digest] = (*known, namespace)
 
     def _is_input(self, digest: Digest, by: Principal, *, refresh: bool) -> bool:
         state = self._replica.state

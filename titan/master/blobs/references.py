@@ -1,18 +1,15 @@
-"""Finds the blobs that a command, an attempt or a namespace refers to."""
+"""Finds the blobs that a command or an attempt refers to."""
 
 from __future__ import annotations
 
 import functools
 import typing
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
-from titan.fsm.files import blob_refs
-from titan.fsm.state.model import State
 from titan.ids import Digest
-from titan.spec.namespaces import namespace_of
 from titan.spec.versions import structs_in
 
 
@@ -37,27 +34,3 @@ def _fields(kind: type[msgspec.Struct]) -> tuple[str, ...]:
 
 def _has_digest(hint: Any) -> bool:
     return hint is Digest or any(map(_has_digest, typing.get_args(hint)))
-
-
-def references(
-    state: State, is_visible: Callable[[str], bool]
-) -> Iterator[tuple[str, Iterable[Digest]]]:
-    """Yield namespaces with blobs that they use, in small batches; the state may change in between.
-
-    Log packs are left out, because one pack holds the logs of several namespaces.
-    """
-    for key, artifact in list(state.artifact_keys.items()):
-        if is_visible(namespace := namespace_of(key)):
-            yield namespace, (artifact.digest,)
-    for key, saved in list(state.pipelines.items()):
-        if is_visible(namespace := namespace_of(key)):
-            yield from [(namespace, version.digests) for version in saved.versions.values()]
-    runs = [run for run in reversed(state.runs.values()) if is_visible(run.namespace)]
-    for run in runs:
-        yield run.namespace, blob_refs.of_run(msgspec.structs.replace(run, jobs={}))
-        for table in (state.artifacts, state.checkpoints, state.steps):
-            for record in list(table.get(run.id, {}).values()):
-                yield run.namespace, digests_in(record)
-    for run in runs:
-        for job in list(run.jobs.values()):
-            yield run.namespace, blob_refs.of_jobs((job,))
