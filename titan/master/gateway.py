@@ -262,7 +262,7 @@ class Gateway:
         version = self._replica.state.version
         if isinstance(command, SavePipeline):
             message, command = _known(message, command, version=version)
-        elif version < Since.SUBMITTED_SOURCE and getattr(command, "source_file", ""):
+        elif version < Since.SUBMITTED_SOURCE and bool(getattr(command, "source_file", "")):
             command = msgspec.structs.replace(command, source_file=Digest(""))
             message = msgspec.structs.replace(message, command=encode_command(command))
         elif version < Since.TOKEN_ISSUERS and isinstance(command, AddJoinToken | AddAccessToken):
@@ -431,6 +431,7 @@ class Gateway:
     async def check_keyring(self, by: Principal) -> KeyringChecked:
         """Check this master's key ring against the current state."""
         await self.catch_up(forwarded=False)
+        assert self.secrets is not None
         return KeyringChecked(status=await self.secrets.check(by))
 
     async def replace_authority(self, message: ReplaceAuthority, *, forwarded: bool) -> Message:
