@@ -436,6 +436,12 @@ MANIFEST_BYTES_MAX: Final = 32 * KIB  # of the same: far below an entry, with wh
 ARTIFACTS_TOLD_BYTES_MAX: Final = (
     2 * MIB
 )  # names of files that `foreach` instances left, for one attempt
+ARTIFACT_LINK_COPIES_MAX: Final = (
+    20_000  # entries listed again below links; pnpm trees have millions
+)
+LEFT_BEHIND_BYTES_MAX: Final = 64 * MIB  # undeclared files of a `titan run` job that are kept
+LEFT_BEHIND_FILES_MAX: Final = 1_000  # more are a build tree, not a result
+METADATA_BYTES_MAX: Final = 256 * MIB  # a list of files, times or links, which is read into memory
 ARTIFACT_PATTERNS_MAX: Final = 64  # of one job, each way
 ARTIFACT_FILES_MAX: Final = 250_000  # of one job, with folders; each takes a kilobyte of a worker
 FILES_AT_ONCE: Final = 2000  # small ones written at a stretch: a cancel waits a tenth of a second

@@ -130,7 +130,7 @@ from titan.fsm.state.records import AWAITED
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import FINISHED_KEEP_MS
 from titan.spec.budgets import NO_LIMIT, BudgetSpec
-from titan.spec.manifest import FileEntry, Manifest, manifest_of
+from titan.spec.manifest import FileEntry, FileMetadata, Manifest, manifest_of
 from titan.spec.model import (
     CATCHUPS,
     ON_LIMIT,
@@ -767,7 +767,7 @@ def _finish(state: State, dice: Dice) -> Command:
         log=dice.choice([b"", b"printed"]),
         cpu_us=dice.choice([0, 500, 7_000]),
         memory_mb=dice.choice([0, 12, 900]) if state.version >= 5 else 0,
-        artifacts=_left(dice) if dice.random() < 0.3 else None,
+        artifacts=_left(dice, state) if dice.random() < 0.3 else None,
     )
 
 
@@ -1072,11 +1072,14 @@ def _publish(state: State, dice: Dice) -> Command:
     return PublishBlob(digest=dice.choice(DIGESTS), size=dice.choice([3, 3, 3, 4]), holders=holders)
 
 
-def _left(dice: Dice) -> Manifest:
+def _left(dice: Dice, state: State) -> Manifest:
     """What a job leaves: files, and now and then an output that is too large for the state."""
     left = _manifest(dice) if dice.random() < 0.8 else Manifest()
     if dice.random() < 0.3:
         left = msgspec.structs.replace(left, output=dice.choice(DIGESTS), output_size=3)
+    if state.version >= 7:
+        about = FileMetadata(times=(state.now_ms,) * len(left.files), links=left.pack)
+        left = msgspec.structs.replace(left, metadata=about)
     return left
 
 

@@ -46,6 +46,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     concurrency: Since6[tuple[Concurrency, ...]] = ()
     source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
     no_cache: Since7[bool] = False  # run every job, even if its result is cached
+    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):

@@ -36,6 +36,7 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     parameters: dict[str, str | int | float | bool | None] = {}
     owner: str = ""
     source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
 
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):

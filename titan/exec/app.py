@@ -337,7 +337,9 @@ class Worker:
     def _open_runner(self, techniques: IsolationCapabilities, found: Inheritance) -> None:
         """What starts jobs, with all that is around them."""
         config, data = self._config, self._data
-        self._workspaces = WorkspacePool(data.work, bundles=self._bundles, kept=found.workspaces)
+        self._workspaces = WorkspacePool(
+            data.work, bundles=self._bundles, files=self._cache, kept=found.workspaces
+        )
         self._runner = Runner(
             feed=self._feed,
             workspaces=self._workspaces,

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from titan.exec.attempt_errors import reason_of
 from titan.exec.core_events import ProcessEnded
-from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending
+from titan.exec.files.attempts import LEFT_BEHIND, NOT_STORED, AttemptFiles, Ending, left_behind
 from titan.exec.functions.protocol import CALL_FAILED, FAILED_MARK
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.exit_causes import ExitCause
@@ -27,12 +27,11 @@ from titan.exec.leader.presence import LeaderPresence
 from titan.exec.warden.helpers import last_of
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
-from titan.spec.file_names import readable
-from titan.wire.log_streams import without_marks
+from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.wire.log_streams import MARKS, without_marks
 from titan.wire.messages import RunAttempt
 
-LEFT_BEHIND: Final = "it left behind:"
-_NAMES_TOLD: Final = 3
+_TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
 _UNCAUGHT: Final = 1  # with it Python ends after an exception that nobody caught
 _TOLD: Final = "secret_told"
 _TOLD_DETAIL: Final = "what a job puts out is kept, and everybody can read it"
@@ -139,12 +138,17 @@ class Completion:
                 order.spec, cwd=workspace.cwd, output=workspace.output, exit_code=end.exit_code
             )
         if not detail and order.spec.tells_files and not end.exit_code:
-            detail = _left_behind(workspace.new_names())
+            detail = left_behind(workspace.new_names())
         if output or detail or verdict.cause:
             end = replace(end, output=output, detail=detail, cause=verdict.cause)
         went_well = not (self._is_signalled(end.attempt) or end.exit_code or end.cause)
-        if self._files.needs_finishing(order, workspace, went_well=went_well):
-            self._store(end, self._finish(order, workspace, end, went_well=went_well))
+        has_failed = not went_well and (
+            not self._is_signalled(end.attempt)
+            or end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
+        )
+        how = {"went_well": went_well, "has_failed": has_failed}
+        if self._files.needs_finishing(order, workspace, **how):
+            self._store(end, self._finish(order, workspace, end, log_file, **how))
         else:
             self._over(end)
 
@@ -154,26 +158,63 @@ class Completion:
         task.add_done_callback(lambda _: self._storing.pop(end.attempt, None))
 
     async def _finish(
-        self, order: RunAttempt, workspace: Workspace, end: ProcessEnded, *, went_well: bool
+        self,
+        order: RunAttempt,
+        workspace: Workspace,
+        end: ProcessEnded,
+        log_file: Path,
+        *,
+        went_well: bool,
+        has_failed: bool,
     ) -> None:
         """The attempt has not ended before its files are stored: then nothing of it is lost."""
         ending = Ending(cause=NOT_STORED, detail="it was killed before its files were stored")
+
+        def say(text: str) -> None:
+            nonlocal end
+            end = _with_log_line(end, log_file, text, is_marked=order.spec.tells_stderr)
+
         try:
-            upload = partial(self._files.finish, order, workspace, went_well=went_well)
+            upload = partial(
+                self._files.finish,
+                order,
+                workspace,
+                went_well=went_well,
+                has_failed=has_failed,
+                say=say,
+            )
             ending = await self._leader.store(upload)
         except Exception as error:
             reason = reason_of(error, attempt=end.attempt, doing="storing the files")
             ending = Ending(cause=NOT_STORED, detail=reason)
         finally:
             if went_well:
-                detail = ending.detail or end.detail
-                end = replace(end, cause=ending.cause, detail=detail, artifacts=ending.artifacts)
-            self._over(end)
+                is_remarked = (
+                    order.spec.keeps_files and not ending.cause and _is_warning(end.detail)
+                )
+                detail = end.detail if is_remarked else ending.detail or end.detail
+                end = replace(end, cause=ending.cause, detail=detail)
+            self._over(replace(end, artifacts=ending.artifacts))
 
 
-def _left_behind(names: list[str]) -> str:
-    """For people: these files go with the job's folder."""
-    if not names:
-        return ""
-    more = f" and {len(names) - _NAMES_TOLD} more" if len(names) > _NAMES_TOLD else ""
-    return f"{LEFT_BEHIND} {', '.join(map(readable, names[:_NAMES_TOLD]))}{more}"
+def _is_warning(detail: str) -> bool:
+    """Whether the remark matters more than a list of files."""
+    return bool(detail) and not detail.startswith(LEFT_BEHIND)
+
+
+def _with_log_line(
+    end: ProcessEnded, log_file: Path, text: str, *, is_marked: bool
+) -> ProcessEnded:
+    """Append a line of the worker's to the job's log, as standard error."""
+    line = f"titan: {text}\n".encode(errors="replace")
+    if is_marked:
+        line = line.join(MARKS)
+    try:
+        with log_file.open("ab") as file:
+            file.write(line)
+    except OSError:
+        return end
+    size = end.log_bytes + len(line)
+    if size > LOG_INLINE_BYTES_MAX:
+        return replace(end, log_bytes=size, log=b"", log_times=b"")
+    return replace(end, log_bytes=size, log=end.log + line)

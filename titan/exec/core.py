@@ -390,7 +390,7 @@ class WorkerCore:
             output=event.output,
             log=event.log,
             log_times=event.log_times,
-            artifacts=event.artifacts if not cause else None,
+            artifacts=event.artifacts,
         )
         self._finish(attempt, result)
 

@@ -165,7 +165,9 @@ class Runner:
             logs=self._logs,
             isolation=self._isolation,
             around=self._around,
-            fill=lambda order, workspace: self._workspaces.fill(workspace, order.bundle),
+            fill=lambda order, workspace: self._workspaces.fill(
+                workspace, order.bundle, order.bundle_times
+            ),
             folder=folder,
             remove=self._workspaces.give_back,
             kept=kept,
@@ -213,7 +215,9 @@ class Runner:
             except Exception as error:
                 self._not_prepared(order.attempt, error)
             return
-        if not self._takes_time(order) and self._workspaces.is_ready(order.bundle):
+        if not self._takes_time(order) and self._workspaces.is_ready(
+            order.bundle, order.bundle_times
+        ):
             self._make_and_spawn(order)
             return
         task = asyncio.create_task(self._prepare(order), name=f"prepare attempt {order.attempt}")
@@ -323,8 +327,8 @@ class Runner:
             return False
         if self._takes_time(order) or self._ends.is_storing or order.attempt == self._unprepared:
             return False
-        if not self._workspaces.is_ready(order.bundle):
-            self._workspaces.fill_spare(order.bundle)
+        if not self._workspaces.is_ready(order.bundle, order.bundle_times):
+            self._workspaces.fill_spare(order.bundle, order.bundle_times)
             return False
         try:
             workspace = self._make(order)
@@ -372,7 +376,7 @@ class Runner:
             await ports.wait_free(order.port)
         workspace = self._make(order)
         if order.bundle:
-            await self._workspaces.fill(workspace, order.bundle)
+            await self._workspaces.fill(workspace, order.bundle, order.bundle_times)
         if self._transfers.needs_preparing(order):
             await self._transfers.prepare(order, workspace)
         if self._isolation.takes_time(order.spec):
@@ -393,7 +397,7 @@ class Runner:
         self._could_not_start(attempt, reason, cause=self._cause(error))
 
     def _make(self, order: RunAttempt) -> Workspace:
-        workspace = self._workspaces.take(order.bundle)
+        workspace = self._workspaces.take(order.bundle, order.bundle_times)
         self._held[order.attempt] = (order, workspace)
         self._files[order.attempt] = self._logs.begin(order.run, order.spec.id, order.attempt)
         return workspace

@@ -26,10 +26,18 @@ from titan.sdk.blobs import BlobsApi
 from titan.sdk.packed_files import PackedFile, spans_of
 from titan.sdk.views import ViewsApi
 from titan.spec.bundle import bundle_project
+from titan.spec.file_metadata import (
+    Listing,
+    ancestor_in,
+    is_real_folder,
+    link_target,
+    make_link,
+    read_listing,
+    restore_times,
+)
 from titan.spec.file_names import readable, to_name, to_text
 from titan.spec.fileset import all_found, hashed, look_at, store
 from titan.spec.globs import clean, matches
-from titan.spec.manifest import FileEntry, Manifest, decode_listing
 
 UPLOADS: Final = "uploads/"  # keys of files that were uploaded by their own names
 
@@ -47,6 +55,48 @@ class JobFile(NamedTuple):
     digest: str
     pack: str = ""  # the blob that holds it at `offset`, when it has none of its own
     offset: int = 0
+
+
+class _FileSet(NamedTuple):
+    """The artifacts of one job."""
+
+    job: str
+    files: list[JobFile]
+    listing: Listing
+
+
+class _Download:
+    """Where the selected files and links of several jobs go."""
+
+    def __init__(self) -> None:
+        self.files: dict[Path, JobFile] = {}
+        self.links: dict[Path, tuple[Path, str, str]] = {}  # root, name, target
+        self._times: dict[str, int] = {}
+
+    def add(self, one: _FileSet, *, pattern: str, root: Path) -> None:
+        entries, times, links = one.listing
+        selected = {each.path: each.path for each in entries if matches(pattern, each.path)}
+        kept = {
+            path: target
+            for path in links
+            if path in selected
+            and (target := link_target(path, links, selected))
+            and not is_real_folder(root / to_name(path))
+        }
+        for path, target in kept.items():
+            self.links[root / to_name(path)] = (root, to_name(path), to_name(target))
+        for file in one.files:
+            if file.path in selected and not ancestor_in(f"{file.path}/", kept):
+                place = root / to_name(file.path)
+                self.files[place] = file
+                self.links.pop(place, None)
+                if file.path in times:
+                    self._times[str(place)] = times[file.path]
+
+    def finish(self) -> None:
+        restore_times(self._times)
+        for root, name, target in self.links.values():
+            make_link(root, name, target=target)
 
 
 class ArtifactsApi(BlobsApi, ViewsApi):
@@ -161,10 +211,11 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         self, job: str, inside: str, save_path: str | os.PathLike[str] | None, run: object | None
     ) -> Path | None:
         try:
-            files = await self.job_artifacts(job, run)
+            view = await self.get_job(job, run)
+            sets = await self._file_sets(view.run, view.id)
         except NotFound:
             return None
-        hits = [file for file in files if file.path == inside]
+        hits = [one for one in sets if any(file.path == inside for file in one.files)]
         if len(hits) > 1:
             raise UserError(
                 f"{len(hits)} instances of {job!r} have left a file {inside!r}",
@@ -172,9 +223,11 @@ class ArtifactsApi(BlobsApi, ViewsApi):
             )
         if not hits:
             return None
-        found = hits[0]
+        found = next(file for file in hits[0].files if file.path == inside)
         path = _target(save_path, Path(to_name(found.path)).name)
         await self._get_outputs({path: found})
+        if inside in hits[0].listing.times:
+            restore_times({str(path): hits[0].listing.times[inside]})
         return path
 
     # --- checkpoints ----------------------------------------------------------------------------
@@ -192,7 +245,14 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         found = all_found(look)
         entries = await asyncio.to_thread(hashed, found)
         with tempfile.TemporaryDirectory(prefix="titan-") as scratch:
-            manifest = await store(found, entries, put=self._put_path, scratch=Path(scratch))
+            with_metadata = await self._stores_metadata()
+            manifest = await store(
+                found,
+                entries,
+                put=self._put_path,
+                scratch=Path(scratch),
+                with_metadata=with_metadata,
+            )
         if await asyncio.to_thread(look_at, root) != look:
             raise Conflict("files have changed while they were published", reason="changed")
         await self._write(
@@ -218,7 +278,10 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         return await self._all_outputs(RunId(str(run)), "")
 
     async def _all_outputs(self, run: RunId, job: str) -> list[JobFile]:
-        files: list[JobFile] = []
+        return [file for one in await self._file_sets(run, job) for file in one.files]
+
+    async def _file_sets(self, run: RunId, job: str) -> list[_FileSet]:
+        files: list[_FileSet] = []
         after = ""
         while True:
             query = GetOutputs(
@@ -226,7 +289,7 @@ class ArtifactsApi(BlobsApi, ViewsApi):
             )
             views = await self._read(query, list[OutputsView])
             for view in views:
-                files += await self._files(view)
+                files.append(await self._files(view))
             if len(views) < LIST_PAGE_MAX:
                 return files
             after = views[-1].job
@@ -246,15 +309,18 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         of its name, unless they are to be `together`.
         """
         wanted = pattern if pattern == "**" else clean(pattern)
-        files = await (self.run_artifacts(run) if job is None else self.job_artifacts(job, run))
-        is_one = together or (job is not None and len({file.job for file in files}) < 2)
-        places = {
-            (Path(to) if is_one else Path(to) / file.job) / to_name(file.path): file
-            for file in files
-            if wanted == "**" or matches(wanted, file.path)
-        }
-        await self._get_outputs(places)
-        return list(places)
+        if job is None:
+            sets = await self._file_sets(RunId(str(run)), "")
+        else:
+            view = await self.get_job(str(job), run)
+            sets = await self._file_sets(view.run, view.id)
+        is_one = together or (job is not None and sum(bool(one.files) for one in sets) < 2)
+        download = _Download()
+        for one in sets:
+            download.add(one, pattern=wanted, root=Path(to) if is_one else Path(to) / one.job)
+        await self._get_outputs(download.files)
+        await asyncio.to_thread(download.finish)
+        return [*download.files, *download.links]
 
     async def _get_outputs(self, places: dict[Path, JobFile]) -> None:
         small: list[PackedFile] = []
@@ -282,22 +348,18 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         else:
             await self._get(Digest(file.digest), path, mode=file.mode)
 
-    async def _files(self, view: OutputsView) -> list[JobFile]:
-        entries = await self._entries(view.manifest)
-        pack = view.manifest.pack
-        return [
-            JobFile(view.job, one.path, one.size, one.mode, one.digest, pack, one.offset)
-            for one in entries
-            if not one.is_folder
-        ]
-
-    async def _entries(self, manifest: Manifest) -> tuple[FileEntry, ...]:
-        if not manifest.listing:
-            return manifest.files
+    async def _files(self, view: OutputsView) -> _FileSet:
         try:
-            return decode_listing(await self._load(manifest.listing))
+            listing = await read_listing(view.manifest, self._load)
         except ValueError as error:
             raise UserError(str(error)) from None
+        pack = view.manifest.pack
+        files = [
+            JobFile(view.job, one.path, one.size, one.mode, one.digest, pack, one.offset)
+            for one in listing.entries
+            if not one.is_folder
+        ]
+        return _FileSet(view.job, files, listing)
 
 
 def _target(save_path: str | os.PathLike[str] | None, name: str) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import io
 import os
 import stat
 import tempfile
@@ -17,6 +18,7 @@ from titan.limits import UPLOAD_BYTES_PER_S_MIN
 from titan.sdk.jobs.packing import digest_of
 from titan.sdk.transport.session import ClientCore
 from titan.spec.bundle import Bundle
+from titan.spec.version_gates import Since
 from titan.wire.blob_transfer import HashedFile, upload
 from titan.wire.connection import Connection
 from titan.wire.messages import GetBlob, Message
@@ -44,6 +46,25 @@ class BlobsApi(ClientCore):
 
     async def _put_bundle(self, bundle: Bundle) -> None:
         await self._put(bundle.digest, bundle.size, bundle.rewind)
+        if times := await self._times_of(bundle):
+            await self._put(times, len(bundle.times), lambda: io.BytesIO(bundle.times))
+
+    async def _times_of(self, bundle: Bundle | None) -> Digest:
+        """The digest of the modification times that `_put_bundle` stores; "" if it stores none."""
+        if bundle is None or not bundle.times or not await self._stores_metadata():
+            return Digest("")
+        return Digest(hashlib.sha256(bundle.times).hexdigest())
+
+    async def _stores_metadata(self) -> bool:
+        """Whether the cluster's version supports modification times."""
+
+        async def ask(connection: Connection, _left_s: float) -> int:
+            return connection.welcome.cluster_version
+
+        version = await self._transport.retry(ask, timeout_s=self._transport.deadline_s)
+        if 0 < version < Since.FILE_METADATA:  # the upgrade may have finished since it connected
+            version = await self._transport.cluster_version()
+        return version >= Since.FILE_METADATA
 
     async def _put(self, digest: Digest, size: int, stream: Callable[[], IO[bytes]]) -> None:
         """Send a blob unless the cluster holds it; after a failure, what the next master lacks."""

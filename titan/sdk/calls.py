@@ -152,12 +152,14 @@ class CallsApi(RunsApi):
                 hint="give the run a budget when it is submitted",
             )
         specs = checked(graph.name, graph.specs(), open_world=bool(attempt_id(os.environ)))
-        bundle = await self._bundle_of(graph)
+        bundle, times = await self._bundle_of(graph)
         await self._store_blobs(graph.blobs())
         if attempt_id(os.environ):
             return await self._add_children(graph, specs, bundle)
         declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags, budget=budget_of(budget))
-        command = run_command(declared, run=new_run_id(), bundle=bundle, owner=owner())
+        command = run_command(
+            declared, run=new_run_id(), bundle=bundle, bundle_times=times, owner=owner()
+        )
         with if_interrupted(f"run {command.run} may have started"):
             started = await self._submit(command)
         return self._handle(started.id, graph)
@@ -179,13 +181,13 @@ class CallsApi(RunsApi):
             await self._write(addition(run, own, detached=graph.detached()))
         return self._handle(run, graph)
 
-    async def _bundle_of(self, graph: Pipeline) -> Digest:
-        """The digest of what travels, which the cluster has by then; "" when nothing does."""
+    async def _bundle_of(self, graph: Pipeline) -> tuple[Digest, Digest]:
+        """Upload the project. Returns the digests of its files and their times, "" without one."""
         root = _root(graph.roots(), graph.project)
         if root is None:
-            return Digest("")
+            return Digest(""), Digest("")
         if here := bundle_here(root):
-            return Digest(here)
+            return Digest(here), Digest("")
         place = (root, os.getpid(), imports_of(root, os.getpid()).edition())
         if place in self._travelling:
             await self._travelling[place].wait()  # only for the first: time-outs must not add up
@@ -194,13 +196,14 @@ class CallsApi(RunsApi):
         tried = self._travelling.setdefault(place, asyncio.Event())
         try:
             bundle = await asyncio.to_thread(packed, *place)
-            if bundle.digest not in self._stored:
+            digests = bundle.digest, await self._times_of(bundle)
+            if not self._stored.issuperset(digests):
                 await self._put_bundle(bundle)
-                self._stored.add(bundle.digest)
+                self._stored.update(digests)
         finally:
             tried.set()
-        self._travelled[place] = bundle.digest
-        return bundle.digest
+        self._travelled[place] = digests
+        return digests
 
     async def _store_blobs(self, blobs: Mapping[Digest, bytes]) -> None:
         """Large arguments, before anything refers to them. What the cluster has is not sent."""

@@ -107,8 +107,8 @@ class MutationsApi(RunsApi):
         from titan.spec.yaml_file import load_pipeline
 
         loaded = await asyncio.to_thread(lambda: load_pipeline(path, open_world=True))
-        async with self._bundled(loaded) as bundle:
-            jobs = tuple(_in_bundle(job, bundle) for job in loaded.spec.jobs)
+        async with self._bundled(loaded) as (bundle, times):
+            jobs = tuple(_in_bundle(job, bundle, times) for job in loaded.spec.jobs)
         return Add(jobs=jobs)
 
     @contextlib.asynccontextmanager
@@ -268,6 +268,6 @@ class MutationsApi(RunsApi):
         return replayed
 
 
-def _in_bundle(job: JobSpec, digest: Digest) -> JobSpec:
+def _in_bundle(job: JobSpec, digest: Digest, times: Digest) -> JobSpec:
     """The job with its own files, not those of the run that it joins."""
-    return job if job.bundle else msgspec.structs.replace(job, bundle=digest)
+    return job if job.bundle else msgspec.structs.replace(job, bundle=digest, bundle_times=times)

@@ -65,12 +65,13 @@ class PipelinesApi(RunsApi):
 
             loaded = await asyncio.to_thread(load_pipeline, jobs)
             check_count(name, len(loaded.spec.jobs))
-            async with self._bundled(loaded) as bundle:
+            async with self._bundled(loaded) as (bundle, times):
                 command = save_command(
                     loaded.spec,
                     name=name,
                     bundle=bundle,
                     source_file=loaded.source.digest,
+                    bundle_times=times,
                     inputs=wanted,
                     budget=limit,
                     labels=tags,

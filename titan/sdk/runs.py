@@ -101,6 +101,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 spec,
                 run=new_run_id(),
                 bundle=digest_of(packed.bundle),
+                bundle_times=await self._times_of(packed.bundle),
                 agent_run_id=agent_run_id or "",
                 owner=owner(),
             )
@@ -152,7 +153,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 specs = await asyncio.to_thread(lambda: tuple(copies(specs[0], texts)))
             spec = PipelineSpec(name=job.id, jobs=checked(job.id, specs), labels=tags)
             command = run_command(
-                spec, run=new_run_id(), bundle=digest_of(packed.bundle), owner=owner()
+                spec,
+                run=new_run_id(),
+                bundle=digest_of(packed.bundle),
+                bundle_times=await self._times_of(packed.bundle),
+                owner=owner(),
             )
             await self._upload(packed)
         return await self._submit(command)
@@ -179,12 +184,13 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
         limit, tags = budget_of(budget), labels_of(labels)
         loaded = await asyncio.to_thread(load_pipeline, path)
-        async with self._bundled(loaded) as bundle:
+        async with self._bundled(loaded) as (bundle, times):
             command = run_command(
                 loaded.spec,
                 run=new_run_id(),
                 bundle=bundle,
                 source_file=loaded.source.digest,
+                bundle_times=times,
                 parameters=parameters,
                 budget=limit,
                 labels=tags,
@@ -248,16 +254,16 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
             await self._put_file(path)
 
     @asynccontextmanager
-    async def _bundled(self, loaded: LoadedPipeline) -> AsyncIterator[Digest]:
-        """The digest of a file's project; it is sent when the block ends, so not for what is refused."""
+    async def _bundled(self, loaded: LoadedPipeline) -> AsyncIterator[tuple[Digest, Digest]]:
+        """The digests of a file's project and of its times; both are sent only if the block succeeds."""
         for note in loaded.notes:
             _log.warning("note: %s", note)
         bundle = await asyncio.to_thread(loaded.pack)
         if bundle is None:
-            yield Digest("")
+            yield Digest(""), Digest("")
         else:
             with bundle:
-                yield bundle.digest
+                yield bundle.digest, await self._times_of(bundle)
                 await self._put_bundle(bundle)
         await self._put_bundle(loaded.source.blob())
 

@@ -70,12 +70,13 @@ class ServicesApi(RunsApi):
 
         loaded = await asyncio.to_thread(load_pipeline, path)
         run = new_run_id()
-        async with self._bundled(loaded) as bundle:
+        async with self._bundled(loaded) as (bundle, times):
             command = deploy_command(
                 loaded.spec,
                 run=run,
                 bundle=bundle,
                 source_file=loaded.source.digest,
+                bundle_times=times,
                 wait_ms=max(1, round(timeout * 1000)),
                 parameters=parameters,
                 owner=owner(),

@@ -3,7 +3,8 @@
 The same files give the same bytes on every machine: sorted names, no times, no owners, only the
 executable bit kept. The archive is a tar, gzipped when that saves a fifth or more. Memory is bounded:
 small bundles stay in memory, larger ones are written to a temporary file. What is left out of a folder
-is decided by `ignore.py`. Unpacking is the worker's.
+is decided by `ignore.py`. Modification times are a second blob, so that touching a file changes neither
+the digest nor what has to be uploaded. Unpacking is the worker's.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import IO, Final, NamedTuple, cast
 
+import msgspec
+
 from titan.errors import Conflict, InvalidSpec, LimitExceeded
 from titan.ids import Digest
 from titan.limits import (
@@ -37,6 +40,8 @@ from titan.limits import (
     MIB,
 )
 from titan.spec import data_folders
+from titan.spec.file_metadata import mtime_of
+from titan.spec.git_index import refuse_lfs_pointers
 from titan.spec.ignore import walk
 
 log = logging.getLogger(__name__)
@@ -58,6 +63,7 @@ class Entry(NamedTuple):
     size: int = 0
     is_executable: bool = False
     target: str = ""
+    mtime_ns: int | None = None
 
 
 class _Reader(io.RawIOBase):
@@ -89,6 +95,7 @@ class Bundle:
         self.digest = digest
         self.size = size  # of the archive, in bytes
         self.names = names  # of the files in it
+        self.times = b""  # of a project: msgpack of modification times by file name
         self._stream = stream
         self._turn = threading.Lock()
 
@@ -134,7 +141,11 @@ def bundle_project(
     if str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
         log.warning("all of %s travels: keep projects in folders of their own", root)
     found = [entry for entry in _project_entries(root) if entry.name not in beside]
-    return _pack([*found, *(_file_entry(name, source) for name, source in beside.items())])
+    refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
+    bundle = _pack([*found, *(_file_entry(name, source) for name, source in beside.items())])
+    times = {os.fsencode(one.name): one.mtime_ns for one in found if one.mtime_ns is not None}
+    bundle.times = msgspec.msgpack.encode(times) if times else b""
+    return bundle
 
 
 def bundle_files(files: Mapping[str, Path | bytes]) -> Bundle:
@@ -170,7 +181,8 @@ def _project_entries(root: Path) -> list[Entry]:
         for name, about in walk(root):
             path = root / name
             if stat.S_ISREG(about.st_mode):
-                entries.append(Entry(name, path, about.st_size, bool(about.st_mode & 0o111)))
+                is_executable = bool(about.st_mode & 0o111)
+                entries.append(Entry(name, path, about.st_size, is_executable, "", mtime_of(about)))
             elif stat.S_ISDIR(about.st_mode):
                 entries.append(Entry(name))
             elif stat.S_ISLNK(about.st_mode):

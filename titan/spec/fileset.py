@@ -1,29 +1,42 @@
 """Sets of files in a folder: found, hashed, stored, and listed in a manifest.
 
 Regular files and folders inside the folder count. A symbolic link stands for the file or folder inside that
-it leads to; one that leads out, or nowhere, is left out. Names are text from here on (`file_names.py`).
+it leads to; one that leads out, or nowhere, is left out. A link whose target is in the same set is also
+recorded as a link (`file_metadata.py`). Names are text from here on (`file_names.py`).
 Everything blocks and is for a thread, but for `store`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import hashlib
 import os
 import shutil
 import stat
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import msgspec
+
 from titan.errors import TitanError
 from titan.ids import Digest
-from titan.limits import ARTIFACT_FILES_MAX, CHECKPOINT_FILES_MAX
+from titan.limits import ARTIFACT_FILES_MAX, ARTIFACT_LINK_COPIES_MAX, CHECKPOINT_FILES_MAX
 from titan.spec import data_folders
+from titan.spec.file_metadata import Link, mtime_of
 from titan.spec.file_names import to_name, to_text
 from titan.spec.globs import first_match, fixed_folder, matches
-from titan.spec.manifest import FileEntry, Manifest, encode_listing, is_listable, manifest_of
+from titan.spec.manifest import (
+    FileEntry,
+    FileMetadata,
+    Manifest,
+    encode_listing,
+    is_inside,
+    is_listable,
+    manifest_of,
+)
 from titan.spec.problems import did_you_mean
 
 _NAMES_MAX: Final = 1000  # looked at for the one that was meant
@@ -35,6 +48,7 @@ class Incomplete(TitanError):
     """The job has not left what it has declared, or something that cannot be taken."""
 
     code = "artifact_missing"
+    found: Sequence[Found] = ()  # what the other patterns match
 
 
 class Found(NamedTuple):
@@ -45,39 +59,108 @@ class Found(NamedTuple):
     mode: int
     size: int
     is_folder: bool
+    mtime_ns: int = 0
+    link: Link | None = None
+
+
+class _TooManyCopies(Exception):
+    """Following the links to directories would multiply the set."""
+
+
+class _Links:
+    """Decides, during one walk, which links stay links."""
+
+    def __init__(self, patterns: Sequence[str], *, copies_folders: bool = True) -> None:
+        self._patterns = patterns
+        self.copies_folders = copies_folders
+        self._copies = 0
+
+    def target_of(self, root: Path, link: Path, path: str) -> str:
+        """The path in the set that a link of the set points to; "" if it points elsewhere."""
+        if first_match(self._patterns, path) is None or not link.exists():
+            return ""
+        real = link.resolve()
+        if not real.is_relative_to(root):
+            return ""
+        written = (root / to_name(path)).parent / link.readlink()
+        for place in (Path(os.path.normpath(written)), real):
+            target = to_text(os.path.relpath(place, root))
+            is_selected = is_inside(target) and first_match(self._patterns, target) is not None
+            if is_selected and target != path and os.path.realpath(place) == str(real):
+                return target
+        return ""
+
+    def count_copy(self) -> None:
+        """One more entry was reached through a link that stays one."""
+        self._copies += 1
+        if self._copies > ARTIFACT_LINK_COPIES_MAX:
+            raise _TooManyCopies
 
 
 def find(
-    folder: Path, patterns: Sequence[str], *, left_out: Callable[[str], None] = lambda _: None
+    folder: Path,
+    patterns: Sequence[str],
+    *,
+    optional: Collection[str] = (),
+    keeps_links: bool = False,
+    left_out: Callable[[str], None] = lambda _: None,
 ) -> list[Found]:
-    """Everything that the patterns mean, with the folders on the way. Raises `Incomplete`.
+    """Everything that the patterns match, with the folders on the way. Raises `Incomplete`.
 
-    `left_out` is told the links in folders that mean nothing elsewhere.
+    `left_out` is called with each link that leads outside or nowhere.
     """
     root = folder.resolve()
+    try:
+        return _find(root, patterns, optional, _Links(patterns if keeps_links else ()), left_out)
+    except _TooManyCopies:
+        return _find(root, patterns, optional, _Links(patterns, copies_folders=False), left_out)
+
+
+def _find(
+    root: Path,
+    patterns: Sequence[str],
+    optional: Collection[str],
+    links: _Links,
+    left_out: Callable[[str], None],
+) -> list[Found]:
     found: dict[str, Found] = {}
-    unused = dict.fromkeys(patterns)
+    unused = [pattern for pattern in patterns if pattern not in optional]
     astray: list[str] = []
-    for path, source, seen in _walk_all(root, patterns, astray=astray):
+    for path, source, seen, link in _walk_all(root, patterns, astray=astray, links=links):
         if first_match(patterns, path) is None:
             continue
-        for each in [pattern for pattern in unused if matches(pattern, path)]:
-            del unused[each]
-        found[path] = _found(path, source, seen)
+        unused = [pattern for pattern in unused if not matches(pattern, path)]
+        found[path] = _found(path, source, seen, link)
         if len(found) > ARTIFACT_FILES_MAX:
             raise Incomplete(f"more than {ARTIFACT_FILES_MAX} files; put them into an archive")
-    for path in astray:
-        if any(matches(pattern, path) for pattern in unused):
-            raise Incomplete(f"{path!r} is a link that does not lead to anything inside the folder")
-        if first_match(patterns, path) is not None:
-            left_out(path)
-    if unused:
-        missing = ", ".join(repr(pattern) for pattern in unused)
-        names = (met.path for met in islice(_below(root, root, "", astray=[]), _NAMES_MAX))
-        raise Incomplete(f"no file matches {missing}{did_you_mean(next(iter(unused)), names)}")
     for path in list(found):
         _add_folders(found, root, path)
-    return [found[path] for path in sorted(found)]
+    listed = [found[path] for path in sorted(found)]
+    if unused:
+        error = Incomplete(_why_unmatched(root, unused, astray))
+        error.found = listed
+        raise error
+    for path in astray:
+        if first_match(patterns, path) is not None:
+            left_out(path)
+    return listed
+
+
+def _why_unmatched(root: Path, patterns: list[str], astray: list[str]) -> str:
+    for path in astray:
+        if first_match(patterns, path) is not None:
+            return f"{path!r} is a link that does not lead to anything inside the folder"
+    names = (met.path for met in islice(_below(root, root, "", astray=[]), _NAMES_MAX))
+    return f"no file matches {', '.join(map(repr, patterns))}{did_you_mean(patterns[0], names)}"
+
+
+def changed_since(folder: Path, before: Mapping[str, int]) -> Iterator[Found]:
+    """Files whose modification time is not the one in `before`; no caches, hidden files or links."""
+    root = folder.resolve()
+    for path, source, seen, _ in _below(root, root, "", astray=[], hidden=False, follows=False):
+        is_new = before.get(to_name(path)) != seen.st_mtime_ns
+        if is_new and stat.S_ISREG(seen.st_mode) and "__pycache__/" not in path:
+            yield _found(path, source, seen)
 
 
 def _add_folders(found: dict[str, Found], root: Path, path: str) -> None:
@@ -91,10 +174,12 @@ def _add_folders(found: dict[str, Found], root: Path, path: str) -> None:
         found[above] = _found(above, source, source.stat())
 
 
-def _found(path: str, source: Path, seen: os.stat_result) -> Found:
+def _found(path: str, source: Path, seen: os.stat_result, link: Link | None = None) -> Found:
     is_folder = stat.S_ISDIR(seen.st_mode)
     size = 0 if is_folder else seen.st_size
-    return Found(path, source, stat.S_IMODE(seen.st_mode) & 0o777, size, is_folder)
+    return Found(
+        path, source, stat.S_IMODE(seen.st_mode) & 0o777, size, is_folder, mtime_of(seen), link
+    )
 
 
 class _Met(NamedTuple):
@@ -103,9 +188,12 @@ class _Met(NamedTuple):
     path: str
     source: Path  # no link, and reached through none
     seen: os.stat_result
+    link: Link | None
 
 
-def _walk_all(root: Path, patterns: Sequence[str], *, astray: list[str]) -> Iterator[_Met]:
+def _walk_all(
+    root: Path, patterns: Sequence[str], *, astray: list[str], links: _Links
+) -> Iterator[_Met]:
     """What may match: each folder that a pattern begins with is walked once."""
     walked: list[str] = []
     for top in sorted({fixed_folder(pattern) for pattern in patterns}):
@@ -114,14 +202,14 @@ def _walk_all(root: Path, patterns: Sequence[str], *, astray: list[str]) -> Iter
         walked.append(top)
         place = root / to_name(top)
         if not top:
-            yield from _below(root, root, "", astray=astray)
+            yield from _below(root, root, "", astray=astray, links=links)
         elif not place.parent.resolve().is_relative_to(root):
             raise Incomplete(f"{top!r} leads out of the job's folder")
         elif any(data_folders.is_data(above) for above in _between(root, place)):
             continue  # a pattern that leads into Titan's data finds nothing
         elif os.path.lexists(place):
             source = place.parent.resolve() / place.name
-            yield from _below(root, source, top, astray=astray)
+            yield from _below(root, source, top, astray=astray, links=links)
 
 
 def _between(root: Path, place: Path) -> Iterator[Path]:
@@ -137,10 +225,18 @@ class _Place(NamedTuple):
     source: Path
     path: str
     way: tuple[Path, ...] = ()
+    is_copy: bool = False  # below a link that stays a link
 
 
 def _below(
-    root: Path, top: Path, name: str, *, astray: list[str], hidden: bool = True
+    root: Path,
+    top: Path,
+    name: str,
+    *,
+    astray: list[str],
+    hidden: bool = True,
+    follows: bool = True,
+    links: _Links | None = None,
 ) -> Iterator[_Met]:
     """A file, or a folder with everything below it, `hidden`: names that begin with a dot too.
 
@@ -148,44 +244,61 @@ def _below(
     """
     waiting = [_Place(top, name)]
     while waiting:
-        source, path, way = waiting.pop()
+        source, path, way, is_copy = waiting.pop()
+        link = None
         try:
             seen = source.lstat()
-            if stat.S_ISLNK(seen.st_mode):
+            if stat.S_ISLNK(seen.st_mode) and follows:
                 way = (*way, source.parent)
-                source = _followed(root, source, way=way)
+                source, link = _followed(
+                    root, source, path, way=way, links=None if is_copy else links
+                )
                 seen = source.lstat()
         except FileNotFoundError:  # it has vanished, or leads nowhere
-            astray.append(path)
+            if not is_copy:
+                astray.append(path)
             continue
+        if is_copy and links is not None:
+            links.count_copy()
         if path and (stat.S_ISREG(seen.st_mode) or stat.S_ISDIR(seen.st_mode)):
-            yield _Met(path, source, seen)
-        if stat.S_ISDIR(seen.st_mode):
+            yield _Met(path, source, seen, link)
+        if stat.S_ISDIR(seen.st_mode) and (link is None or link.has_copy):
             inside = f"{path}/" if path else ""
+            is_copy = is_copy or link is not None
             waiting += (
-                _Place(source / entry.name, f"{inside}{to_text(entry.name)}", way)
+                _Place(source / entry.name, f"{inside}{to_text(entry.name)}", way, is_copy)
                 for entry in reversed(data_folders.entries(source, is_top=not path))
                 if hidden or not entry.name.startswith(".")
             )
 
 
-def _followed(root: Path, link: Path, *, way: tuple[Path, ...]) -> Path:
-    """Where a link leads; `FileNotFoundError` when that is outside, nowhere, or round in a circle."""
+def _followed(
+    root: Path, link: Path, path: str, *, way: tuple[Path, ...], links: _Links | None
+) -> tuple[Path, Link | None]:
+    """Where a link leads, and its record if it stays a link.
+
+    Raises `FileNotFoundError` if it leads outside or nowhere, or if copying it would never end.
+    """
     try:
         real = link.resolve(strict=True)
     except (OSError, RuntimeError):
         raise FileNotFoundError(link) from None
-    if not real.is_relative_to(root) or any(place.is_relative_to(real) for place in way):
+    is_cycle = any(place.is_relative_to(real) for place in way)
+    if links is not None and (target := links.target_of(root, link, path)):
+        has_copy = not real.is_dir() or (links.copies_folders and not is_cycle)
+        return real, Link(target, has_copy)
+    if is_cycle or not real.is_relative_to(root):
         raise FileNotFoundError(link)
-    return real
+    return real, None
 
 
 def hashed(found: Sequence[Found]) -> list[FileEntry]:
     """The entries of a manifest, every file read once."""
+    digest_of = functools.cache(sha256_of)
     return [
         FileEntry(
             one.path,
-            Digest("") if one.is_folder else Digest(sha256_of(one.source)),
+            Digest("") if one.is_folder else Digest(digest_of(one.source)),
             one.size,
             one.mode,
         )
@@ -194,11 +307,45 @@ def hashed(found: Sequence[Found]) -> list[FileEntry]:
 
 
 async def store(
-    found: Sequence[Found], entries: list[FileEntry], *, put: Store, scratch: Path
+    found: Sequence[Found],
+    entries: list[FileEntry],
+    *,
+    put: Store,
+    scratch: Path,
+    with_metadata: bool = False,
 ) -> Manifest:
-    """Upload the files with `put` and answer their manifest. `scratch`: a folder for large sets."""
-    if not is_listable(entries):
-        return await _store_packed(found, entries, put=put, scratch=scratch)
+    """Upload the files, which are sorted by path, with `put`. Returns their manifest.
+
+    `scratch`: a folder for temporary files. `with_metadata`: the cluster can store times and links.
+    """
+    if is_listable(entries):
+        manifest = await _store_each(found, entries, put=put)
+    else:
+        manifest = await _store_packed(found, entries, put=put, scratch=scratch)
+    if not with_metadata:
+        return manifest
+    times = tuple(one.mtime_ns for one in found)
+    links = {one.path: one.link for one in found if one.link is not None}
+    about = FileMetadata(
+        times=() if manifest.listing else times,
+        times_blob=await _store_value(times if manifest.listing else (), scratch / "times", put),
+        links=await _store_value(links, scratch / "links", put),
+    )
+    return msgspec.structs.replace(manifest, metadata=about)
+
+
+async def _store_value(value: Collection[object], path: Path, put: Store) -> Digest:
+    if not value:
+        return Digest("")
+    data = msgspec.msgpack.encode(value)
+    digest = Digest(hashlib.sha256(data).hexdigest())
+    await asyncio.to_thread(path.write_bytes, data)
+    await put(digest, path)
+    await asyncio.to_thread(path.unlink, missing_ok=True)
+    return digest
+
+
+async def _store_each(found: Sequence[Found], entries: list[FileEntry], *, put: Store) -> Manifest:
     sent: dict[Digest, None] = {}
     for one, entry in zip(found, entries, strict=True):
         if entry.digest and entry.digest not in sent:
@@ -264,6 +411,7 @@ class Looked(NamedTuple):
 
     seen: Seen
     source: Path
+    mtime_ns: int  # 0 for a folder: temporary files change it
 
 
 Look = dict[str, Looked]
@@ -273,13 +421,13 @@ def look_at(folder: Path) -> Look:
     """Every file and folder inside, without those whose names begin with a dot. Raises `OSError`."""
     found: Look = {}
     root = folder.resolve(strict=True)
-    for path, source, about in _below(root, root, "", astray=[], hidden=False):
+    for path, source, about, _ in _below(root, root, "", astray=[], hidden=False):
         mode = stat.S_IMODE(about.st_mode) & 0o777
         if stat.S_ISDIR(about.st_mode):
             seen = Seen(0, -1, 0, mode)
         else:
             seen = Seen(about.st_ino, about.st_size, about.st_ctime_ns, mode)
-        found[path] = Looked(seen, source)
+        found[path] = Looked(seen, source, 0 if seen.size < 0 else mtime_of(about))
         if len(found) > CHECKPOINT_FILES_MAX:
             raise OSError(f"more than {CHECKPOINT_FILES_MAX} files in the checkpoint folder")
     return found
@@ -287,9 +435,13 @@ def look_at(folder: Path) -> Look:
 
 def all_found(look: Look) -> list[Found]:
     """What was looked at, by path, as a set of files."""
+    times = {path: one.mtime_ns for path, one in look.items()}
+    for path in sorted(look, reverse=True):  # a folder is as new as its newest file
+        if parent := path.rpartition("/")[0]:
+            times[parent] = max(times[parent], times[path])
     return [
-        Found(path, source, seen.mode, max(0, seen.size), seen.size < 0)
-        for path, (seen, source) in sorted(look.items())
+        Found(path, source, seen.mode, max(0, seen.size), seen.size < 0, times[path])
+        for path, (seen, source, _) in sorted(look.items())
     ]
 
 

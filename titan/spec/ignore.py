@@ -3,20 +3,30 @@
 `.gitignore` and `.titanignore` count in every folder, as git reads them; `.titanignore` is read after
 `.gitignore`, so `!path` in it brings something back. Inside a git repository those of the folders above
 count too, and the rules that are git's alone (`outer_rules.py`). `.git`, `.venv`, `__pycache__` and Titan's
-own data never travel; other virtual environments only when a rule brings them back.
+own data never travel; other virtual environments only when a rule brings them back. Only `.titanignore`
+excludes a file that git tracks.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
+from itertools import accumulate
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.spec import data_folders
-from titan.spec.ignore_rules import Rules, is_ignored, leads_to_wanted, line_for, rules_of
-from titan.spec.outer_rules import outer_rules
+from titan.spec.git_index import read_index, refuse_missing_submodules
+from titan.spec.ignore_rules import (
+    IGNORE_FILES,
+    Rules,
+    is_ignored,
+    leads_to_wanted,
+    line_for,
+    rules_of,
+)
+from titan.spec.outer_rules import outer_rules, outer_titan_rules
 
 log = logging.getLogger(__name__)
 
@@ -35,9 +45,34 @@ def walk(root: Path) -> Iterator[tuple[str, os.stat_result]]:
     """Names relative to `root`, with "/", of what travels; directories only when they are empty.
 
     Links are not followed. Iterative, so no depth of folders is too deep. What vanishes meanwhile is passed
-    over. Raises `OSError` for a folder that cannot be read.
+    over. Raises `OSError` for a folder that cannot be read, `InvalidSpec` for an uninitialized submodule.
     """
-    waiting = [_Folder("", outer_rules(root))]
+    index = read_index(root.absolute())
+    seen: set[str] = set()
+    for name, about in _walk(root, outer_rules(root)):
+        seen.add(name)
+        yield name, about
+    if rest := _with_folders(index.files - seen):
+        for name, about in _walk(root, outer_titan_rules(root.absolute()), only=rest):
+            if name in index.files and name not in seen:
+                seen.add(name)
+                yield name, about
+    refuse_missing_submodules([name for name in index.missing_submodules if name in seen])
+
+
+def _with_folders(names: Iterable[str]) -> set[str]:
+    found: set[str] = set()
+    for name in names:
+        found.update(accumulate(name.split("/"), "{}/{}".format))
+    return found
+
+
+def _walk(
+    root: Path, outer: tuple[Rules, ...], *, only: Container[str] | None = None
+) -> Iterator[tuple[str, os.stat_result]]:
+    """With `only`, just these paths are visited, and `.gitignore` does not apply."""
+    files = IGNORE_FILES if only is None else IGNORE_FILES[-1:]
+    waiting = [_Folder("", outer)]
     while waiting:
         folder = waiting.pop()
         try:
@@ -51,7 +86,7 @@ def walk(root: Path) -> Iterator[tuple[str, os.stat_result]]:
             continue
         rules = folder.rules
         if not folder.verdict:
-            rules = (*rules, *rules_of(here, below=folder.name))
+            rules = (*rules, *rules_of(here, below=folder.name, files=files))
             if not found and folder.name:
                 if not data_folders.is_data(here):
                     yield folder.name.rstrip("/"), os.lstat(here)
@@ -59,7 +94,7 @@ def walk(root: Path) -> Iterator[tuple[str, os.stat_result]]:
                     log.warning(
                         "%s holds Titan's data: other files in it do not travel either", here
                     )
-        for entry in found:
+        for entry in (one for one in found if only is None or folder.name + one.name in only):
             is_dir = entry.is_dir(follow_symlinks=False)
             name = f"{folder.name}{entry.name}"
             verdict = is_ignored(f"{name}/" if is_dir else name, rules)

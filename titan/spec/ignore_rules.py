@@ -33,9 +33,11 @@ class Rules(NamedTuple):
         return self.spec.check_file(f"{self.above}{name[len(self.below) :]}").include
 
 
-def rules_of(folder: Path, *, below: str = "") -> tuple[Rules, ...]:
+def rules_of(
+    folder: Path, *, below: str = "", files: Sequence[str] = IGNORE_FILES
+) -> tuple[Rules, ...]:
     """What the ignore files of a folder say. Raises `InvalidSpec` for one that is no text."""
-    by_file = [lines_of(folder / name) for name in IGNORE_FILES]
+    by_file = [lines_of(folder / name) for name in files]
     lines = [line for each in by_file for line in each]
     wanted = tuple(f"{below}{path}" for path in _named(by_file[-1]))
     return (Rules(spec_of(lines), below, wanted=wanted),) if lines else ()

@@ -15,6 +15,7 @@ import msgspec
 
 from titan.ids import Digest, is_digest
 from titan.limits import MANIFEST_BYTES_MAX, MANIFEST_FILES_MAX
+from titan.spec.versions import Since7
 
 _PATH_BYTES_MAX = 4096
 
@@ -34,6 +35,14 @@ class FileEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return not self.digest
 
 
+class FileMetadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Modification times and links of a set; see `file_metadata.py`."""
+
+    times: tuple[int, ...] = ()  # nanoseconds, one for each of the manifest's `files`
+    times_blob: Digest = Digest("")  # instead, one for each entry of its listing
+    links: Digest = Digest("")
+
+
 class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The files of a set, sorted by path; `listing` and `pack` instead when they are too many."""
 
@@ -44,6 +53,21 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size: int = 0  # bytes of all files
     output: Digest = Digest("")  # what the job put out, when that is too large for the state
     output_size: int = 0
+    metadata: Since7[FileMetadata | None] = None
+
+    @property
+    def content(self) -> tuple[object, ...]:
+        """What identifies the set: everything but times. Without links it encodes as in version 6."""
+        own = (
+            self.files,
+            self.listing,
+            self.pack,
+            self.count,
+            self.size,
+            self.output,
+            self.output_size,
+        )
+        return (*own, self.metadata.links) if self.metadata and self.metadata.links else own
 
     @property
     def output_reference(self) -> bytes:
@@ -54,7 +78,8 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def digests(self) -> Iterator[Digest]:
         """The blobs it needs, each once."""
         own = (self.listing, self.pack) if self.listing else (one.digest for one in self.files)
-        return iter(dict.fromkeys(digest for digest in (*own, self.output) if digest))
+        more = (self.metadata.times_blob, self.metadata.links) if self.metadata else ()
+        return iter(dict.fromkeys(digest for digest in (*own, self.output, *more) if digest))
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -119,6 +144,10 @@ def why_not_manifest(manifest: Manifest) -> str:
         return "a pack is a blob"
     if not is_listable(list(manifest.files)):
         return f"more than {MANIFEST_FILES_MAX} files; a larger set has its listing in a blob"
+    if (about := manifest.metadata) is not None:
+        blobs = filter(None, (about.times_blob, about.links))
+        if len(about.times) != len(manifest.files) or not all(map(is_digest, blobs)):
+            return "the metadata does not match the files"
     for entry in manifest.files:
         if not is_inside(entry.path):
             return f"{entry.path[:200]!r} leads out of its folder"

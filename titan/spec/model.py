@@ -181,6 +181,10 @@ class JobSpec(
     concurrency: Since6[tuple[Concurrency, ...]] = ()
     rates: Since6[tuple[Rate, ...]] = ()
     cache_files: Since7[tuple[str, ...] | None] = None  # project files in the cache key; None: all
+    # Patterns that may match nothing, by position in `artifacts_out` followed by `artifacts_in`.
+    artifacts_optional: Since7[tuple[int, ...]] = ()
+    keeps_files: Since7[bool] = False  # the files that `tells_files` reports become artifacts
+    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing
@@ -246,6 +250,13 @@ class PipelineSpec(
     notify: Rules = {}  # who is told what of each of its runs
     undeclared: tuple[str, ...] = ()  # parameters whose mere default says that they are numbers
     concurrency: tuple[Concurrency, ...] = ()  # of each of its runs
+
+
+def optional_artifacts(spec: JobSpec) -> frozenset[str]:
+    """The entries of `artifacts_out` and `artifacts_in` that may match nothing."""
+    patterns = (*spec.artifacts_out, *spec.artifacts_in)
+    required = {one for at, one in enumerate(patterns) if at not in spec.artifacts_optional}
+    return frozenset(patterns) - required
 
 
 def slots_of(resources: dict[str, int]) -> int:

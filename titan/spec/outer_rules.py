@@ -20,7 +20,7 @@ _GIT_TIMEOUT_S: Final = 5.0
 
 def outer_rules(root: Path) -> tuple[Rules, ...]:
     """What applies to a project from outside; () when it is in no git repository."""
-    top = _top(Path(os.path.abspath(root)))  # noqa: PTH100 - a link to a project is fine
+    top = work_tree_of(Path(os.path.abspath(root)))  # noqa: PTH100 - a link to a project is fine
     if top is None:
         return ()
     inside = Path(os.path.abspath(root)).relative_to(top).parts  # noqa: PTH100
@@ -40,6 +40,18 @@ def outer_rules(root: Path) -> tuple[Rules, ...]:
     return tuple(
         Rules(spec_of(lines), above=f"{above}/" if above else "") for above, lines in found
     )
+
+
+def outer_titan_rules(root: Path) -> tuple[Rules, ...]:
+    """Only the `.titanignore` files among them: these also apply to files that git tracks."""
+    top = work_tree_of(root)
+    found = []
+    for folder in reversed(root.parents):
+        if top is not None and folder.is_relative_to(top):
+            above = root.relative_to(folder).as_posix()
+            lines = _about_others(above, lines_of(folder / IGNORE_FILES[-1]))
+            found.append(Rules(spec_of(lines), above=f"{above}/"))
+    return tuple(found)
 
 
 def _is_left_out(inside: tuple[str, ...], found: list[tuple[str, list[str]]]) -> bool:
@@ -62,7 +74,7 @@ def _about_others(above: str, lines: list[str]) -> Iterator[str]:
             yield line
 
 
-def _top(root: Path) -> Path | None:
+def work_tree_of(root: Path) -> Path | None:
     """The top of the work tree. What lies in Titan's data, as the folders of jobs, is in none."""
     for folder in (root, *root.parents):
         if os.path.lexists(folder / ".git"):

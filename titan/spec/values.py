@@ -353,22 +353,34 @@ def artifacts(value: object) -> dict[str, Any]:
     if isinstance(value, str | list | tuple):
         raise ValueError("must be a mapping such as {out: [report.csv]}")
     given = _mapping(value)
-    unknown = next((name for name in given if name not in ("in", "out")), None)
+    known = ("in", "out", "optional")
+    unknown = next((name for name in given if name not in known), None)
     if unknown is not None:
         raise ValueError(
-            f"has 'in' and 'out', not {unknown!r}{did_you_mean(unknown, ('in', 'out'))}"
+            f"has 'in', 'out' and 'optional', not {unknown!r}{did_you_mean(unknown, known)}"
         )
-    leaves = [globs.clean(text) for text in _texts(given.get("out"))]
-    inputs = [globs.read_input(text) for text in _texts(given.get("in"))]
+    default = flag(given.get("optional", False))
+    outs, ins = (_patterns(given.get(name), is_optional=default) for name in ("out", "in"))
+    leaves = {globs.clean(text): is_optional for text, is_optional in outs}
+    inputs = {globs.read_input(text): is_optional for text, is_optional in ins}
     if clash := globs.clash(inputs):
         raise ValueError(f"{clash}; give one a place of its own: 'job:path -> folder/path'")
-    needs = [one.text for one in inputs]
-    for listed in (leaves, needs):
+    for listed in (outs, ins):
         globs.check_count(listed)
-    return {
-        "artifacts_out": tuple(dict.fromkeys(leaves)),
-        "artifacts_in": tuple(dict.fromkeys(needs)),
-    }
+    optional = tuple(at for at, is_set in enumerate((*leaves.values(), *inputs.values())) if is_set)
+    found = {"artifacts_out": tuple(leaves), "artifacts_in": tuple(one.text for one in inputs)}
+    return {**found, "artifacts_optional": optional} if optional else found
+
+
+def _patterns(value: object, *, is_optional: bool) -> list[tuple[str, bool]]:
+    """Each pattern, written as text or as `{path, optional}`, and whether it is optional."""
+    found = []
+    for one in [] if value is None else value if isinstance(value, list | tuple) else [value]:
+        entry = one if isinstance(one, Mapping) else {"path": one}
+        if entry.keys() - {"optional"} != {"path"}:
+            raise ValueError("a pattern is text, or {path: report.xml, optional: true}")
+        found.append((_texts([entry["path"]])[0], flag(entry.get("optional", is_optional))))
+    return found
 
 
 def _texts(value: object) -> list[str]:

@@ -90,3 +90,5 @@ class Since:
     RECORDED_CERTIFICATES: Final = 7  # a CA rotation waits only for users with a certificate
     BLOB_ACCESS: Final = 7  # a digest alone does not grant access to a blob
     PASSWORD_LOGIN: Final = 7  # at the terminal
+    FILE_METADATA: Final = 7  # modification times and links are stored beside contents
+    FAILED_ARTIFACTS: Final = 7  # a failed job keeps its artifacts

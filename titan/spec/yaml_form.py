@@ -124,7 +124,11 @@ def _requirements(spec: JobSpec) -> dict[str, Any]:
 
 
 def _artifacts(spec: JobSpec) -> dict[str, Any]:
-    both = {"out": list(spec.artifacts_out), "in": list(spec.artifacts_in)}
+    written = [
+        {"path": one, "optional": True} if at in spec.artifacts_optional else one
+        for at, one in enumerate((*spec.artifacts_out, *spec.artifacts_in))
+    ]
+    both = {"out": written[: len(spec.artifacts_out)], "in": written[len(spec.artifacts_out) :]}
     given = {name: patterns for name, patterns in both.items() if patterns}
     return {"artifacts": given} if given else {}
 

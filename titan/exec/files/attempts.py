@@ -6,13 +6,18 @@ Owns the order of things and their deadlines. The rest of `titan.exec.files` doe
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
 from titan.api.files import PublishCheckpoint
+from titan.errors import DiskFull
 from titan.exec.attempt_errors import reason_of
 from titan.exec.files import inputs
 from titan.exec.files.cache import FileCache
@@ -24,16 +29,28 @@ from titan.exec.log_fields import about
 from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
 from titan.ids import AttemptId, Digest
-from titan.limits import FINISHING_AT_ONCE, OUTPUTS_TIMEOUT_S, UPLOAD_BYTES_PER_S_MIN
+from titan.limits import (
+    FINISHING_AT_ONCE,
+    LEFT_BEHIND_BYTES_MAX,
+    LEFT_BEHIND_FILES_MAX,
+    OUTPUTS_TIMEOUT_S,
+    UPLOAD_BYTES_PER_S_MIN,
+)
 from titan.spec import fileset
-from titan.spec.fileset import Incomplete
+from titan.spec.file_names import readable
+from titan.spec.fileset import Found, Incomplete, Store
 from titan.spec.manifest import Manifest
+from titan.spec.model import optional_artifacts
+from titan.spec.version_gates import Since
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
 
 MISSING: Final = "artifact_missing"
 NOT_STORED: Final = "artifacts_not_stored"
+LEFT_BEHIND: Final = "it left behind:"
+_NAMES_TOLD: Final = 3
+_SPACE_RETRY_S: Final = 2.0
 
 
 class Ending(NamedTuple):
@@ -54,6 +71,10 @@ class AttemptFiles:
         self._cache = cache
         self._scratch = scratch
         self._slots = asyncio.Semaphore(FINISHING_AT_ONCE)
+        self._waiting: dict[
+            AttemptId, str
+        ] = {}  # ended attempts that wait for space on the masters
+        self._queued: set[AttemptId] = set()
         self.values = CallValues(cache)
         self.checkpoints = Checkpoints(
             put=self._put, publish=self._publish, scratch=scratch / "checkpoints", user=user
@@ -68,8 +89,13 @@ class AttemptFiles:
 
     async def prepare(self, order: RunAttempt, workspace: Workspace) -> None:
         """Put the inputs and the checkpoint in place. Raises `CannotStart`, `Unavailable`, `OSError`."""
-        chosen = await inputs.choose(order.spec.artifacts_in, order.inputs, cache=self._cache)
-        await inputs.place(chosen, workspace.cwd, cache=self._cache)
+        chosen = await inputs.choose(
+            order.spec.artifacts_in,
+            order.inputs,
+            cache=self._cache,
+            optional=optional_artifacts(order.spec),
+        )
+        await inputs.place(chosen, workspace.cwd, cache=self._cache, project=workspace.mtimes)
         if order.checkpoint is not None:
             await inputs.place_all(order.checkpoint, workspace.checkpoint, cache=self._cache)
         if large_values(order):
@@ -83,65 +109,144 @@ class AttemptFiles:
             workspace.checkpoint,
             is_filled=is_filled,
             is_fenced=order.spec.isolation != "process",
+            with_metadata=order.version >= Since.FILE_METADATA,
         )
 
-    def needs_finishing(self, order: RunAttempt, workspace: Workspace, *, went_well: bool) -> bool:
+    def needs_finishing(
+        self, order: RunAttempt, workspace: Workspace, *, went_well: bool, has_failed: bool = False
+    ) -> bool:
         """Whether files have to be stored before the attempt's end may be told."""
         if went_well:
-            return bool(order.spec.artifacts_out) or workspace.has_large_output()
-        return self.checkpoints.has_news(order.attempt)
+            return _has_artifacts(order) or workspace.has_large_output()
+        return (has_failed and _keeps_after_failure(order)) or self.checkpoints.has_news(
+            order.attempt
+        )
 
-    async def finish(self, order: RunAttempt, workspace: Workspace, *, went_well: bool) -> Ending:
-        """Store what the attempt leaves: artifacts and a large output when it went well, else its
-        checkpoint."""
+    async def finish(
+        self,
+        order: RunAttempt,
+        workspace: Workspace,
+        *,
+        went_well: bool,
+        has_failed: bool,
+        say: Callable[[str], None],
+    ) -> Ending:
+        """Store artifacts, and a large output after a success or the checkpoint after any other end.
+
+        An attempt that was cancelled or preempted has neither succeeded nor failed, and leaves no
+        artifacts. `say` adds a line to its log.
+        """
         if not went_well:
-            await self.checkpoints.publish(order.attempt)
-            return Ending()
-        async with self._slots:
+            if self.checkpoints.has_news(order.attempt):
+                await self.checkpoints.publish(order.attempt)
+            if not (has_failed and _keeps_after_failure(order)):
+                return Ending()
+        put = partial(self._put_when_space, order.attempt, say) if went_well else self._put
+        async with self._slot(order.attempt):
             try:
-                left, remark = Manifest(), ""
+                ending = Ending()
                 if order.spec.artifacts_out:
-                    left, remark = await self._store_outputs(order, workspace)
-                if workspace.has_large_output():
-                    left = await self._store_output(order.attempt, workspace.output, left)
-                return Ending(artifacts=left, detail=remark)
-            except Incomplete as error:
-                return Ending(cause=MISSING, detail=str(error))
+                    ending = await self._store_declared(order, workspace, put)
+                elif order.spec.keeps_files:
+                    ending = await self._store_left_behind(order, workspace)
+                if went_well and not ending.cause and workspace.has_large_output():
+                    beside = ending.artifacts or Manifest()
+                    left = await self._store_output(order.attempt, workspace.output, beside, put)
+                    ending = ending._replace(artifacts=left)
             except Exception as error:
-                return _not_stored(order.attempt, error)
+                ending = self._not_stored(order.attempt, error)
+        if not went_well and ending.cause == NOT_STORED:
+            say(f"artifacts were not stored: {ending.detail}")
+        return ending
 
     async def finish_call(self, attempt: AttemptId, value: Path) -> Ending:
         """Store what a call has returned, which lies in this file."""
-        async with self._slots:
+        put = partial(self._put_when_space, attempt, lambda _: None)  # its log is closed
+        async with self._slot(attempt):
             try:
-                return Ending(artifacts=await self._store_output(attempt, value, Manifest()))
+                return Ending(artifacts=await self._store_output(attempt, value, Manifest(), put))
             except Exception as error:
-                return _not_stored(attempt, error)
+                return self._not_stored(attempt, error)
+            finally:
+                self._waiting.pop(attempt, None)
+
+    def waits(self) -> dict[AttemptId, str]:
+        """What each attempt waits for whose results the masters have no space for."""
+        behind = "queued behind uploads that wait for disk space on the masters"
+        return dict.fromkeys(self._queued, behind) | self._waiting if self._waiting else {}
+
+    @contextlib.asynccontextmanager
+    async def _slot(self, attempt: AttemptId) -> AsyncIterator[None]:
+        self._queued.add(attempt)
+        try:
+            async with self._slots:
+                self._queued.discard(attempt)
+                yield
+        finally:
+            self._queued.discard(attempt)
 
     def over(self, attempt: AttemptId) -> None:
         """Nothing of the attempt is left."""
         self.checkpoints.forget(attempt)
         self.values.let_go(attempt)
+        self._waiting.pop(attempt, None)
 
-    async def _store_outputs(self, order: RunAttempt, workspace: Workspace) -> tuple[Manifest, str]:
-        """The artifacts, and what is to be said of them."""
+    async def _store_declared(self, order: RunAttempt, workspace: Workspace, put: Store) -> Ending:
+        """Store what matches, even if a required pattern matches nothing."""
         refuse_link(workspace.cwd)
         astray: list[str] = []
-        found = await asyncio.to_thread(
-            fileset.find, workspace.cwd, order.spec.artifacts_out, left_out=astray.append
-        )
+        try:
+            found = await asyncio.to_thread(
+                fileset.find,
+                workspace.cwd,
+                order.spec.artifacts_out,
+                optional=optional_artifacts(order.spec),
+                keeps_links=order.version >= Since.FILE_METADATA,
+                left_out=astray.append,
+            )
+        except Incomplete as error:
+            is_kept = error.found and _keeps_after_failure(order)
+            rest = await self._store(order, error.found, self._put) if is_kept else None
+            return Ending(rest, MISSING, str(error))
+        return Ending(await self._store(order, found, put), detail=_remark(astray))
+
+    async def _store_left_behind(self, order: RunAttempt, workspace: Workspace) -> Ending:
+        """Keep a small set of undeclared new and changed files. Never fails the job."""
+        if workspace.mtimes is None:
+            return Ending()  # an earlier worker process prepared it
+        found: list[Found] = []
+        try:
+            refuse_link(workspace.cwd)
+            changed = fileset.changed_since(workspace.cwd, workspace.mtimes)
+            found = await asyncio.to_thread(
+                lambda: sorted(islice(changed, LEFT_BEHIND_FILES_MAX + 1))
+            )
+            if len(found) > LEFT_BEHIND_FILES_MAX:
+                return Ending()
+            is_kept = found and sum(one.size for one in found) <= LEFT_BEHIND_BYTES_MAX
+            left = await self._store(order, found, self._put) if is_kept else None
+        except Exception as error:
+            self._not_stored(order.attempt, error)
+            left = None
+        return Ending(left, detail=left_behind([one.path for one in found]))
+
+    async def _store(self, order: RunAttempt, found: Sequence[Found], put: Store) -> Manifest:
         size = sum(one.size for one in found)
         async with asyncio.timeout(OUTPUTS_TIMEOUT_S + size / UPLOAD_BYTES_PER_S_MIN):
             entries = await asyncio.to_thread(fileset.hashed, found)
             scratch = self._scratch / f"out-{order.attempt}"
             scratch.mkdir(parents=True, exist_ok=True)
+            with_metadata = order.version >= Since.FILE_METADATA
             try:
-                manifest = await fileset.store(found, entries, put=self._put, scratch=scratch)
+                return await fileset.store(
+                    found, entries, put=put, scratch=scratch, with_metadata=with_metadata
+                )
             finally:
                 remove_tree(scratch)
-        return manifest, _remark(astray)
 
-    async def _store_output(self, attempt: AttemptId, output: Path, beside: Manifest) -> Manifest:
+    async def _store_output(
+        self, attempt: AttemptId, output: Path, beside: Manifest, put: Store
+    ) -> Manifest:
         """The manifest with the output, which is too large for the state."""
         self._scratch.mkdir(parents=True, exist_ok=True)
         copy = self._scratch / f"output-{attempt}"
@@ -150,7 +255,7 @@ class AttemptFiles:
             size = copy.stat().st_size
             digest = Digest(await asyncio.to_thread(fileset.sha256_of, copy))
             async with asyncio.timeout(OUTPUTS_TIMEOUT_S + size / UPLOAD_BYTES_PER_S_MIN):
-                await self._put(digest, copy)
+                await put(digest, copy)
         finally:
             copy.unlink(missing_ok=True)
         return msgspec.structs.replace(beside, output=digest, output_size=size)
@@ -158,6 +263,34 @@ class AttemptFiles:
     async def _put(self, digest: Digest, path: Path) -> None:
         await self._links.upload(digest, path)
         await self._cache.adopt(digest, path)
+
+    async def _put_when_space(
+        self, attempt: AttemptId, say: Callable[[str], None], digest: Digest, path: Path
+    ) -> None:
+        """Upload a file, waiting while the masters are full. The caller sets the deadline."""
+        while True:
+            try:
+                await self._put(digest, path)
+            except DiskFull as error:
+                if attempt not in self._waiting:
+                    text = f"waiting for disk space on the masters to store its results: {error}"
+                    self._waiting[attempt] = text
+                    log.warning("attempt %d is %s", attempt, text, extra=about(attempt))
+                    say(f"the job has finished and is {text}")
+                await asyncio.sleep(_SPACE_RETRY_S)
+            else:
+                self._waiting.pop(attempt, None)
+                return
+
+    def _not_stored(self, attempt: AttemptId, error: Exception) -> Ending:
+        waited = self._waiting.pop(attempt, "")
+        if isinstance(error, TimeoutError) and not str(error):
+            return Ending(
+                cause=NOT_STORED, detail=f"timed out {waited}" if waited else "it took too long"
+            )
+        reason = reason_of(error, attempt=attempt, doing="storing the files")
+        log.warning("what attempt %d leaves: %s", attempt, reason, extra=about(attempt))
+        return Ending(cause=NOT_STORED, detail=reason)
 
     async def _publish(self, command: PublishCheckpoint) -> object:
         return await self._links.write(command, attempt=command.attempt)
@@ -170,9 +303,18 @@ def _remark(astray: list[str]) -> str:
     return f"artifacts without links that lead out of the job's folder: {astray[0]}{more}"
 
 
-def _not_stored(attempt: AttemptId, error: Exception) -> Ending:
-    if isinstance(error, TimeoutError) and not str(error):
-        return Ending(cause=NOT_STORED, detail="it took too long")
-    reason = reason_of(error, attempt=attempt, doing="storing the files")
-    log.warning("what attempt %d leaves: %s", attempt, reason, extra=about(attempt))
-    return Ending(cause=NOT_STORED, detail=reason)
+def left_behind(names: list[str]) -> str:
+    """The remark about files that the job wrote and did not declare."""
+    if not names:
+        return ""
+    more = f" and {len(names) - _NAMES_TOLD} more" if len(names) > _NAMES_TOLD else ""
+    return f"{LEFT_BEHIND} {', '.join(map(readable, names[:_NAMES_TOLD]))}{more}"
+
+
+def _has_artifacts(order: RunAttempt) -> bool:
+    return bool(order.spec.artifacts_out) or order.spec.keeps_files
+
+
+def _keeps_after_failure(order: RunAttempt) -> bool:
+    is_job = order.spec.type != "service"
+    return is_job and _has_artifacts(order) and order.version >= Since.FAILED_ARTIFACTS

@@ -20,6 +20,7 @@ from titan.exec.files.lru_folder import LruFolder
 from titan.exec.files.single_flight import SingleFlight
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest, is_digest
+from titan.limits import METADATA_BYTES_MAX
 from titan.spec.fileset import sha256_of
 from titan.wire.in_threads import remove_file
 
@@ -50,6 +51,13 @@ class FileCache:
         while not await self._is_here(digest):
             await self._fetches.join(digest)
         return until.enter_context(self._kept.in_use(digest))
+
+    async def read(self, digest: Digest) -> bytes:
+        """The content of a small blob. Raises `CannotStart`, `Unavailable`."""
+        async with self.use(digest) as path:
+            if self._kept.size_of(digest) > METADATA_BYTES_MAX:
+                raise CannotStart(f"blob {digest} is too large to be a list of files")
+            return await asyncio.to_thread(path.read_bytes)
 
     async def adopt(self, digest: Digest, path: Path) -> None:
         """Take over a file whose SHA-256 is known and that nobody writes any more."""

@@ -46,6 +46,7 @@ class _Watched:
         self._user = user
         self.digests: dict[Seen, Digest] = {}
         self.busy = asyncio.Lock()
+        self.with_metadata = False  # whether the cluster stores modification times
         self.complaint = ""  # what the log was told last
 
     def acting(self) -> AbstractContextManager[None]:
@@ -83,12 +84,19 @@ class Checkpoints:
         scratch.mkdir(parents=True)
 
     def watch(
-        self, attempt: AttemptId, folder: Path, *, is_filled: bool, is_fenced: bool = False
+        self,
+        attempt: AttemptId,
+        folder: Path,
+        *,
+        is_filled: bool,
+        is_fenced: bool = False,
+        with_metadata: bool = False,
     ) -> None:
         """The attempt is about to start; what is in the folder now is what was published. `is_fenced`: it
         runs as the worker's user all the same."""
         user = None if is_fenced else self._user
         watched = self._watched[attempt] = _Watched(folder, attempt=attempt, user=user)
+        watched.with_metadata = with_metadata
         if is_filled:
             watched.published = watched.look()
 
@@ -182,7 +190,9 @@ class Checkpoints:
             else one
             for one in all_found(look)
         ]
-        return await store(sources, entries, put=self._put, scratch=scratch)
+        return await store(
+            sources, entries, put=self._put, scratch=scratch, with_metadata=watched.with_metadata
+        )
 
 
 def _copy_of(scratch: Path, seen: Seen) -> Path:
@@ -192,7 +202,7 @@ def _copy_of(scratch: Path, seen: Seen) -> Path:
 def _take(watched: _Watched, look: Look, scratch: Path) -> dict[str, FileEntry]:
     """Copy and hash what is new; raises `OSError` when something changes on the way."""
     taken: dict[str, FileEntry] = {}
-    for path, (seen, source) in look.items():
+    for path, (seen, source, _) in look.items():
         if seen.size < 0:
             taken[path] = FileEntry(path, Digest(""), 0, seen.mode)
             continue

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import ChainMap
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
@@ -12,9 +13,18 @@ from titan.exec.files.cache import FileCache
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest, JobId
 from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LARGE_FILE_BYTES
+from titan.spec.file_metadata import (
+    Listing,
+    ancestor_in,
+    is_real_folder,
+    link_target,
+    make_link,
+    read_listing,
+    restore_times,
+)
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
-from titan.spec.manifest import FileEntry, Manifest, decode_listing
+from titan.spec.manifest import FileEntry, Manifest
 from titan.wire.in_threads import undisturbed
 
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC  # follows no link
@@ -26,6 +36,10 @@ class Placed(NamedTuple):
     entry: FileEntry
     target: str
     blob: Digest
+    mtime_ns: int | None = None
+    job: str = ""  # where it comes from
+    link: str = ""  # the target of another entry, if it becomes a link to that
+    needs_link: bool = False  # no copy can stand in for it
 
     @property
     def name(self) -> str:
@@ -34,39 +48,55 @@ class Placed(NamedTuple):
 
 
 async def choose(
-    texts: Sequence[str], manifests: Mapping[JobId, Manifest], *, cache: FileCache
+    texts: Sequence[str],
+    manifests: Mapping[JobId, Manifest],
+    *,
+    cache: FileCache,
+    optional: Collection[str] = (),
 ) -> list[Placed]:
-    """What the inputs mean. Raises `CannotStart` for one that means nothing."""
+    """What the inputs match. Raises `CannotStart` if one that is not `optional` matches nothing."""
     listed = {
-        str(job): await entries_of(manifest, cache=cache) for job, manifest in manifests.items()
+        str(job): await _listing_of(manifest, cache=cache) for job, manifest in manifests.items()
     }
-    return await asyncio.to_thread(_choose, texts, manifests, listed)
+    return await asyncio.to_thread(_choose, texts, manifests, listed, optional)
 
 
 def _choose(
     texts: Sequence[str],
     manifests: Mapping[JobId, Manifest],
-    listed: Mapping[str, Sequence[FileEntry]],
+    listed: Mapping[str, Listing],
+    optional: Collection[str],
 ) -> list[Placed]:
-    chosen: dict[str, Placed] = {}
-    sources: dict[str, str] = {}  # target → the job that it comes from
+    taken: list[tuple[Input, JobId, dict[str, str]]] = []
+    of_job: dict[str, dict[str, str]] = {}  # what all inputs take of a job: path → target
     for text in texts:
         wanted = read_input(text)
         names = _leaving(wanted.job, manifests)
-        entries = [entry for name in names for entry in listed[name]]
-        if not any(matches(wanted.pattern, entry.path) for entry in entries if not entry.is_folder):
-            left = "it has left nothing" if not entries else f"it has left {_names(entries)}"
-            raise CannotStart(
-                f"job {wanted.job!r} has left no file {wanted.pattern!r}; {left}",
-                hint="its artifacts: {out: […]} say what it leaves",
-            )
+        if text not in optional:
+            _require_match(wanted, [entry for name in names for entry in listed[name].entries])
         for name in names:
-            for one in _placed(wanted, listed[name], pack=manifests[name].pack):
-                other = chosen.setdefault(one.target, one)
-                if not _is_same(other.entry, one.entry):
-                    _refuse_clash(one.target, sources[one.target], name)
-                chosen[one.target], sources[one.target] = one, name
+            paths = (one.path for one in listed[name].entries if matches(wanted.pattern, one.path))
+            places = {path: placed(wanted, path) for path in paths}
+            taken.append((wanted, name, places))
+            of_job.setdefault(name, {}).update(places)
+    chosen: dict[str, Placed] = {}
+    for wanted, name, places in taken:
+        selected = ChainMap(places, of_job[name])
+        for one in _placed(wanted, listed[name], selected, job=name, pack=manifests[name].pack):
+            other = chosen.setdefault(one.target, one)
+            if not _is_same(other.entry, one.entry):
+                _refuse_clash(one.target, other.job, name)
+            chosen[one.target] = one
     return [chosen[target] for target in sorted(chosen)]
+
+
+def _require_match(wanted: Input, entries: Sequence[FileEntry]) -> None:
+    if not any(matches(wanted.pattern, entry.path) for entry in entries if not entry.is_folder):
+        left = "it has left nothing" if not entries else f"it has left {_names(entries)}"
+        raise CannotStart(
+            f"job {wanted.job!r} has left no file {wanted.pattern!r}; {left}",
+            hint="its artifacts: {out: […]} say what it leaves",
+        )
 
 
 def _leaving(job: str, manifests: Mapping[JobId, Manifest]) -> list[JobId]:
@@ -88,11 +118,25 @@ def _leaving(job: str, manifests: Mapping[JobId, Manifest]) -> list[JobId]:
     return names
 
 
-def _placed(wanted: Input, entries: Sequence[FileEntry], *, pack: Digest) -> Iterator[Placed]:
+def _placed(
+    wanted: Input, listing: Listing, selected: Mapping[str, str], *, job: str, pack: Digest
+) -> Iterator[Placed]:
     """What an input takes of the files of one job."""
+    entries, times, links = listing
     hits = [entry for entry in entries if matches(wanted.pattern, entry.path)]
-    for entry in (*_above(wanted, entries, hits), *hits):
-        yield Placed(entry, placed(wanted, entry.path), pack or entry.digest)
+    for entry in _above(wanted, entries, hits):
+        yield Placed(entry, placed(wanted, entry.path), pack, times.get(entry.path), job)
+    for entry in hits:
+        path = entry.path
+        yield Placed(
+            entry,
+            selected[path],
+            pack or entry.digest,
+            times.get(path),
+            job,
+            link=link_target(path, links, selected),
+            needs_link=path in links and not links[path].has_copy,
+        )
 
 
 def _is_same(one: FileEntry, other: FileEntry) -> bool:
@@ -129,19 +173,25 @@ def _names(entries: Iterable[FileEntry]) -> str:
     return ", ".join(names[:shown]) + more
 
 
-async def entries_of(manifest: Manifest, *, cache: FileCache) -> tuple[FileEntry, ...]:
-    """All entries, of a large set too."""
-    if not manifest.listing:
-        return manifest.files
-    async with cache.use(manifest.listing) as path:
-        try:
-            return await asyncio.to_thread(lambda: decode_listing(path.read_bytes()))
-        except ValueError as error:
-            raise CannotStart(str(error)) from None
+async def _listing_of(manifest: Manifest, *, cache: FileCache) -> Listing:
+    try:
+        return await read_listing(manifest, cache.read)
+    except ValueError as error:
+        raise CannotStart(str(error)) from None
 
 
-async def place(chosen: Sequence[Placed], folder: Path, *, cache: FileCache) -> None:
-    """Copy everything into the folder, which nothing leaves. Folders get their modes last."""
+async def place(
+    chosen: Sequence[Placed],
+    folder: Path,
+    *,
+    cache: FileCache,
+    project: Mapping[str, int] | None = None,
+) -> None:
+    """Copy everything into the folder, which nothing leaves. Links, modes and times come last.
+
+    `project`: the modification times of the files that are there already.
+    """
+    chosen, links = await undisturbed(_split_links, folder, chosen)
     folders = [one for one in chosen if one.entry.is_folder]
     # Undisturbed: after a cancellation the folder is removed, which no thread may be in then.
     await undisturbed(_make_folders, folder, folders)
@@ -151,7 +201,48 @@ async def place(chosen: Sequence[Placed], folder: Path, *, cache: FileCache) -> 
                 await undisturbed(_copy_all, blob, folder, batch)
         else:
             await undisturbed(_copy_all, Path(os.devnull), folder, batch)
+    await undisturbed(_make_links, folder, links)
     await undisturbed(_set_modes, folder, folders)
+    await undisturbed(_set_times, folder, chosen, project or {})
+
+
+def _split_links(root: Path, chosen: Sequence[Placed]) -> tuple[list[Placed], list[Placed]]:
+    """What is copied, and what becomes a link. A link that must merge with a directory is copied."""
+    links = {
+        one.target: one
+        for one in chosen
+        if one.link and one.link != one.target and not is_real_folder(root / one.name)
+    }
+    for one in chosen:
+        if (above := ancestor_in(one.target, links)) and links[above].job != one.job:
+            del links[above]
+    copies = [one for one in chosen if not ancestor_in(f"{one.target}/", links)]
+    if lost := next((one for one in copies if one.needs_link), None):
+        raise CannotStart(
+            f"the link {lost.target!r} of job {lost.job!r} cannot be restored",
+            hint="add its target to `in`, and keep directories of the same name out of the project",
+        )
+    return copies, list(links.values())
+
+
+def _make_links(root: Path, links: Sequence[Placed]) -> None:
+    for one in links:
+        _refuse_links(root, (root / one.name).parent)
+        make_link(root, one.name, target=to_name(one.link))
+
+
+def _set_times(root: Path, chosen: Sequence[Placed], project: Mapping[str, int]) -> None:
+    """An input that replaces another version of a project file must not look older than the project,
+    or `make` would keep what was built from the replaced file."""
+    newest_ns = max(project.values(), default=0)
+    restore_times(
+        {
+            f"{root}/{one.name}": one.mtime_ns
+            for one in chosen
+            if one.mtime_ns is not None
+            and (one.mtime_ns > newest_ns or project.get(one.name, one.mtime_ns) == one.mtime_ns)
+        }
+    )
 
 
 def _batches(chosen: Iterable[Placed]) -> Iterator[list[Placed]]:
@@ -171,8 +262,10 @@ def _batches(chosen: Iterable[Placed]) -> Iterator[list[Placed]]:
 
 async def place_all(manifest: Manifest, folder: Path, *, cache: FileCache) -> None:
     """Copy a whole set into the folder."""
-    entries = await entries_of(manifest, cache=cache)
-    everything = [Placed(one, one.path, manifest.pack or one.digest) for one in entries]
+    entries, times, _ = await _listing_of(manifest, cache=cache)
+    everything = [
+        Placed(one, one.path, manifest.pack or one.digest, times.get(one.path)) for one in entries
+    ]
     await place(everything, folder, cache=cache)
 
 

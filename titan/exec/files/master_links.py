@@ -19,6 +19,7 @@ from titan.api.base import Command
 from titan.api.commands import encode_command
 from titan.errors import (
     Conflict,
+    DiskFull,
     NotFound,
     NotLeader,
     ProtocolError,
@@ -123,7 +124,8 @@ class MasterLinks:
     async def upload(self, digest: Digest, path: Path) -> int:
         """Store a file in the cluster, unless it is there; how many bytes were sent.
 
-        Goes on at another master where one has failed. Raises `Unavailable` when none takes it in time.
+        Goes on at another master where one has failed. Raises `Unavailable` when none takes it in time,
+        and `DiskFull` as soon as all have refused it for lack of space.
         """
         with path.open("rb") as stream:
             size = os.fstat(stream.fileno()).st_size
@@ -139,7 +141,7 @@ class MasterLinks:
                     question_s=_QUESTION_TIMEOUT_S,
                 )
 
-            return await self._insist(put, time_s=time_s)
+            return await self._insist(put, time_s=time_s, waits_for_space=False)
 
     async def write(self, command: Command, *, attempt: AttemptId, time_s: float = 30.0) -> object:
         """Give one command; answers its value. Raises `Conflict` with the code of a refusal."""
@@ -166,16 +168,26 @@ class MasterLinks:
             raise Conflict(done.why, reason=done.rejected)
         return done.value
 
-    async def _insist(self, work: Callable[[Connection], Awaitable[T]], *, time_s: float) -> T:
+    async def _insist(
+        self,
+        work: Callable[[Connection], Awaitable[T]],
+        *,
+        time_s: float,
+        waits_for_space: bool = True,
+    ) -> T:
         """Try one master after the other until it works or the time is over."""
         until_s = time.monotonic() + time_s
-        pause_s = _BACKOFF_S
+        pause_s, full = _BACKOFF_S, 0
         while True:
             address = ""
             try:
                 address, connection = await self._next({})
                 return await work(connection)
             except TitanError as error:
+                if isinstance(error, DiskFull) and not waits_for_space:
+                    full += 1
+                if full >= max(1, len(self._masters())):
+                    raise
                 if not error.retryable or time.monotonic() + pause_s > until_s:
                     raise
                 if address:

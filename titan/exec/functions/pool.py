@@ -207,7 +207,15 @@ class FunctionPool:
         cards = self._cards.of(order.attempt)  # a process is shown them once, before its imports
         env = frozenset(process_env(order).items())
         code = (order.env.get(namespaces.VARIABLE), order.bundle)  # no memory across namespaces
-        key = (cards, code, spec.python, spec.requirements, spec.requirements_file, env)
+        key = (
+            cards,
+            code,
+            order.bundle_times,
+            spec.python,
+            spec.requirements,
+            spec.requirements_file,
+            env,
+        )
         process_set = self._function_pool.get(key)
         if process_set is None:
             process_set = self._function_pool[key] = ProcessSet(key, cards=cards)

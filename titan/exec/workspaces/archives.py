@@ -13,6 +13,7 @@ import io
 import os
 import stat
 import tarfile
+import time
 import zipfile
 import zlib
 from pathlib import Path, PurePosixPath
@@ -26,6 +27,7 @@ _METADATA_BYTES_MAX: Final = 1 * MIB  # one tar header extension; the library re
 _LINK_CHARS_MAX: Final = 4096  # PATH_MAX
 _NAME_BYTES_MAX: Final = 255  # NAME_MAX
 _PATH_BYTES_MAX: Final = 3072  # leaves room for the folder it goes into
+_MTIME_S_MAX: Final = 2**33
 _GZIP: Final = b"\x1f\x8b"
 _ZIP: Final = (b"PK\x03\x04", b"PK\x05\x06")
 _DAMAGED: Final = (
@@ -106,7 +108,7 @@ class _Tree:
     def folder(self, name: str) -> None:
         self._make_folders(self._place(name), name)
 
-    def file(self, name: str, source: IO[bytes], *, executable: bool) -> None:
+    def file(self, name: str, source: IO[bytes], *, executable: bool, mtime_s: float) -> None:
         path = self._place(name)
         self._make_folders(path.parent, name)
         if path.is_symlink() or path.is_dir():
@@ -120,6 +122,8 @@ class _Tree:
                     )
                 target.write(piece)
         path.chmod(0o755 if executable else 0o644)
+        if 0 < mtime_s < _MTIME_S_MAX:  # Titan's own bundles have none
+            os.utime(path, (mtime_s, mtime_s))
 
     def link(self, name: str, destination: str) -> None:
         path = self._place(name)
@@ -189,7 +193,9 @@ def _unpack_tar(file: _Frugal, tree: _Tree) -> None:
                 tree.link(member.name, member.linkname)
             elif member.isreg() or member.islnk():  # a hard link becomes a copy of its target
                 source = _tar_content(archive, member)
-                tree.file(member.name, source, executable=bool(member.mode & 0o111))
+                tree.file(
+                    member.name, source, executable=bool(member.mode & 0o111), mtime_s=member.mtime
+                )
             else:
                 raise ArchiveRefused(f"{member.name!r} is neither a file, a folder nor a link")
 
@@ -219,6 +225,9 @@ def _unpack_zip(file: IO[bytes], tree: _Tree) -> None:
                 tree.link(member.filename, text)
             elif kind in (0, stat.S_IFREG):
                 with archive.open(member) as source:
-                    tree.file(member.filename, source, executable=bool(mode & 0o111))
+                    mtime_s = time.mktime((*member.date_time, 0, 0, -1))
+                    tree.file(
+                        member.filename, source, executable=bool(mode & 0o111), mtime_s=mtime_s
+                    )
             else:
                 raise ArchiveRefused(f"{member.filename!r} is neither a file, a folder nor a link")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.errors import TitanError
+from titan.exec.files.cache import FileCache
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
 from titan.exec.workspaces.plain_paths import PlainPaths
@@ -26,6 +27,7 @@ from titan.limits import (
     WORKSPACES_FREE_BYTES_MAX,
     WORKSPACES_FREE_MAX,
 )
+from titan.spec.file_metadata import decode
 
 _EMPTY: Final = Digest("")
 
@@ -33,9 +35,12 @@ _EMPTY: Final = Digest("")
 class WorkspacePool:
     """See the module."""
 
-    def __init__(self, root: Path, *, bundles: BundleCache, kept: Collection[str] = ()) -> None:
+    def __init__(
+        self, root: Path, *, bundles: BundleCache, files: FileCache, kept: Collection[str] = ()
+    ) -> None:
         self._root = root
         self._bundles = bundles
+        self._files = files
         self._free: list[Workspace] = []  # the one that was used last is at the end
         self._made = max(map(int, kept), default=0)
         self._spare: asyncio.Task[None] | None = None
@@ -47,15 +52,15 @@ class WorkspacePool:
         self._mappings = MappingProbe(root / "probe")
         self.told = PlainPaths(root)  # how jobs are told where things are
 
-    def is_ready(self, bundle: Digest) -> bool:
+    def is_ready(self, bundle: Digest, times: Digest = _EMPTY) -> bool:
         """Whether `take` would give one that has the bundle's files in it."""
-        return not bundle or any(one.bundle == bundle for one in self._free)
+        return not bundle or any(one.bundle == bundle and one.times == times for one in self._free)
 
-    def take(self, bundle: Digest = _EMPTY) -> Workspace:
+    def take(self, bundle: Digest = _EMPTY, times: Digest = _EMPTY) -> Workspace:
         """A workspace that is nobody else's, with the bundle's files if there is such a one, else empty."""
-        for wanted in dict.fromkeys((bundle, _EMPTY)):
+        for wanted in dict.fromkeys(((bundle, times), (_EMPTY, _EMPTY))):
             for at in range(len(self._free) - 1, -1, -1):
-                if self._free[at].bundle == wanted:
+                if (self._free[at].bundle, self._free[at].times) == wanted:
                     workspace = self._free.pop(at)
                     workspace.settle()
                     return workspace
@@ -70,30 +75,36 @@ class WorkspacePool:
         workspace.resume(names)
         return workspace
 
-    async def fill(self, workspace: Workspace, bundle: Digest) -> None:
+    async def fill(self, workspace: Workspace, bundle: Digest, times: Digest = _EMPTY) -> None:
         """Put the bundle's files into it, which are fetched if need be. Raises `TitanError`, `OSError`."""
         if workspace.bundle == bundle:
             return
+        mtimes = decode(await self._files.read(times), dict[bytes, int]) if times else None
         async with self._bundles.use(bundle) as files:
-            copying = asyncio.ensure_future(asyncio.to_thread(workspace.fill, files, bundle))
+            workspace.times = times
+            copying = asyncio.ensure_future(
+                asyncio.to_thread(workspace.fill, files, bundle, mtimes)
+            )
             try:
                 await asyncio.shield(copying)
             except asyncio.CancelledError:
                 await asyncio.wait({copying})  # the folder is removed next: let the thread leave it
                 raise
 
-    def fill_spare(self, bundle: Digest) -> None:
+    def fill_spare(self, bundle: Digest, times: Digest = _EMPTY) -> None:
         """Begin to fill one more, for an attempt that is queued; of small bundles that are here."""
         is_filling = self._spare is not None and not self._spare.done()
         if not is_filling and self._bundles.size_of(bundle) in range(1, WORKSPACE_KEPT_BYTES_MAX):
-            self._spare = asyncio.create_task(self._fill_spare(bundle), name="spare workspace")
+            self._spare = asyncio.create_task(
+                self._fill_spare(bundle, times), name="spare workspace"
+            )
 
-    async def _fill_spare(self, bundle: Digest) -> None:
+    async def _fill_spare(self, bundle: Digest, times: Digest) -> None:
         with contextlib.suppress(TitanError, OSError):  # the attempt meets the same, and tells it
             workspace = self.take()
             try:
-                await self.fill(workspace, bundle)
-            except (TitanError, OSError):
+                await self.fill(workspace, bundle, times)
+            except (TitanError, OSError, ValueError):
                 await asyncio.to_thread(workspace.remove)
             else:
                 self._keep(workspace)

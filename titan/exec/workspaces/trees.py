@@ -28,6 +28,13 @@ def below(folder: Path) -> Iterator[os.DirEntry[str]]:
                     waiting.append(entry.path)
 
 
+def mtimes_in(root: Path) -> dict[str, int]:
+    """The modification time of every regular file, by relative path. Raises `OSError`."""
+    start = len(os.fspath(root)) + 1
+    files = (entry for entry in below(root) if entry.is_file(follow_symlinks=False))
+    return {entry.path[start:]: entry.stat().st_mtime_ns for entry in files}
+
+
 def digest_of_tree(root: Path) -> str:
     """The SHA-256 of all that `copy_tree` copies: names, contents, links, and who may execute."""
     sha = hashlib.sha256()

@@ -11,15 +11,16 @@ import codecs
 import contextlib
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from titan.exec.workspaces.fingerprint import Fingerprint
-from titan.exec.workspaces.trees import below, copy_tree, is_copy, remove_tree
+from titan.exec.workspaces.trees import below, copy_tree, is_copy, mtimes_in, remove_tree
 from titan.ids import Digest
 from titan.limits import MIB, OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX, WORKSPACE_WATCHED_MAX
+from titan.spec.file_metadata import restore_times
 
 _OUTPUT_NAME: Final = "output"
 _MODE: Final = 0o700
@@ -37,8 +38,10 @@ class Workspace:
         "bundle",
         "checkpoint",
         "cwd",
+        "mtimes",
         "output",
         "root",
+        "times",
         "tmp",
     )
 
@@ -49,6 +52,8 @@ class Workspace:
         self.checkpoint = root / "checkpoint"  # what the job's next attempt is to find
         self.output = root / _OUTPUT_NAME  # absent until the job writes it
         self.bundle = Digest("")  # whose files are in `cwd`
+        self.times = Digest("")  # of their modification times
+        self.mtimes: dict[str, int] | None = {}  # by file name, once filled; None: unknown
         self._names: frozenset[str] = frozenset()  # in `cwd`, as a job that tells of more found it
         self._outer = Fingerprint([root])
         self._inner: Fingerprint | None = Fingerprint(
@@ -60,11 +65,22 @@ class Workspace:
         for folder in (self.root, *self._folders):
             folder.mkdir(_MODE)
 
-    def fill(self, files: Path, digest: Digest) -> None:
-        """Copy the bundle's files to where the job starts. Blocks; for a thread."""
+    def fill(self, files: Path, digest: Digest, times: Mapping[bytes, int] | None = None) -> None:
+        """Copy the bundle's files to where the job starts. Blocks; for a thread.
+
+        Files without an entry in `times` keep the modification time that they were unpacked with.
+        """
         self.bundle = digest
         self._inner = None
         copy_tree(files, self.cwd)
+        given = times or {}
+        restore_times(
+            {
+                f"{self.cwd}/{name}": given.get(os.fsencode(name), unpacked_ns)
+                for name, unpacked_ns in mtimes_in(files).items()
+            }
+        )
+        self.mtimes = mtimes_in(self.cwd)
         found = [Path(one.path) for one in islice(below(self.cwd), WORKSPACE_WATCHED_MAX + 1)]
         if len(found) <= WORKSPACE_WATCHED_MAX:
             self._inner = Fingerprint([*self._folders, *found])
@@ -82,6 +98,7 @@ class Workspace:
     def resume(self, noted_names: Iterable[bytes]) -> None:
         """A job is already running in it, so it is never reused."""
         self._names = frozenset(map(os.fsdecode, noted_names))
+        self.mtimes = None
         self._inner = None
 
     def new_names(self) -> list[str]:
@@ -158,6 +175,7 @@ class Workspace:
                 and _is_empty_folder(self.tmp)
                 and _is_empty_folder(self.checkpoint)
                 and is_copy(files, self.cwd)
+                and mtimes_in(self.cwd) == self.mtimes
                 and self._inner.looks_untouched()
             )
         except OSError:

@@ -20,6 +20,7 @@ from titan.limits import ARTIFACT_KEY_BYTES_MAX, ARTIFACT_KEYS_MAX, NAME_CHARS_M
 from titan.spec.manifest import Manifest, is_inside, why_not_manifest
 from titan.spec.model import BlobRef
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 @handles(PublishArtifact)
@@ -113,10 +114,18 @@ def why_not_outputs(state: State, manifest: Manifest) -> str:
 
 
 def keep_outputs(turn: Turn, run: Run, job: Job, *, manifest: Manifest) -> None:
-    """The job has succeeded and leaves these files; those of an earlier success go."""
+    """The job has ended and leaves these files; those of an earlier end go."""
     blob_refs.hold(turn.state, manifest.digests)
     drop_outputs(turn, run.id, job.id)
     turn.state.artifacts.setdefault(run.id, {})[job.id] = manifest
+
+
+def keep_after_failure(turn: Turn, run: Run, job: Job, *, manifest: Manifest) -> None:
+    """The job's last attempt has failed: keep its reports and partial results."""
+    if turn.state.version < Since.FAILED_ARTIFACTS or not manifest.count or manifest.output:
+        return
+    if not why_not_outputs(turn.state, manifest):
+        keep_outputs(turn, run, job, manifest=manifest)
 
 
 def output_of(manifest: Manifest | None) -> bytes:

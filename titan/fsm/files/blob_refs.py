@@ -32,6 +32,7 @@ class _CallOf(msgspec.Struct, gc=False):
 
 class _SpecOf(msgspec.Struct, gc=False):
     bundle: Digest = Digest("")
+    bundle_times: Digest = Digest("")
     call: _CallOf | None = None
 
 
@@ -95,6 +96,8 @@ def of_run(run: Run) -> Iterator[Digest]:
         yield run.bundle
     if run.source_file:
         yield run.source_file
+    if run.bundle_times:
+        yield run.bundle_times
     yield from of_jobs(read_only(run.jobs).values())
 
 
@@ -106,6 +109,8 @@ def of_jobs(jobs: Iterable[Job]) -> Iterator[Digest]:
             spec = _spec_decoder.decode(job.spec)
             if spec.bundle:
                 yield spec.bundle
+            if spec.bundle_times:
+                yield spec.bundle_times
             if spec.call is not None:
                 yield from (blob.digest for blob in spec.call.blobs)
 

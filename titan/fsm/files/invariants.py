@@ -47,7 +47,8 @@ def _validate_outputs(state: State) -> None:
         for job_id, manifest in manifests.items():
             job = state.job(run, job_id)
             assert job is not None, f"{run}/{job_id} is gone and has artifacts"
-            assert job.state.value == "COMPLETED", f"{run}/{job_id} has artifacts: {job.state}"
+            has_ended = job.state.value in ("COMPLETED", "FAILED", "DEAD")
+            assert has_ended, f"{run}/{job_id} has artifacts: {job.state}"
             assert not why_not_manifest(manifest), why_not_manifest(manifest)
             assert blob_refs.first_unknown(state, manifest) is None, f"{run}/{job_id}: blobs gone"
 

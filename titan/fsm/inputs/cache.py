@@ -112,6 +112,9 @@ def _v5_key(state: State, run: Run, job: Job, spec: JobSpec) -> str:
     given = (
         (run.name, takes, spec.bundle or run.bundle, run.parameters),
         [getattr(spec, name) for name in _V5_FIELDS],
-        [(one.id, one.state.value, one.output, left.get(one.id)) for one in parents],
+        [
+            (one.id, one.state.value, one.output, left[one.id].content if one.id in left else None)
+            for one in parents
+        ],
     )
     return qualified(run.namespace, hashlib.sha256(_encode(given)).hexdigest())

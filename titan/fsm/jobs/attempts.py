@@ -44,6 +44,7 @@ from titan.limits import (
     SERVICE_LOSS_QUICK_MS,
 )
 from titan.spec.gpu_shares import MILLI, taken
+from titan.spec.manifest import Manifest
 from titan.spec.version_gates import Since
 
 OUT_OF_MEMORY = "out_of_memory"
@@ -244,7 +245,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
             cache.remember(turn, run, job, progress=made)
         jobs.settle(turn, run, [job])
     else:
-        _fail(turn, run, job, cause=cause, detail=_clip(detail))
+        _fail(turn, run, job, cause=cause, detail=_clip(detail), left=cmd.artifacts)
     jobs.refresh_run(turn, run)
     return turn.done()
 
@@ -267,7 +268,9 @@ def why_not_lost(state: State, numbers: Iterable[AttemptId]) -> Rejected | None:
     return None
 
 
-def _fail(turn: Turn, run: Run, job: Job, *, cause: str, detail: str) -> None:
+def _fail(
+    turn: Turn, run: Run, job: Job, *, cause: str, detail: str, left: Manifest | None
+) -> None:
     """Retry, or end the job: FAILED when a retry is pointless or not wanted, DEAD when all are spent."""
     policy = policy_of(job)
     reason = _why_failed(job, cause=cause, detail=detail)
@@ -283,6 +286,8 @@ def _fail(turn: Turn, run: Run, job: Job, *, cause: str, detail: str) -> None:
             job.reason = f"{reason}; the next try asks for {more_mb} MiB"
         jobs.retry_later(turn, run, job, policy=policy)
         return
+    if left is not None:
+        artifacts.keep_after_failure(turn, run, job, manifest=left)
     if cause == "timeout":
         added.abandon(turn, run, job)
     jobs.settle(turn, run, [job])

@@ -104,6 +104,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
     saved = state.pipelines.get(cmd.name) or SavedPipeline(name=cmd.name)
     source_file = runs.source_file_of(state, cmd.source_file)
     needs = dict.fromkeys((cmd.bundle, *(job.bundle for job in cmd.jobs)))
+    needs |= dict.fromkeys((cmd.bundle_times, *(job.bundle_times for job in cmd.jobs)))
     for job in cmd.jobs:
         needs |= dict.fromkeys(blob.digest for blob in (job.call.blobs if job.call else ()))
     needs[source_file] = None
@@ -113,6 +114,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         count=len(cmd.jobs),
         saved_ms=at.now_ms,
         bundle=cmd.bundle,
+        bundle_times=cmd.bundle_times,
         inputs=cmd.inputs,
         owner=cmd.owner,
         digests=tuple([digest for digest in needs if digest]),
@@ -134,7 +136,7 @@ def _why_not(cmd: SavePipeline) -> Rejected | None:
     if len(cmd.jobs) > PIPELINE_JOBS_MAX:
         why = f"{len(cmd.jobs)} jobs; a saved pipeline has at most {PIPELINE_JOBS_MAX}"
         return Rejected("too_large", f"{why}: submit larger ones as they are")
-    if cmd.bundle and not is_digest(cmd.bundle):
+    if not all(map(is_digest, filter(None, (cmd.bundle, cmd.bundle_times)))):
         return Rejected("invalid", "bundle is a SHA-256 in hex")
     if cmd.source is not None and len(_encoder.encode(cmd.source)) > SOURCE_NAME_BYTES_MAX:
         return Rejected("too_large", f"a source has at most {SOURCE_NAME_BYTES_MAX} bytes")
@@ -260,6 +262,7 @@ def prepare(
     stage.run.pipeline_version = version.number
     stage.run.bundle = version.bundle
     stage.run.source_file = version.source_file
+    stage.run.bundle_times = version.bundle_times
     stage.run.parameters = values
     stage.run.labels = version.labels
     stage.run.notify = version.notify

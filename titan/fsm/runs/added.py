@@ -145,4 +145,6 @@ def _digest(spec: JobSpec, *, version: int) -> bytes:
         spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
     if spec.call is not None and spec.bundle:
         spec = msgspec.structs.replace(spec, bundle=Digest(""))
+    if spec.bundle_times:
+        spec = msgspec.structs.replace(spec, bundle_times=Digest(""))
     return hashlib.sha256(_encoder.encode(spec)).digest()[:_DIGEST_BYTES]

@@ -91,6 +91,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run = stage.run
     run.name = cmd.name
     run.bundle = cmd.bundle
+    run.bundle_times = cmd.bundle_times
     run.parameters = cmd.parameters
     run.agent_run_id = agent
     run.owner = cmd.owner
@@ -141,6 +142,8 @@ def launch(
     if run.labels and turn.state.version >= Since.LABEL_EXPRESSIONS:
         run.labels = filled_labels(run)
     turn.state.runs[run.id] = run
+    if run.bundle_times:
+        references.hold(turn.state, (run.bundle_times,))
     if run.bundle:
         references.hold(turn.state, (run.bundle,))
     if turn.state.version >= Since.SUBMITTED_SOURCE:
@@ -210,7 +213,7 @@ def _why_not(cmd: SubmitRun) -> Rejected | None:
     )
     if refusal is not None:
         return refusal
-    if cmd.bundle and not is_digest(cmd.bundle):
+    if not all(map(is_digest, filter(None, (cmd.bundle, cmd.bundle_times)))):
         return Rejected("invalid", "bundle is a SHA-256 in hex")
     if not 0 <= cmd.parts <= JOBS_PER_RUN_MAX:
         return Rejected("invalid", f"parts is 0 to {JOBS_PER_RUN_MAX}")

@@ -152,6 +152,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
         jobs=cmd.jobs,
         bundle=cmd.bundle,
         source_file=cmd.source_file,
+        bundle_times=cmd.bundle_times,
         parameters=cmd.parameters,
         owner=cmd.owner,
     )

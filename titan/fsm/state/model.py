@@ -199,6 +199,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     submitted_budget: Since7[BudgetSpec | None] = None
     no_cache: Since7[bool] = False  # its jobs write to the cache but do not read it
     inputs: Since7[RunInputs | None] = None
+    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
 
 class Attempt(msgspec.Struct, kw_only=True):

@@ -209,6 +209,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     source: Since5[GitSource | None] = None  # the newest commit that says the same
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
     source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
     @property
     def size(self) -> int:

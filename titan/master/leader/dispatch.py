@@ -7,7 +7,7 @@ and the epoch. A worker that is not connected hears of it when it registers (`Se
 from __future__ import annotations
 
 import logging
-from itertools import islice
+from itertools import compress, islice
 
 import msgspec
 
@@ -19,7 +19,7 @@ from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.services.views import address_for
 from titan.fsm.state.model import Attempt, Job, Run, State
-from titan.ids import DEFAULT_NAMESPACE, JobId
+from titan.ids import DEFAULT_NAMESPACE, Digest, JobId
 from titan.limits import ARTIFACTS_TOLD_BYTES_MAX, CALL_INPUTS_BYTES_MAX
 from titan.spec import namespaces
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
@@ -71,8 +71,11 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
         number=attempt.number,
         spec=spec,
         bundle=spec.bundle or run.bundle,
+        bundle_times=declared.bundle_times
+        or (run.bundle_times if spec.bundle in ("", run.bundle) else Digest("")),
         env=env | service_env(state, run, job) if run.services else env,
         port=attempt.port,
+        version=state.version,
         borrows_cards=attempt.borrows_cards,
         inputs=_inputs(state, run, spec),
         checkpoint=checkpoint.manifest if checkpoint is not None else None,
@@ -123,6 +126,8 @@ def _inputs(state: State, run: Run, spec: JobSpec) -> dict[JobId, Manifest]:
     if not spec.artifacts_in:
         return {}
     left = state.artifacts.get(run.id, {})
+    if spec.trigger == "any_success":  # it asks for the results of the parents that succeeded
+        left = {one: left[one] for one in left if run.jobs[one].state is JobState.COMPLETED}
     names = [JobId(name) for name in needs_of(spec.artifacts_in)]
     sources = {name: source_of(run, spec, name).id for name in names if name in run.jobs}
     found = {name: left[one] for name, one in sources.items() if one in left}
@@ -142,10 +147,15 @@ def _narrowed(left: dict[JobId, Manifest], patterns: list[str]) -> dict[JobId, M
     found: dict[JobId, Manifest] = {}
     size_bytes = 0
     for name, manifest in left.items():
-        files = [one for one in manifest.files if one.is_folder or first_match(patterns, one.path)]
+        wanted = [one.is_folder or first_match(patterns, one.path) for one in manifest.files]
+        files = list(compress(manifest.files, wanted))
+        if (about := manifest.metadata) is not None:
+            about = msgspec.structs.replace(about, times=tuple(compress(about.times, wanted)))
         count = sum(not one.is_folder for one in files)
         if count or manifest.listing:
-            found[name] = msgspec.structs.replace(manifest, files=tuple(files), count=count)
+            found[name] = msgspec.structs.replace(
+                manifest, files=tuple(files), count=count, metadata=about
+            )
             size_bytes += listed_bytes(files)
         if size_bytes > ARTIFACTS_TOLD_BYTES_MAX:
             return {name: Manifest(count=len(left))}

@@ -67,7 +67,8 @@ class ClientCore:
             namespace=namespace,
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
-        self._travelled: dict[tuple[Path, int, int], Digest] = {}  # by folder, process, edition
+        # The digests of bundle and times, by folder, process and edition.
+        self._travelled: dict[tuple[Path, int, int], tuple[Digest, Digest]] = {}
         self._travelling: dict[tuple[Path, int, int], asyncio.Event] = {}  # the first try is over
         self._waits = Waits(self)
         self._side_tasks: set[asyncio.Task[None]] = set()

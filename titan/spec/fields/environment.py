@@ -9,6 +9,20 @@ from titan.spec.fields.field import EXPRESSION, LIST_OR_ONE, Field, choice
 from titan.spec.isolation import LIMITS
 from titan.spec.model import ISOLATIONS
 
+_OPTIONAL_PATTERN: Final = {
+    "type": "object",
+    "properties": {"path": {"type": "string"}, "optional": {"type": "boolean"}},
+    "required": ["path"],
+    "additionalProperties": False,
+}
+_PATTERNS: Final = {
+    "anyOf": [
+        LIST_OR_ONE,
+        _OPTIONAL_PATTERN,
+        {"type": "array", "items": {"anyOf": [{"type": "string"}, _OPTIONAL_PATTERN]}},
+    ]
+}
+
 SURROUNDINGS: Final[tuple[Field, ...]] = (
     Field("isolation", "isolation", *choice("isolation", ISOLATIONS), "How it is fenced off."),
     Field(
@@ -61,7 +75,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
         values.artifacts,
         {
             "type": "object",
-            "properties": {"out": LIST_OR_ONE, "in": LIST_OR_ONE},
+            "properties": {"out": _PATTERNS, "in": _PATTERNS, "optional": {"type": "boolean"}},
             "additionalProperties": False,
         },
         "Files between jobs: out are patterns of what it leaves, in are 'job:pattern' of what it needs.",

@@ -138,6 +138,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     number: int  # 1 for the job's first attempt
     spec: JobSpec
     bundle: Digest = Digest("")  # already resolved: the job's, else the run's
+    bundle_times: Digest = Digest("")  # modification times of its files
     env: dict[str, str] = {}  # from the run: TITAN_PARAM_…, TITAN_SERVICE_…
     port: int = 0  # services: where to listen
     inputs: dict[JobId, Manifest] = {}  # what the jobs have left whose files this one takes
@@ -147,6 +148,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     token: str = ""  # what the job shows to a safe cluster; an older leader gives none
     secrets: dict[str, str] = {}  # what `spec.secrets` refers to; only for workers that read that
     borrows_cards: bool = False  # it may have GPUs of attempts that wait
+    version: int = msgspec.field(default=0, name="v")  # of the cluster; 0 from masters before 7
 
     def __repr__(self) -> str:
         return f"<run attempt {self.attempt} of {self.spec.id}>"  # for nobody's log

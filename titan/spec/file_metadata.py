@@ -1,0 +1,130 @@
+"""Modification times and symbolic links: stored beside file contents, restored where the files arrive.
+
+Times never enter a content digest. A link is recorded in addition to a copy of its target, which serves
+readers that select the link without the target, and readers that know nothing of links.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable, Container, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+import msgspec
+
+from titan.ids import Digest
+from titan.spec.manifest import FileEntry, Manifest, decode_listing, is_inside
+
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+_TIME_NS_MAX: Final = 2**63 - 1
+_STEP_NS: Final = 1_000_000
+_CLOCK_LAG_NS: Final = 50_000_000  # file systems stamp files with a coarser, slightly late clock
+
+
+class Link(msgspec.Struct, frozen=True, array_like=True):
+    """A symbolic link. `target` is a path of the same file set."""
+
+    target: str
+    has_copy: bool = True  # False: the set lists an empty directory in its place
+
+
+class Listing(NamedTuple):
+    """Everything that a manifest describes; times and links by path."""
+
+    entries: tuple[FileEntry, ...]
+    times: dict[str, int]
+    links: dict[str, Link]
+
+
+async def read_listing(manifest: Manifest, load: Callable[[Digest], Awaitable[bytes]]) -> Listing:
+    """Load the parts of a manifest that are in blobs. Raises `ValueError` for a damaged one."""
+    entries, about = manifest.files, manifest.metadata
+    if manifest.listing:
+        entries = await asyncio.to_thread(decode_listing, await load(manifest.listing))
+    if about is None:
+        return Listing(entries, {}, {})
+    times = decode(await load(about.times_blob), list[int]) if about.times_blob else about.times
+    links = decode(await load(about.links), dict[str, Link]) if about.links else {}
+    return Listing(entries, dict(zip((one.path for one in entries), times, strict=False)), links)
+
+
+def decode(data: bytes, kind: type[_Value]) -> _Value:
+    """Decode a metadata blob. Raises `ValueError`."""
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except msgspec.MsgspecError as error:
+        raise ValueError(f"invalid file metadata: {error}") from None
+
+
+# --- times ----------------------------------------------------------------------------------------
+
+
+def mtime_of(seen: os.stat_result) -> int:
+    """The modification time in nanoseconds, within 64 bits."""
+    return max(-_TIME_NS_MAX, min(seen.st_mtime_ns, _TIME_NS_MAX))
+
+
+def not_after(times: Mapping[_Key, int], *, now_ns: int) -> dict[_Key, int]:
+    """The times with those in the future moved to just before now, in the same order.
+
+    The sender's clock may be ahead, and a file written here must be newer than all that arrived.
+    """
+    moved: dict[int, int] = {}
+    if max(times.values(), default=0) > now_ns:
+        limit = now_ns - _CLOCK_LAG_NS
+        for one in sorted(set(times.values()), reverse=True):
+            if one < limit:
+                break
+            limit = moved[one] = limit - _STEP_NS
+    return {key: moved.get(one, one) for key, one in times.items()}
+
+
+def restore_times(times: Mapping[str, int]) -> None:
+    """Set the modification times of these paths. Blocks. Raises `OSError`."""
+    now_ns = time.time_ns()
+    for path, mtime_ns in not_after(times, now_ns=now_ns).items():
+        os.utime(path, ns=(now_ns, mtime_ns), follow_symlinks=False)
+
+
+# --- links ----------------------------------------------------------------------------------------
+
+
+def ancestor_in(path: str, folders: Container[str]) -> str:
+    """The outermost directory above `path` that is in `folders`; "" if none is."""
+    at = 0
+    while (at := path.find("/", at + 1)) > 0:
+        if path[:at] in folders:
+            return path[:at]
+    return ""
+
+
+def link_target(path: str, links: Mapping[str, Link], places: Mapping[str, str]) -> str:
+    """Where the link at `path` must point; "" if it is no link or its target was not selected.
+
+    `places` maps the selected paths to their destinations.
+    """
+    link = links.get(path)
+    if link is None or not is_inside(link.target):
+        return ""
+    if link.target in places:
+        return places[link.target]
+    through = ancestor_in(link.target, links)
+    return places[through] + link.target[len(through) :] if through in places else ""
+
+
+def is_real_folder(path: Path) -> bool:
+    """Whether a directory is there, which a link must not replace."""
+    return path.is_dir() and not path.is_symlink()
+
+
+def make_link(root: Path, name: str, *, target: str) -> None:
+    """Create a relative link between two paths below `root`, replacing a file. Raises `OSError`."""
+    path = root / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)
+    path.symlink_to(os.path.relpath(root.resolve() / target, path.parent.resolve()))
