@@ -31,8 +31,9 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(single: Cluster, tmp_p
         return await titan("run", *words, env=env, cwd=here)
 
     assert await run("--env", "A=1 2", "train.py", "--json", "x") == (3, "seen --json x 1 2\n", "")
-    told = "touch: it left behind: model; --out brings such files here\n"
-    assert await run("--", "touch model") == (0, "", told)
+    code, out, told = await run("--", "touch model")
+    assert (code, out) == (0, "")
+    assert told.startswith("touch: it left behind: model; download with `titan artifacts get r-")
     assert await run("--", "ls") == (0, "helper.py\ntrain.py\n", "")
     assert await run("--", "echo a | tr a b; exit 4") == (4, "b\n", "")
     assert await run("--", "echo a; echo b >&2; echo c") == (0, "a\nc\n", "b\n")

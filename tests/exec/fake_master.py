@@ -10,7 +10,7 @@ from typing import Any
 
 from titan.api.base import Command
 from titan.api.commands import VERSION, decode_client_command
-from titan.errors import NotFound, NotLeader, TitanError
+from titan.errors import DiskFull, NotFound, NotLeader, TitanError
 from titan.ids import AttemptId
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
@@ -56,6 +56,7 @@ class FakeMaster(Refusing):
         self.blobs: dict[str, bytes] = {}
         self.blob_cut_bytes: int | None = None  # break the connection after so many
         self.uploads = 0
+        self.is_full = False
         self.commands: list[Command] = []
         self.takes_uploads = asyncio.Event()
         self.takes_uploads.set()
@@ -164,6 +165,8 @@ class FakeMaster(Refusing):
         return Ok()
 
     async def _take(self, message: PutBlob, channel: Channel) -> Message:
+        if self.is_full:
+            raise DiskFull("no room")
         self.uploads += 1
         await self.takes_uploads.wait()
         data = b"".join([piece async for piece in channel])

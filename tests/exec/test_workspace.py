@@ -12,6 +12,7 @@ from typing import cast
 
 import pytest
 
+from titan.exec.files.cache import FileCache
 from titan.exec.files.download import BlobSource
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS, MappingProbe
@@ -29,7 +30,8 @@ def pool(tmp_path: Path) -> WorkspacePool:
 
 def a_pool(root: Path) -> WorkspacePool:
     bundles = BundleCache(root / "bundles", source=cast(BlobSource, None), bytes_max=MIB)
-    return WorkspacePool(root / "work", bundles=bundles)
+    files = FileCache(root / "blobs", source=cast(BlobSource, None), bytes_max=MIB)
+    return WorkspacePool(root / "work", bundles=bundles, files=files)
 
 
 async def test_an_untouched_workspace_serves_again_without_its_output(pool: WorkspacePool) -> None:

@@ -23,7 +23,7 @@ import titan.sdk
 from tests.sdk.fake_cluster import FakeCluster
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.sdk import Node, Task, TitanClient, TitanJob, pipeline, task
-from titan.sdk.calls import CallFailed, _root
+from titan.sdk.calls import CallFailed, _layout
 from titan.sdk.graph import task as functions
 from titan.sdk.graph.main_guard import is_done_on_import
 from titan.sdk.graph.node import NotThereYet
@@ -336,10 +336,10 @@ def test_functions_of_several_projects_do_not_meet_in_one_pipeline(project: Path
 
     homes = [home_of(shop.top), home_of(add.__wrapped__)]
     with pytest.raises(UserError, match="imported from several folders"):
-        _root(homes, None)
+        _layout(homes, None)
     with pytest.raises(UserError, match="which is not the project"):
-        _root(homes, project)
-    assert _root(homes[:1], project) == project
+        _layout(homes, project)
+    assert _layout(homes[:1], project).root == project
 
 
 def test_a_module_that_submits_while_it_is_imported_is_told_so(

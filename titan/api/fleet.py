@@ -30,6 +30,7 @@ class WorkerHealth(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_mb: int
     troubles: tuple[OwnTrouble, ...] = ()
     cards: tuple[CardView, ...] = ()
+    resting: str = ""  # why it takes no jobs at the moment
 
 
 class Depth(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import re
+import tempfile
 from typing import TYPE_CHECKING, Final
 
 from titan.api.printed import as_printed
@@ -25,10 +26,13 @@ _PATIENCE_S: Final = 2.0  # until somebody wonders why nothing happens
 _ASK_AGAIN_S: Final = 10.0
 _EXIT_CANCELLED: Final = 130
 _EXIT_NO_PROGRAM: Final = 127  # as a shell says it
+_LEFT_BEHIND: Final = "left behind"
 _NO_PROGRAM: Final = re.compile(r"there is no program '([^']+)' in PATH")
 
 
-async def follow_job(client: AsyncClient, run: RunId, job: JobId, gate: Gate) -> int:
+async def follow_job(
+    client: AsyncClient, run: RunId, job: JobId, gate: Gate, *, outlives_us: bool = True
+) -> int:
     """Print what the job writes until it has ended; its exit code."""
     waiting = asyncio.create_task(_tell_why_it_waits(client, run, job, gate), name="why it waits")
     try:
@@ -42,7 +46,24 @@ async def follow_job(client: AsyncClient, run: RunId, job: JobId, gate: Gate) ->
         waiting.cancel()
         await asyncio.gather(waiting, return_exceptions=True)
     await client.wait(run)
-    return tell_end(await client.get_job(job, run))
+    ended = await client.get_job(job, run)
+    if (
+        _LEFT_BEHIND in ended.reason
+        and ended.state == "COMPLETED"
+        and await client.run_artifacts(run)
+    ):
+        tell_remark(ended, how=await _how_to_fetch(client, run, outlives_us=outlives_us))
+        return 0
+    return tell_end(ended)
+
+
+async def _how_to_fetch(client: AsyncClient, run: RunId, *, outlives_us: bool) -> str:
+    """Where the files are that the job left behind. An embedded cluster is about to be deleted."""
+    if outlives_us:
+        return f"download with `titan artifacts get {run}{output.here()}`, or use --out next time"
+    folder = tempfile.mkdtemp(prefix="titan-files-")
+    await client.download_artifacts(run, to=folder, together=True)
+    return f"saved in {folder}; use --out next time"
 
 
 def tell_end(job: JobView) -> int:
@@ -60,7 +81,7 @@ def tell_end(job: JobView) -> int:
             output.styled(job.state), f" {job.id}: {job.reason or 'it did not run'}", err=True
         )
     if found := _NO_PROGRAM.search(job.reason):
-        if near := nearest(found[1], _programs()):
+        if (near := nearest(found[1], _programs())) and near != found[1]:
             output.say(Styled("hint:", "cyan"), f" did you mean {near}?", err=True)
         return _EXIT_NO_PROGRAM
     return code or 1
@@ -75,10 +96,10 @@ def _programs() -> list[str]:
     return sorted(found)
 
 
-def tell_remark(job: JobView) -> None:
+def tell_remark(job: JobView, *, how: str = "--out brings such files here") -> None:
     """What its author may not expect of a job that has ended well."""
     if job.reason:
-        how = "; --out brings such files here" if "left behind" in job.reason else ""
+        how = f"; {how}" if _LEFT_BEHIND in job.reason else ""
         output.say(Styled(f"{job.id}: {job.reason}{how}", "dim"), err=True)
 
 

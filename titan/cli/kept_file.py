@@ -35,11 +35,12 @@ async def _deploy(
 ) -> int:
     """Save the pipeline with its schedule and triggers as one change. Returns its version."""
     spec = loaded.spec
-    async with client._bundled(loaded) as bundle:
+    async with client._bundled(loaded) as (bundle, times):
         save = save_command(
             spec,
             name=spec.name,
             bundle=bundle,
+            bundle_times=times,
             labels=labels,
             owner=owner(),
             source_file=loaded.source.digest,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from titan.cli import ask, output, streams
+from titan.cli import ask, local_files, output, streams
 from titan.cli.options import json_option, labels_option, masters_option
 from titan.cli.text import Styled
 from titan.cli.work import (
@@ -166,20 +166,39 @@ class _Submission:
         job: str = "",
         items: dict[str, bytes] | None = None,
         is_service: bool = False,
-        brings_files: bool = False,
+        out: tuple[str, ...] = (),
+        watches_stdin: bool = False,
     ) -> None:
         self.submit = submit
         self.is_service = is_service
         self._job = job  # "" of a pipeline
         self._items = items
-        self._brings_files = brings_files
+        self._out = out
+        self._watches_stdin = watches_stdin
 
     async def stay(self, client: AsyncClient, *, as_json: bool, outlives_us: bool) -> int:
         """Submit it and follow it to its end; the exit code."""
-        from titan.cli.follow import follow_to_the_end
-        from titan.cli.interrupts import EXIT_LEFT, Gate, watched
+        from titan.cli.interrupts import EXIT_LEFT
 
         handle = await self.submit(client)
+        code = await self._follow(client, handle, as_json=as_json, outlives_us=outlives_us)
+        if self._watches_stdin:  # a slow producer had written nothing at the start
+            local_files.note_unread_input()
+        if self._out and code != EXIT_LEFT:
+            if self._job:
+                from titan.cli.many import download_outputs
+
+                await download_outputs(client, handle.id)
+            elif not await local_files.download_matching(client, handle.id, self._out):
+                return code or 1
+        return code
+
+    async def _follow(
+        self, client: AsyncClient, handle: AsyncRunHandle, *, as_json: bool, outlives_us: bool
+    ) -> int:
+        from titan.cli.follow import follow_to_the_end
+        from titan.cli.interrupts import Gate, watched
+
         if not self.is_service and (as_json or not self._job):
             return await follow_to_the_end(
                 client, handle.id, as_json=as_json, outlives_us=outlives_us
@@ -198,13 +217,8 @@ class _Submission:
         else:
             from titan.cli.attached import follow_job
 
-            staying = follow_job(client, handle.id, JobId(self._job), gate)
-        code = await watched(client, handle.id, staying, gate=gate, outlives=outlives_us)
-        if self._brings_files and code != EXIT_LEFT:
-            from titan.cli.many import download_outputs
-
-            await download_outputs(client, handle.id)
-        return code
+            staying = follow_job(client, handle.id, JobId(self._job), gate, outlives_us=outlives_us)
+        return await watched(client, handle.id, staying, gate=gate, outlives=outlives_us)
 
 
 def _deploy(submission: _Submission, masters: ask.Masters, *, as_json: bool) -> None:
@@ -239,7 +253,7 @@ def _submission(
     async def submit(client: AsyncClient) -> AsyncRunHandle:
         return await client.submit_yaml(file, parameters=parameters, labels=labels)
 
-    return _Submission(submit)
+    return _Submission(submit, out=local_files.out_patterns(asked.out))
 
 
 def _of_work(
@@ -256,16 +270,33 @@ def _of_work(
         )
         output.say(Styled(how, "dim"), err=True)
     given = streams.given_to_stdin() if asked.stdin else None
+    watches_stdin = not (asked.stdin or asked.each) and not local_files.note_unread_input()
+    is_line = isinstance(work.how.get("command"), bytes)
+    arguments = (
+        [one.strip("'\";<") for one in words.words[0].split()] if is_line else words.words[1:]
+    )
+    local_files.note_missing_arguments(arguments, folder=work.folder, out=asked.out)
     job = TitanJob(work.name, **work.how)
     items = items_of(asked.each, asked.array) if asked.each or asked.array else None
 
     async def submit(client: AsyncClient) -> AsyncRunHandle:
-        project, how = await streams.prepared(client, work, given, is_attached=is_attached)
+        project, how = await streams.prepared(
+            client,
+            work,
+            given,
+            is_attached=is_attached,
+            is_single=items is None and not keeps_alive,
+        )
         named = None if items is None else items.items()
         return await client._submit_copies(job, named, labels=labels, project=project, streams=how)
 
     return _Submission(
-        submit, job=work.name, items=items, is_service=keeps_alive, brings_files=bool(asked.out)
+        submit,
+        job=work.name,
+        items=items,
+        is_service=keeps_alive,
+        out=asked.out,
+        watches_stdin=watches_stdin,
     )
 
 

@@ -31,7 +31,7 @@ def given_to_stdin() -> bytes:
 
 
 async def prepared(
-    client: AsyncClient, work: Work, given: bytes | None, *, is_attached: bool
+    client: AsyncClient, work: Work, given: bytes | None, *, is_attached: bool, is_single: bool
 ) -> tuple[Project | None, dict[str, Any]]:
     """What travels with the job, and the fields of its declaration about its streams."""
     from titan.sdk.jobs.packing import Project
@@ -46,6 +46,8 @@ async def prepared(
         if version >= Since.STANDARD_STREAMS:
             asked = {"tells_stderr": tells, "tells_files": tells_files}
             how = {name: True for name, is_asked in asked.items() if is_asked}
+        if tells_files and is_single and version >= Since.FAILED_ARTIFACTS:
+            how["keeps_files"] = True
     beside: dict[str, Path | bytes] = {}
     if given is not None:
         beside[_PLACE] = given

@@ -219,7 +219,7 @@ async def _apply(client: AsyncClient, rows: list[Row]) -> dict[str, int]:
     """Upload all files, then apply all steps. Returns the versions, 0 for a deleted pipeline."""
     for row in rows:
         if row.file is not None:
-            async with client._bundled(row.file.loaded) as bundle:
+            async with client._bundled(row.file.loaded) as (bundle, _):
                 if bundle != row.file.save.bundle:
                     raise Conflict(
                         f"the files of {row.path} changed after the plan", reason="file_changed"

@@ -11,7 +11,7 @@ import shutil
 import stat
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -119,7 +119,8 @@ def work_options() -> Decorator:
         click.option("--name", default="", metavar="NAME", help="Call the job so."),
         click.option("-i", "--stdin", is_flag=True, help="Give it the standard input of this command."),
         click.option("--out", multiple=True, metavar="PATTERN",
-                     help="Bring files that it leaves here: model.pkl, 'plots/*.png'. May be repeated."),
+                     help="Download these files when it ends, also after a failure: model.pkl, "
+                          "'plots/*.png'. Of a pipeline: matching artifacts. May be repeated."),
         click.option("--each", default="", metavar="FILE",
                      help="Once for every line of FILE, or of standard input with -; {} is the line."),
         click.option("--array", default="", metavar="A-B",
@@ -204,9 +205,14 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
             f"{file} is neither a pipeline nor a script that says who runs it",
             hint=f"{ctx.command_path} -- {by} {file}",
         )
-    if len(given.words) > 1 or asked.given():
-        what = asked.given() or f"an argument like {given.words[1]!r}"
+    option = replace(asked, out=()).given()
+    if len(given.words) > 1 or option:
+        what = option or f"an argument like {given.words[1]!r}"
         raise UserError(f"{what} is for a script; {file} is a pipeline", hint="--param NAME=VALUE")
+    if asked.out and ctx.params.get("detach", True):  # `titan deploy` always detaches
+        raise UserError(
+            "--out needs to wait for the pipeline", hint="afterwards: titan artifacts get RUN"
+        )
     return file
 
 

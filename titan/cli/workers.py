@@ -13,7 +13,8 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option, seconds_option
 from titan.cli.targets import like, meant
-from titan.errors import NotFound, UserError
+from titan.cli.text import Styled
+from titan.errors import NotFound, TitanError, UserError
 from titan.limits import LAUNCHES_PER_COMMAND_MAX
 
 if TYPE_CHECKING:
@@ -49,12 +50,14 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
 
     async def work(client: ReadingClient) -> tuple[list[WorkerView], FleetStatus | None]:
         workers = await client.list_workers()
-        has_cards = not as_json and any(one.resources.get("gpus") for one in workers)
-        return workers, await client.get_fleet() if has_cards else None
+        return workers, await _fleet(client) if workers else None
 
     found, fleet = ask.look(masters, work)
+    online = {worker.id for worker in found if worker.state == "online"}
+    healths = fleet.workers if fleet is not None else ()
+    resting = {one.worker: one.resting for one in healths if one.resting and one.worker in online}
     if as_json:
-        output.print_json([as_printed(worker) for worker in found])
+        output.print_json([as_printed(one) | {"resting": resting.get(one.id, "")} for one in found])
         return
     output.print_table(
         (
@@ -72,7 +75,9 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
             (
                 worker.id,
                 worker.name,
-                output.styled(worker.state),
+                Styled("resting", "yellow")
+                if worker.id in resting
+                else output.styled(worker.state),
                 worker.pool or ("ephemeral" if worker.ephemeral else "-"),
                 ", ".join(worker.capabilities),
                 " ".join(f"{name}={amount}" for name, amount in sorted(worker.resources.items())),
@@ -85,10 +90,19 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
         empty="no workers; start one with: titan worker --data DIR",
     )
     for worker in found:
+        if worker.id in resting:
+            output.say(f"{worker.id} ({worker.name}) takes no jobs: {resting[worker.id]}")
         if worker.policy is not None:
             output.say(f"{worker.id} ({worker.name}) accepts only {worker.policy}")
     if fleet is not None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
+
+
+async def _fleet(client: ReadingClient) -> FleetStatus | None:
+    try:
+        return await client.get_fleet()
+    except TitanError:  # the list is useful without it
+        return None
 
 
 def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:

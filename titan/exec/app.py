@@ -48,6 +48,7 @@ from titan.exec.files.master_links import MasterLinks
 from titan.exec.handover.inheritance import Inheritance, inherit
 from titan.exec.handover.restart import Handover
 from titan.exec.host import resources as host
+from titan.exec.host.disk_space import CacheEvictor
 from titan.exec.host.fitness import Fitness
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.gpus import Cards, find_gpus
@@ -152,6 +153,7 @@ class Worker:
                 name="checkpoints",
             ),
             asyncio.create_task(self._shipper.run(), name="finished logs"),
+            asyncio.create_task(self._evict_caches(), name="cache eviction"),
             asyncio.create_task(self._keep_certificate(), name="certificate"),
             asyncio.create_task(self._over.wait(), name="worker end"),
         ]
@@ -420,6 +422,18 @@ class Worker:
         for message in self._standby.passing_stopped():
             self._feed(message)
 
+    async def _evict_caches(self) -> None:
+        async def evict_log() -> bool:
+            await asyncio.sleep(0)
+            return self._logs.evict(keeps=self._shipper.is_unsent)
+
+        await CacheEvictor(
+            self._data.root,
+            cheap=(self._cache.evict, self._workspaces.evict, self._bundles.evict),
+            costly=(evict_log, self._runner.evict_environment),
+            cached_bytes=lambda: self._cache.size_bytes + self._bundles.size_bytes,
+        ).run(wake=self._cache.grown)
+
     def _restore_folders(self) -> None:
         """Something could not be started for want of a folder or of room: begin with what is there."""
         self._skeleton.restore()
@@ -543,6 +557,7 @@ class Worker:
             rest=rest,
             troubles=self._troubles.look(),
             cards=self._cards.uses,
+            waits=self._files.waits(),
         )
 
     def _certificates(self) -> Iterator[tuple[str, Validity]]:

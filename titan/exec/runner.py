@@ -246,6 +246,10 @@ class Runner:
         else:
             self._ends.give_up(attempt)
 
+    async def evict_environment(self) -> bool:
+        """Delete one idle Python environment. Returns whether there was one."""
+        return await self._isolation.evict_environment()
+
     def output_bytes_max(self, attempt: AttemptId) -> int | None:
         """How much it may print by its own declaration."""
         return self._isolation.output_bytes_max(attempt)

@@ -131,6 +131,12 @@ def _why(
     return sharing.with_turn(answer, entry, lane) if takes_turns else answer
 
 
+def waiting_for_space(answer: Why, wait: str) -> Why:
+    """The answer for a job whose worker reports that the masters have no space for its results."""
+    text = f"{answer.text}; it has finished and is {wait}. Free space on the masters to let it complete"
+    return msgspec.structs.replace(answer, code="disk_full", text=text)
+
+
 def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, str]:
     """What jobs of this lane wait for, as code and text, without a rehearsal.
 

@@ -55,6 +55,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
     no_workers, capability, namespace, isolation,
     size, port, no_services, offline, no_session, cordoned, draining, resting,
+    disk_full,
     affinity, lent, returning, suspended, lenders, circle,
     attempts, resources, slots, behind, unread, concurrency, quota, rate.
     """

@@ -63,7 +63,8 @@ def candidates(
 def _rests(able: Iterable[WorkerLoad], *, now_ms: int) -> Iterator[Remedy]:
     for load in [load for load in able if filters.closed(load) == "resting"][:SEATS_TRIED_MAX]:
         after_ms = max(0, load.rests_until_ms - now_ms)
-        yield Remedy(kind="rest", text="a moment", worker=load.id, after_ms=after_ms)
+        text = f"fixing worker {load.id}: {load.trouble}" if load.trouble else "a moment"
+        yield Remedy(kind="rest", text=text, worker=load.id, after_ms=after_ms)
 
 
 def _openings(able: Iterable[WorkerLoad]) -> Iterator[Remedy]:

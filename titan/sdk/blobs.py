@@ -10,8 +10,9 @@ import stat
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
+from titan.api.masters import version_of
 from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
 from titan.limits import UPLOAD_BYTES_PER_S_MIN
@@ -21,7 +22,7 @@ from titan.spec.bundle import Bundle
 from titan.spec.version_gates import Since
 from titan.wire.blob_transfer import HashedFile, upload
 from titan.wire.connection import Connection
-from titan.wire.messages import GetBlob, Message
+from titan.wire.messages import ClusterInfo, GetBlob, GetCluster, Message
 
 _DAMAGED_MAX = 3  # downloads that arrive damaged
 
@@ -63,7 +64,7 @@ class BlobsApi(ClientCore):
 
         version = await self._transport.retry(ask, timeout_s=self._transport.deadline_s)
         if 0 < version < Since.FILE_METADATA:  # the upgrade may have finished since it connected
-            version = await self._transport.cluster_version()
+            version = version_of(cast("ClusterInfo", await self._transport.call(GetCluster())))
         return version >= Since.FILE_METADATA
 
     async def _put(self, digest: Digest, size: int, stream: Callable[[], IO[bytes]]) -> None:

@@ -26,7 +26,8 @@ from titan.sdk.caller import labels_of, owner
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, call_graph
-from titan.sdk.graph.projects import bundle_here, imports_of, packed, script_of
+from titan.sdk.graph.project_layout import ProjectLayout, layout_of, packed
+from titan.sdk.graph.projects import bundle_here, imports_of, script_of
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import RunsApi, checked
@@ -183,12 +184,12 @@ class CallsApi(RunsApi):
 
     async def _bundle_of(self, graph: Pipeline) -> tuple[Digest, Digest]:
         """Upload the project. Returns the digests of its files and their times, "" without one."""
-        root = _root(graph.roots(), graph.project)
-        if root is None:
+        layout = _layout(graph.roots(), graph.project)
+        if layout is None:
             return Digest(""), Digest("")
-        if here := bundle_here(root):
+        if here := bundle_here(layout.root):
             return Digest(here), Digest("")
-        place = (root, os.getpid(), imports_of(root, os.getpid()).edition())
+        place = (layout, os.getpid(), imports_of(layout.root, os.getpid()).edition())
         if place in self._travelling:
             await self._travelling[place].wait()  # only for the first: time-outs must not add up
         if (known := self._travelled.get(place)) is not None:
@@ -376,22 +377,12 @@ def _job_id(job: Any) -> str:
     return job.id if isinstance(job, Node) else str(job)
 
 
-def _root(homes: Iterable[FunctionHome], project: str | os.PathLike[str] | None) -> Path | None:
-    """The one folder that holds every function. Raises `UserError` when there is none."""
-    roots = {home.root for home in homes if home.root is not None}
+def _layout(
+    homes: Iterable[FunctionHome], project: str | os.PathLike[str] | None
+) -> ProjectLayout | None:
+    """What is uploaded for these functions; None if all are installed."""
+    script_first = sorted(homes, key=lambda home: not home.path)
+    roots = tuple(dict.fromkeys(home.root for home in script_first if home.root is not None))
     if project is not None:
-        root = Path(project).resolve()
-        outside = [one for one in roots if one != root]
-        if outside:
-            raise UserError(
-                f"the functions are imported from {outside[0]}, which is not the project {root}",
-                hint="start Python so that the project is what modules are imported from",
-            )
-        return root
-    if len(roots) > 1:
-        shown = ", ".join(sorted(map(str, roots)))
-        raise UserError(
-            f"the functions of one pipeline are imported from several folders: {shown}",
-            hint="keep them in one project, or install what they share on the workers",
-        )
-    return next(iter(roots), None)
+        return layout_of(roots, Path(project).resolve())
+    return layout_of(roots, None) if roots else None

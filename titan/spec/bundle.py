@@ -125,11 +125,15 @@ class Bundle:
 
 
 def bundle_project(
-    folder: str | os.PathLike[str], *, beside: Mapping[str, Path | bytes] = MappingProxyType({})
+    folder: str | os.PathLike[str],
+    *,
+    beside: Mapping[str, Path | bytes] = MappingProxyType({}),
+    links: Mapping[str, str] = MappingProxyType({}),
 ) -> Bundle:
     """Pack a folder without what its ignore files name, and without sockets, pipes and devices.
 
     `beside`: further files, as `bundle_files` takes them, in place of those of the same names.
+    `links`: further symbolic links, with their targets.
     A symbolic link that leaves the folder stays a link, to the same place on the worker. Raises
     `NotADirectoryError`, `LimitExceeded` (with the largest files), `InvalidSpec` for what may not be read,
     and `Conflict` when a file shrinks or vanishes while it is packed.
@@ -142,6 +146,7 @@ def bundle_project(
         log.warning("all of %s travels: keep projects in folders of their own", root)
     found = [entry for entry in _project_entries(root) if entry.name not in beside]
     refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
+    found += (Entry(name, target=target) for name, target in links.items())
     bundle = _pack([*found, *(_file_entry(name, source) for name, source in beside.items())])
     times = {os.fsencode(one.name): one.mtime_ns for one in found if one.mtime_ns is not None}
     bundle.times = msgspec.msgpack.encode(times) if times else b""

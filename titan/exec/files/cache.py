@@ -36,6 +36,7 @@ class FileCache:
         self._kept = LruFolder(root, bytes_max=bytes_max)
         self._seen: dict[Digest, _Looks] = {}  # as they were when they were known to be right
         self._fetches = SingleFlight(self._fetch, what="blob")
+        self.grown = asyncio.Event()  # set whenever a file is added
         self._load()
 
     @contextlib.asynccontextmanager
@@ -71,6 +72,17 @@ class FileCache:
         self._keep(digest, place)
         self._make_room()
 
+    async def evict(self) -> bool:
+        """Delete the least recently used idle file. Returns whether there was one."""
+        digest = self._kept.pop_idle()
+        if digest is None:
+            return False
+        self._seen.pop(digest, None)
+        place = self._kept.path(digest)
+        with contextlib.suppress(FileNotFoundError):  # renamed first: it may be fetched meanwhile
+            await asyncio.to_thread(place.rename(place.with_suffix(".gone")).unlink)
+        return True
+
     async def close(self) -> None:
         """Stop fetching."""
         await self._fetches.close()
@@ -105,6 +117,7 @@ class FileCache:
             part.chmod(0o440)
             part.replace(place)
         except OSError as error:
+            remove_file(part)  # it may be what fills the disk
             raise Unavailable(f"blob {digest} cannot be kept: {error.strerror}") from None
         self._keep(digest, place)
         with self._kept.in_use(digest):  # whoever waits for it has not come yet
@@ -114,6 +127,7 @@ class FileCache:
 
     def _keep(self, digest: Digest, place: Path) -> None:
         """The right file is there."""
+        self.grown.set()
         status = place.stat()
         self._kept.add(digest, size_bytes=status.st_size)
         self._seen[digest] = status.st_ino, status.st_size, status.st_mtime_ns

@@ -85,9 +85,14 @@ class LruFolder:
         """Make room, also for `more_bytes` that are to come: drop what nobody uses, least recently used
         first, and name each before the next is chosen. The folder may change in between."""
         while self._size_bytes + more_bytes > self._bytes_max:
-            idle = (digest for digest, entry in self._entries.items() if entry.users == 0)
-            oldest = next(idle, None)
+            oldest = self.pop_idle()
             if oldest is None:
                 return
-            self.drop(oldest)
             yield oldest
+
+    def pop_idle(self) -> Digest | None:
+        """Drop the least recently used entry that nobody uses, and return it."""
+        oldest = next((digest for digest, entry in self._entries.items() if not entry.users), None)
+        if oldest is not None:
+            self.drop(oldest)
+        return oldest

@@ -35,6 +35,7 @@ from titan.exec.functions.protocol import (
     value_file,
 )
 from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEXT_BYTES_MAX
+from titan.spec import import_roots
 
 _READ_BYTES: Final = 1 << 16
 _LOOK_EVERY_CALLS: Final = 64  # how often the memory is looked at …
@@ -56,8 +57,8 @@ class Host:
         self._calls = 0
         self._pid = os.getpid()
         self._rss_first = 0
+        self._functions = Functions(import_roots.enter(os.getcwd()))  # noqa: PTH109
         self._folder = os.getcwd()  # noqa: PTH109 - few imports
-        self._functions = Functions(self._folder)
         self._use = Use()
 
     def serve(self) -> None:

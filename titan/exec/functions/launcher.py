@@ -28,9 +28,9 @@ from titan.wire.messages import RunAttempt
 KEYS_BELOW: Final = -(1 << 40)  # the warden's keys of function processes; tools have those above
 # Titan's part is imported before the bundle is in the way: a module `socket` of the user's is not ours.
 _PROGRAM: Final = (
-    "import os, sys; sys.path[:1] = []; sys.path.append(sys.argv[1]); "
+    "import sys; sys.path[:1] = []; sys.path.append(sys.argv[1]); "
     "from titan.exec.functions.import_path import borrow; borrow(*sys.argv[1:]); "
-    "from titan.exec.functions.host import main; sys.path.insert(0, os.getcwd()); main()"
+    "from titan.exec.functions.host import main; main()"
 )
 OnEnd = Callable[[FunctionProcess, CallEnd], None]
 

@@ -16,12 +16,12 @@ def run(path: str) -> int:
     from titan.exec.functions.host import _report
     from titan.exec.functions.output import put_out
     from titan.exec.functions.protocol import FAILED_MARK, order_decoder
+    from titan.spec import import_roots
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())
     os.unlink(path)  # noqa: PTH108 - it may hold secrets, and the function need not see it
-    folder = os.getcwd()  # noqa: PTH109 - few imports
-    sys.path.insert(0, folder)
+    folder = import_roots.enter(os.getcwd())  # noqa: PTH109 - few imports
     sys.argv = [""]
     if order.workspace:
         os.chdir(os.environ["TMPDIR"])

@@ -58,6 +58,7 @@ def heartbeat(
     rest: tuple[int, str] = (0, ""),
     troubles: tuple[OwnTrouble, ...] = (),
     cards: tuple[CardUse, ...] = (),
+    waits: dict[AttemptId, str] | None = None,
 ) -> Heartbeat:
     """A heartbeat with the machine's load of this moment."""
     return Heartbeat(
@@ -69,4 +70,5 @@ def heartbeat(
         trouble=rest[1],
         troubles=troubles,
         cards=cards,
+        waits=waits or {},
     )

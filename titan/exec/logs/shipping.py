@@ -70,6 +70,11 @@ class LogShipper:
         self._waiting.append(finished)
         self._woken.set()
 
+    def is_unsent(self, path: Path) -> bool:
+        """Whether the masters lack this log. On a full disk its mark may be missing."""
+        queues = (self._under_way, self._waiting)
+        return _mark(path).exists() or any(one.path == path for queue in queues for one in queue)
+
     async def run(self) -> None:
         """Send what waits, until cancelled."""
         while True:

@@ -12,7 +12,7 @@ import logging
 import mmap
 import os
 from collections import OrderedDict
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -129,6 +129,13 @@ class LogStore:
         running = self._running.pop(attempt, None)
         if running is not None:
             running.at.unlink(missing_ok=True)
+
+    def evict(self, *, keeps: Callable[[Path], bool]) -> bool:
+        """Delete the oldest finished log that `keeps` does not protect. Returns whether there was one."""
+        oldest = next((name for name in self._ended if not keeps(Path(name))), None)
+        if oldest is not None:
+            self._remove(oldest)
+        return oldest is not None
 
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
@@ -315,12 +322,14 @@ class LogStore:
 
     def _make_room(self) -> None:
         while self._ended_bytes > self._bytes_max or len(self._ended) > self._files_max:
-            name, size_bytes = self._ended.popitem(last=False)
-            self._ended_bytes -= size_bytes
-            path = Path(name)
-            for each in (path, _index(path), path.with_suffix(".unsent")):
-                remove_file(each)
-            self._remove_if_empty(path.parent)
+            self._remove(next(iter(self._ended)))
+
+    def _remove(self, name: str) -> None:
+        self._ended_bytes -= self._ended.pop(name)
+        path = Path(name)
+        for each in (path, _index(path), path.with_suffix(".unsent")):
+            remove_file(each)
+        self._remove_if_empty(path.parent)
 
     def _load(self, kept: Collection[AttemptId]) -> None:
         """Take over the logs of earlier lives, the ones written last being the last to go."""

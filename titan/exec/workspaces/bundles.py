@@ -77,6 +77,13 @@ class BundleCache:
         """Folders may have been removed by somebody else."""
         self._kept.look_again()
 
+    async def evict(self) -> bool:
+        """Delete the least recently used idle bundle. Returns whether there was one."""
+        digest = self._kept.pop_idle()
+        if digest is not None:
+            await self._remove(digest)
+        return digest is not None
+
     async def close(self) -> None:
         """Stop fetching."""
         await self._fetches.close()
@@ -91,7 +98,11 @@ class BundleCache:
     async def _fetch(self, digest: Digest) -> None:
         place = self._kept.path(digest)
         part = place.with_suffix(".part")
-        await download(self._source, digest, part, what="bundle", bytes_max=BUNDLE_BYTES_MAX)
+        try:
+            await download(self._source, digest, part, what="bundle", bytes_max=BUNDLE_BYTES_MAX)
+        except OSError:
+            part.unlink(missing_ok=True)  # it may be what fills the disk
+            raise
         try:
             size_bytes = await asyncio.to_thread(_unpack_into, part, place)
         except ArchiveRefused as error:
@@ -138,7 +149,7 @@ def _unpack_into(archive: Path, place: Path) -> int:
     files.mkdir(parents=True)
     try:
         size_bytes = unpack(archive, files)
-    except ArchiveRefused:
+    except (ArchiveRefused, OSError):
         remove_tree(fresh)
         raise
     _make_read_only(files)

@@ -116,6 +116,14 @@ class WorkspacePool:
         else:
             self._put_away(self._settle(workspace), workspace)
 
+    async def evict(self) -> bool:
+        """Delete the oldest idle copy of a bundle. Returns whether there was one."""
+        oldest = next((one for one in self._free if one.bundle), None)
+        if oldest is not None:
+            self._free.remove(oldest)
+            await asyncio.to_thread(oldest.remove)
+        return oldest is not None
+
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
         self._free = [one for one in self._free if one.cwd.is_dir() and one.tmp.is_dir()]

@@ -15,7 +15,7 @@ from titan.api.fleet import CardView, FleetStatus, Overview, Queues, WorkerHealt
 from titan.fsm import overview, views
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
-from titan.ids import RunId, WorkerId
+from titan.ids import AttemptId, RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
 from titan.sched.planner import Planner
 from titan.sched.queue_stats import queues
@@ -33,6 +33,7 @@ class FleetWatch:
         self._now_ms = now_ms
         self._heard: dict[WorkerId, WorkerHealth] = {}
         self._cards: dict[WorkerId, tuple[CardUse, ...]] = {}  # of those that have some
+        self.waits: dict[WorkerId, dict[AttemptId, str]] = {}  # see `Heartbeat.waits`
         self._last: FleetStatus | None = None
         self._queues: dict[str, Queues] = {}  # by namespace, as old as `_last`
         self._last_overview: tuple[int, Overview, str] | None = None  # when, and for whom
@@ -41,6 +42,9 @@ class FleetWatch:
         """A heartbeat came."""
         self._heard.pop(worker, None)  # the one heard longest ago comes first
         self._cards.pop(worker, None)
+        self.waits.pop(worker, None)
+        if message.waits:
+            self.waits[worker] = message.waits
         if message.cards:
             self._cards[worker] = message.cards
         self._heard[worker] = WorkerHealth(
@@ -50,11 +54,13 @@ class FleetWatch:
             memory_free_mb=message.memory_free_mb,
             disk_free_mb=message.disk_free_mb,
             troubles=message.troubles,
+            resting=message.trouble if message.rest_ms else "",
         )
         if len(self._heard) > FLEET_WORKERS_MAX:
             gone = next(iter(self._heard))
             del self._heard[gone]
             self._cards.pop(gone, None)
+            self.waits.pop(gone, None)
 
     @property
     def workers(self) -> Mapping[WorkerId, WorkerHealth]:

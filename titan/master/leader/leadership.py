@@ -310,7 +310,7 @@ class Leadership:
         if self.planner is None:
             raise NotLeader
         found = self.state.runs[run]
-        return explain.why(
+        answer = explain.why(
             self.state,
             self.planner,
             found,
@@ -318,6 +318,9 @@ class Leadership:
             now_ms=self._now_ms(),
             standings=self.autoscaler.standings,
         )
+        attempt = self.state.attempts.get(found.jobs[job].live)
+        wait = self.fleet.waits.get(attempt.worker, {}).get(attempt.id) if attempt else None
+        return explain.waiting_for_space(answer, wait) if wait else answer
 
     def look_at_fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
         """How the workers fare and what waits; with `whole` also runs, workers and the jobs of `run`."""

@@ -3,7 +3,7 @@
 The folder of a script or module, or the one that holds its top package, travels as a pipeline's project
 does, its ignore files respected. It is packed once in a process, and again when a module of it was edited
 and imported anew: what a process runs is what it has imported. What is installed beside Python's own
-library does not travel; workers must have it installed.
+library does not travel; workers must have it installed. `project_layout.py` may widen the folder.
 """
 
 from __future__ import annotations
@@ -16,13 +16,10 @@ import time
 from collections.abc import Callable
 from importlib.machinery import ModuleSpec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from titan.errors import UserError
 from titan.spec.call_code import BY_VALUE, SCRIPT_MODULE
-
-if TYPE_CHECKING:
-    from titan.spec.bundle import Bundle
 
 _SEND_CODE: Final = 'send the code along: @task(serializer="cloudpickle")'
 _CLOCK_NS: Final = 1_000_000_000  # how coarse the times of files may be
@@ -191,11 +188,3 @@ def bundle_here(root: Path) -> str:
     digest = os.environ.get(_BUNDLE, "")
     at = os.environ.get("TITAN_CALL_FOLDER", "")
     return digest if digest and at and Path(at).resolve() == root else ""
-
-
-@functools.lru_cache(maxsize=64)
-def packed(root: Path, pid: int, edition: int) -> Bundle:  # noqa: ARG001 - a fork packs what it sees
-    """What travels, packed once for each edition of `imports_of`. Raises what `bundle_project` raises."""
-    from titan.spec.bundle import bundle_project
-
-    return bundle_project(root).shared()

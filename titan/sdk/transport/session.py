@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncGenerator, Coroutine, Iterable
-from pathlib import Path
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -68,8 +67,8 @@ class ClientCore:
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
         # The digests of bundle and times, by folder, process and edition.
-        self._travelled: dict[tuple[Path, int, int], tuple[Digest, Digest]] = {}
-        self._travelling: dict[tuple[Path, int, int], asyncio.Event] = {}  # the first try is over
+        self._travelled: dict[tuple[object, int, int], tuple[Digest, Digest]] = {}
+        self._travelling: dict[tuple[object, int, int], asyncio.Event] = {}  # the first try is over
         self._waits = Waits(self)
         self._side_tasks: set[asyncio.Task[None]] = set()
 

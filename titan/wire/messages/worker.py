@@ -70,6 +70,7 @@ class Heartbeat(Message, frozen=True, kw_only=True, tag="worker.heartbeat"):
     trouble: str = ""  # why
     troubles: tuple[OwnTrouble, ...] = ()  # of its machine
     cards: tuple[CardUse, ...] = ()  # its GPUs, and who has them
+    waits: dict[AttemptId, str] = {}  # finished attempts that cannot store their results yet
 
 
 class AttemptEnded(Message, frozen=True, kw_only=True, tag="attempt.ended"):

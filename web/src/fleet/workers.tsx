@@ -83,6 +83,12 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         <Gauge about="memory" share={room?.share ?? null} words={room?.words ?? "unknown"} />
         <dt>disk</dt>
         <dd>{isKnown ? `${size(health.disk_free_mb)} free` : "unknown"}</dd>
+        {isKnown && health.resting && (
+          <>
+            <dt>resting</dt>
+            <dd>{health.resting}</dd>
+          </>
+        )}
         <dt>seen</dt>
         <dd>{seen(health, fleet)}</dd>
       </dl>

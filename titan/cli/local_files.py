@@ -1,0 +1,114 @@
+"""The local side of `titan run`: notes about input that the job will not get, and `--out` downloads."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import termios
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from titan.cli import output
+from titan.cli.text import Styled
+from titan.errors import UserError
+from titan.limits import BUNDLE_FILES_MAX
+from titan.spec import globs
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_SYSTEM_FOLDERS: Final = ("/bin/", "/dev/", "/etc/", "/proc/", "/sys/", "/usr/")
+_NOTES_MAX: Final = 5
+
+
+def note(text: str) -> None:
+    """Print a note on standard error."""
+    output.say(Styled("note:", "cyan"), f" {text}", err=True)
+
+
+def note_unread_input() -> bool:
+    """Say so if data waits on standard input; returns whether it does.
+
+    Nothing is read, because in a `while read` loop the data is the shell's.
+    """
+    try:
+        has_data = not os.isatty(0) and any(fcntl.ioctl(0, termios.FIONREAD, bytes(4)))
+    except OSError:
+        return False
+    if has_data:
+        note("standard input is not sent to the job; use `titan run -i` to send it")
+    return has_data
+
+
+def note_missing_arguments(
+    words: Sequence[str], *, folder: Path | None, out: Sequence[str]
+) -> None:
+    """Name the arguments that are local files and will not be uploaded.
+
+    They are not refused: one may be an output, or on a file system that workers share.
+    """
+    values = (word.partition("=")[2] if word.startswith("-") else word for word in words)
+    paths = [
+        one for one in dict.fromkeys(values) if _is_input(one) and not globs.first_match(out, one)
+    ]
+    for text in islice(_why_missing(paths, folder), _NOTES_MAX):
+        note(text)
+
+
+def _is_input(word: str) -> bool:
+    if word.startswith("/"):  # not a program or a directory, which workers usually have
+        is_data = os.path.isfile(word) and not os.access(word, os.X_OK)  # noqa: PTH113 - never raises
+        return is_data and not word.startswith(_SYSTEM_FOLDERS)
+    is_path = ("." in word or "/" in word) and bool(word.strip("./"))  # not `make build`
+    return is_path and os.path.exists(word)  # noqa: PTH110
+
+
+def _why_missing(paths: Sequence[str], folder: Path | None) -> Iterator[str]:
+    from titan.spec.ignore import how_to_include, walk
+
+    uploaded: set[str] = set()
+    if paths and folder is not None:
+        with contextlib.suppress(OSError):  # packing reports it
+            uploaded = {name for name, _ in islice(walk(folder), BUNDLE_FILES_MAX)}
+    for path in paths:
+        name = os.path.relpath(path, folder)
+        if path.startswith("/"):
+            yield f"{path} is an absolute path: the worker needs its own file there"
+        elif folder is None:
+            yield f"{path} is not uploaded, because no project folder is"
+        elif name.startswith("../"):
+            yield f"{path} is not uploaded: it is outside {folder}"
+        elif name not in uploaded and not any(
+            one.startswith(f"{name}/") or name.startswith(f"{one}/") for one in uploaded
+        ):
+            yield f"{path} is not uploaded: {how_to_include(name)}"
+
+
+def out_patterns(patterns: Sequence[str]) -> tuple[str, ...]:
+    """The values of `--out` in normal form. Raises `UserError`."""
+    try:
+        return tuple(map(globs.clean, patterns))
+    except ValueError as error:
+        raise UserError(f"--out: {error}") from None
+
+
+async def download_matching(client: AsyncClient, run: str, patterns: Sequence[str]) -> bool:
+    """Download a pipeline's matching artifacts. Returns whether every pattern matched."""
+    files = await client.run_artifacts(run)
+    is_complete = True
+    for pattern in patterns:
+        hits = {(one.path, one.digest) for one in files if globs.matches(pattern, one.path)}
+        if not hits:
+            note(
+                f"no artifact matches --out {pattern}; a job must list it in `artifacts: {{out: …}}`"
+            )
+            is_complete = False
+            continue
+        has_clash = len(dict(hits)) < len(hits)
+        if has_clash:
+            note(f"jobs left different files for {pattern}; each job's are in a folder of its name")
+        await client.download_artifacts(run, pattern=pattern, together=not has_clash)
+    return is_complete

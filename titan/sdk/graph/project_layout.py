@@ -1,0 +1,164 @@
+"""Which folder is uploaded for a set of functions, and where in it modules are imported from.
+
+By default that is the functions' import root. In a project that has packages elsewhere (a `src/` layout,
+editable installs) it is the folder of `pyproject.toml`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import logging
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+import msgspec
+
+import titan
+from titan.errors import InvalidSpec, LimitExceeded, UserError
+from titan.sdk.graph.projects import bundle_here, is_installed
+from titan.spec import data_folders
+from titan.spec.import_roots import FILE_NAME, ImportRoots
+
+if TYPE_CHECKING:
+    from titan.spec.bundle import Bundle
+
+log = logging.getLogger(__name__)
+
+_PYPROJECT: Final = "pyproject.toml"
+_METADATA_FOLDER: Final = ".titan/site"
+
+
+class ProjectLayout(NamedTuple):
+    """`imports` is empty if modules are imported from `root` alone."""
+
+    root: Path
+    imports: tuple[Path, ...] = ()
+    fallback: Path | None = None  # uploaded instead if `root` cannot be
+
+
+@functools.lru_cache(maxsize=64)
+def layout_of(homes: tuple[Path, ...], project: Path | None) -> ProjectLayout:
+    """The layout for functions with these import roots. Raises `UserError` if no folder holds all."""
+    own = Path(os.environ.get("TITAN_CALL_FOLDER", "/")).resolve()
+    is_own = project in (None, own) and all(home.is_relative_to(own) for home in homes)
+    if is_own and bundle_here(own):
+        return ProjectLayout(own)
+    root = project or _project_above(homes[0])
+    outside = [home for home in homes if not home.is_relative_to(root or homes[0])]
+    if outside and project is not None:
+        raise UserError(
+            f"the functions are imported from {outside[0]}, which is not the project {root}",
+            hint="start Python so that the project is what modules are imported from",
+        )
+    if outside or (root is None and len(homes) > 1):
+        shown = ", ".join(sorted(map(str, homes)))
+        raise UserError(
+            f"the functions of one pipeline are imported from several folders: {shown}",
+            hint="keep them in one project, or install what they share on the workers",
+        )
+    if root is None:
+        return ProjectLayout(homes[0])
+    packages = tuple(_package_folders(root))
+    on_path = (Path(entry).resolve() for entry in sys.path)
+    inside = [one for one in on_path if one.is_relative_to(root) and _is_source(one)]
+    imports = tuple(dict.fromkeys((*(homes or (root,)), *inside, *packages)))
+    fallback = homes[0] if project is None and len(homes) == 1 else None
+    if fallback is not None and not packages and len(imports) == 1:
+        return ProjectLayout(fallback)
+    return ProjectLayout(root, imports if packages or imports != (root,) else (), fallback)
+
+
+def _is_source(folder: Path) -> bool:
+    return folder.is_dir() and not is_installed(folder)
+
+
+def _project_above(home: Path) -> Path | None:
+    """The nearest folder with a `pyproject.toml`, or the uv workspace that it belongs to."""
+    # Workers have Titan, so its own source tree is not part of a user's project.
+    stops = (Path(os.path.expanduser("~")), Path(titan.__file__).resolve().parents[1])  # noqa: PTH111
+    found = None
+    for folder in (home, *home.parents):
+        if folder in stops or (folder != home and data_folders.is_only_data(folder)):
+            break
+        with contextlib.suppress(OSError):
+            text = (folder / _PYPROJECT).read_bytes()
+            if found is None or b"[tool.uv.workspace]" in text:
+                found = folder
+        if os.path.lexists(folder / ".git"):
+            break
+    return found
+
+
+def _package_folders(root: Path) -> Iterator[Path]:
+    for _, source in _editable_installs(root):
+        yield source / "src" if _has_src_layout(source) else source
+    if _has_src_layout(root):
+        yield root / "src"
+
+
+def _has_src_layout(folder: Path) -> bool:
+    source = folder / "src"
+    return not (source / "__init__.py").exists() and any(source.glob("*/__init__.py"))
+
+
+def _editable_installs(root: Path) -> Iterator[tuple[Path, Path]]:
+    """The metadata directory and the source of each editable install from below `root` (PEP 610)."""
+    for entry in dict.fromkeys(sys.path):
+        for file in sorted(Path(entry).glob("*.dist-info/direct_url.json")):
+            with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+                about = json.loads(file.read_bytes())
+                source = Path(unquote(urlsplit(about["url"]).path)).resolve()
+                if about["dir_info"]["editable"] and source.is_relative_to(root):
+                    yield file.parent, source
+
+
+@functools.lru_cache(maxsize=64)
+def packed(layout: ProjectLayout, pid: int, edition: int) -> Bundle:  # noqa: ARG001 - cache keys
+    """The bundle, packed once per process and edition of `imports_of`. Raises as `bundle_project`."""
+    from titan.spec.bundle import bundle_project
+
+    if not layout.imports:
+        return bundle_project(layout.root).shared()
+    try:
+        return _pack_with_imports(layout).shared()
+    except (LimitExceeded, InvalidSpec) as error:
+        if layout.fallback is None or layout.fallback == layout.root:
+            raise
+        log.warning("uploading only %s, not the whole project: %s", layout.fallback, error)
+        return bundle_project(layout.fallback).shared()
+
+
+def _pack_with_imports(layout: ProjectLayout) -> Bundle:
+    from titan.spec.bundle import bundle_project
+
+    root, home = layout.root, layout.imports[0]
+    path = [os.path.relpath(folder, root) for folder in layout.imports]
+    beside: dict[str, Path | bytes] = {  # for `importlib.metadata`
+        f"{_METADATA_FOLDER}/{info.name}/{name}": info / name
+        for info, _ in _editable_installs(root)
+        for name in ("METADATA", "entry_points.txt")
+        if (info / name).is_file()
+    }
+    aliases = {
+        entry.name: f"{path[0]}/{entry.name}"
+        for entry in sorted(home.iterdir())
+        if not os.path.lexists(root / entry.name)
+        and (entry.suffix == ".py" or any(entry.glob("*.py")))
+    }
+    roots = ImportRoots(
+        path=tuple(map(os.fsencode, (*path, _METADATA_FOLDER))),
+        cwd=os.fsencode(path[0] if Path.cwd() == home else "."),
+        aliases=tuple(map(os.fsencode, aliases)),
+    )
+    beside[FILE_NAME] = msgspec.msgpack.encode(roots)
+    bundle = bundle_project(root, beside=beside, links=aliases)
+    if home != root and not any(name.startswith(f"{path[0]}/") for name in bundle.names):
+        bundle.close()
+        raise InvalidSpec(f"an ignore rule excludes {home}")
+    return bundle

@@ -1,0 +1,38 @@
+"""The file in a bundle that says where a project's modules are, for `src/` layouts and the like."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Final
+
+import msgspec
+
+FILE_NAME: Final = ".titan/imports"
+
+
+class ImportRoots(msgspec.Struct, frozen=True):
+    """Paths relative to the project."""
+
+    path: tuple[bytes, ...]  # for `sys.path`; the first one holds the script, if there is one
+    cwd: bytes
+    aliases: tuple[bytes, ...]  # links to modules, for workers that do not read this file
+
+
+def enter(folder: str) -> str:
+    """Set up this process to import from the unpacked bundle. Returns the directory of its script."""
+    try:
+        with open(f"{folder}/{FILE_NAME}", "rb") as file:
+            roots = msgspec.msgpack.decode(file.read(), type=ImportRoots)
+    except (FileNotFoundError, NotADirectoryError):
+        sys.path.insert(0, folder)
+        return folder
+
+    def place(name: bytes) -> str:
+        return os.path.normpath(f"{folder}/{os.fsdecode(name)}")
+
+    for alias in filter(os.path.islink, map(place, roots.aliases)):
+        os.unlink(alias)  # noqa: PTH108 - few imports
+    sys.path[:0] = map(place, roots.path)
+    os.chdir(place(roots.cwd))
+    return place(roots.path[0])
