@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -82,6 +82,13 @@ def not_after(times: Mapping[_Key, int], *, now_ns: int) -> dict[_Key, int]:
                 break
             limit = moved[one] = limit - _STEP_NS
     return {key: moved.get(one, one) for key, one in times.items()}
+
+
+def touched(blob: bytes, names: Iterable[str]) -> bytes:
+    """A bundle's times with these files one second newer than all others. Raises `ValueError`."""
+    times = decode(blob, dict[bytes, int])
+    newest = min(max(times.values(), default=0) + 1_000_000_000, _TIME_NS_MAX)
+    return msgspec.msgpack.encode(times | dict.fromkeys(map(os.fsencode, names), newest))
 
 
 def restore_times(times: Mapping[str, int]) -> None:

@@ -133,6 +133,7 @@ async def submit(api: Api, call: Call) -> Submitted:
         ready.loaded.spec,
         run=new_run_id(),
         bundle=await _stored(api, ready),
+        bundle_times=await sources.edited_times(api, asked),
         source_file=await submitting.store(api, ready.loaded.source.blob()),
         parameters=asked.parameters,
         labels=asked.labels,
@@ -152,6 +153,7 @@ async def save(api: Api, call: Call) -> Saved:
         spec,
         name=name,
         bundle=await _stored(api, ready),
+        bundle_times=await sources.edited_times(api, asked),
         source_file=await submitting.store(api, ready.loaded.source.blob()),
         owner=asked.owner,
     )

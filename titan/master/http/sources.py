@@ -38,9 +38,10 @@ from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.pipelines import VersionQuery
 from titan.master.http.runs import ReadQuery
-from titan.master.http.yaml_bodies import Base, Project
+from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.spec.budgets import BudgetSpec
-from titan.spec.bundle import Entry
+from titan.spec.bundle import Bundle, Entry
+from titan.spec.file_metadata import touched
 from titan.spec.file_names import readable
 from titan.spec.model import JobSpec, Scalar
 from titan.spec.source_file import SourceFile
@@ -129,6 +130,20 @@ def _origin(api: Api, base: Base) -> _Origin:
         )
     found = Base(pipeline=view.name, version=view.version, saved_ms=view.saved_ms)
     return _Origin(found, api.state.pipelines[view.name].versions[view.version], view.jobs)
+
+
+async def edited_times(api: Api, draft: Draft) -> Digest:
+    """The modification times for an edit: those of its base, with the edited files as the newest."""
+    digest = Digest("") if draft.base is None else _origin(api, draft.base).record.bundle_times
+    if not digest or not (draft.files or draft.binary):
+        return digest
+    data = await submitting.load(api, digest, bytes_max=EDITED_PROJECT_BYTES_MAX)
+    try:
+        data = await asyncio.to_thread(touched, data, (*draft.files, *draft.binary))
+    except ValueError as error:
+        raise UserError(str(error)) from None
+    digest = Digest(hashlib.sha256(data).hexdigest())
+    return await submitting.store(api, Bundle(io.BytesIO(data), digest, len(data), frozenset()))
 
 
 def _saved_form(name: str, version: PipelineVersion) -> dict[str, Any]:
