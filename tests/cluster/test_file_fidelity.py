@@ -104,7 +104,7 @@ async def test_a_project_arrives_as_it_is_and_titan_run_says_what_does_not(
         assert (
             await client.fetch_logs("a", await client.submit_yaml(file, wait=True)) == f"{mtime}\n"
         )
-    await client.save_pipeline("p", file)
+    await client.save_dag("p", file)
     run = await client.submit_saved_dag("p")
     await run.wait()
     assert await client.fetch_logs("a", run) == "2000\n"

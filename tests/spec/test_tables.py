@@ -27,10 +27,12 @@ UNDECLARED = {
     "numbers",
     "stdin",
     "tells_files",
+    "keeps_files",
+    "bundle_times",
     "tells_stderr",
 }  # drawn from files, other jobs, texts and the command line, never written
 FROM_COMMAND = {"argv", "shell", "requirements", "requirements_file"}
-FROM_ARTIFACTS = {"artifacts_in", "artifacts_out"}
+FROM_ARTIFACTS = {"artifacts_in", "artifacts_optional", "artifacts_out"}
 FROM_FOREACH = {"foreach", "foreach_items", "foreach_of"}
 
 
