@@ -57,8 +57,8 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def content(self) -> tuple[object, ...]:
-        """What identifies the set: everything but times. Without links it encodes as in version 6."""
-        own = (
+        """The fields without `metadata`; encodes as the manifest did before version 7."""
+        return (
             self.files,
             self.listing,
             self.pack,
@@ -67,7 +67,6 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
             self.output,
             self.output_size,
         )
-        return (*own, self.metadata.links) if self.metadata and self.metadata.links else own
 
     @property
     def output_reference(self) -> bytes:

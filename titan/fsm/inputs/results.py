@@ -50,7 +50,8 @@ def of_files(turn: Turn, run: Run, name: JobId, patterns: Sequence[str] = ()) ->
 
 def _content(manifest: Manifest, patterns: Sequence[str]) -> Any:
     files = [one for one in manifest.files if not patterns or first_match(patterns, one.path)]
-    return [(one.path, one.digest, one.mode) for one in files], manifest.listing
+    links = manifest.metadata.links if manifest.metadata else ""
+    return [(one.path, one.digest, one.mode) for one in files], manifest.listing, links
 
 
 def of_job(turn: Turn, run: Run, job: Job) -> bytes:
