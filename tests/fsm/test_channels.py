@@ -236,7 +236,8 @@ def test_a_sub_run_notifies_the_channels_that_it_names(machine: MachineDriver) -
     listen(machine, "team")
     machine.do(SavePipeline(name="sub", jobs=chain("a", retries=0), notify={"failed": {"team": 0}}))
     top = machine.submit([JobSpec(id=JobId("s"), type="pipeline", pipeline="sub", retries=0)])
-    machine.advance(1)
+    machine.wait(1)
     (sub,) = machine.state.families[top]
     machine.run_job(sub, "a", exit_code=1)
+    machine.wait(1)
     assert [(one.channel, one.run) for one in told(machine)] == [("team", sub), ("all", top)]
