@@ -49,16 +49,20 @@ def list_scenarios() -> None:
               type=click.Choice(["auto", "namespaces", "proxy", "plain"]))  # fmt: skip
 @click.option("--rest-ms", type=float, default=10.0, show_default=True,
               help="What each client rests between two operations.")  # fmt: skip
+@click.option("--python", type=click.Path(exists=True, dir_okay=False),
+              help="Run every second master on this Python; it needs Titan's dependencies.")  # fmt: skip
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path),
               help="Where everything is kept.  [default: chaos-runs/SCENARIO-SEED-TIME]")  # fmt: skip
 def run_scenario(
     *, scenario: str, seed: int | None, duration: float, masters: int | None, workers: int, slots: int,
-    network: str, rest_ms: float, out: Path | None,
+    network: str, rest_ms: float, out: Path | None, python: str | None,
 ) -> None:  # fmt: skip
     """Run a scenario; exit code 0 only when every check held."""
     seed = random.randrange(10**6) if seed is None else seed
     masters = masters or SCENARIOS[scenario].masters
-    settings = Settings(scenario, seed, duration, masters, workers, slots, network, rest_ms)
+    settings = Settings(
+        scenario, seed, duration, masters, workers, slots, network, rest_ms, python or ""
+    )
     out = (out or Path("chaos-runs") / f"{scenario}-{seed}-{int(time.time())}").resolve()
     if out.exists() and any(out.iterdir()):
         raise click.UsageError(f"{out} is not empty; a run starts with nothing")

@@ -129,7 +129,10 @@ class Member:
 class Cluster:
     """Masters and workers under one folder, on a network."""
 
-    def __init__(self, home: Path, network: Network, *, workers: int, slots: int) -> None:
+    def __init__(
+        self, home: Path, network: Network, *, workers: int, slots: int, python: str = ""
+    ) -> None:
+        self._python = python or sys.executable  # of every second master
         self.home = home
         self.records = home / "records"
         self.network = network
@@ -166,7 +169,8 @@ class Cluster:
 
     def _master(self, n: int) -> Member:
         launch, place = self.network.launch(n), self.network.places[n]
-        command = [*launch.prefix, sys.executable, "-m", launch.module, "node"]
+        python = self._python if n % 2 else sys.executable
+        command = [*launch.prefix, python, "-m", launch.module, "node"]
         command += ["--listen", place.address, "--http", place.http]
         command += ["--peers", ",".join(self.addresses), *launch.options]
         name = f"master-{n + 1}"

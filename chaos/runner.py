@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import random
+import shlex
 import sys
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import asdict, dataclass
@@ -47,6 +48,7 @@ class Settings:
     slots: int = 4
     network: str = "auto"  # auto | namespaces | proxy | plain
     rest_ms: float = 10.0  # what each client of the store rests between two operations
+    other_python: str = ""  # the interpreter of every second master
 
     @property
     def command(self) -> str:
@@ -55,7 +57,7 @@ class Settings:
             f"python -m chaos run --scenario {self.scenario} --seed {self.seed} "
             f"--duration {self.duration_s:g} --masters {self.masters} --workers {self.workers} "
             f"--slots {self.slots} --network {self.network} --rest-ms {self.rest_ms:g}"
-        )
+        ) + (f" --python {shlex.quote(self.other_python)}" if self.other_python else "")
 
 
 async def run(settings: Settings, scenario: Scenario, *, out: Path) -> None:
@@ -64,7 +66,13 @@ async def run(settings: Settings, scenario: Scenario, *, out: Path) -> None:
     recorder = Recorder(out / "history.jsonl")
     try:
         network = await _network(settings, scenario)
-        cluster = Cluster(out / "cluster", network, workers=settings.workers, slots=settings.slots)
+        cluster = Cluster(
+            out / "cluster",
+            network,
+            workers=settings.workers,
+            slots=settings.slots,
+            python=settings.other_python,
+        )
         world = World(
             cluster, Monitor(cluster, recorder), recorder, random.Random(f"{settings.seed}/world")
         )

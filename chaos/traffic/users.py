@@ -11,6 +11,7 @@ from chaos.traffic.kv import Keys, KvTraffic, Store
 from chaos.traffic.locks import LockTraffic
 from chaos.traffic.runs import RunTraffic
 from chaos.traffic.services import service_users
+from chaos.traffic.texts import TextTraffic
 from titan.sdk import AsyncClient
 
 CLIENT_DEADLINE_S: Final = 8.0
@@ -33,6 +34,7 @@ def start_users(
 ) -> list[asyncio.Task[None]]:
     """Start everyone; `runs` needs workers."""
     users = [*_keepers(world, seed, rest_ms / 1000), *_lockers(world, seed)]
+    users.append(TextTraffic(_follower(world), world, seed=f"{seed}/texts"))
     if runs:
         users += [*_runners(world, seed), *service_users(world, seed)]
     return [asyncio.create_task(user.run(until), name=user.name) for user in users]
