@@ -1,6 +1,6 @@
 """A program that was written against the released version, and runs with that version's library.
 
-It submits runs, counts in a key and reads, all the time, until its input ends. Then it waits for its runs
+It submits runs, counts, reads and sends invalid requests until its input ends. Then it waits for its runs
 and prints as JSON what was acknowledged to it and what failed. `test_upgrade.py` starts it.
 """
 
@@ -11,6 +11,7 @@ import json
 import sys
 from collections.abc import Awaitable, Callable
 
+from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.sdk import AsyncClient, AsyncRunHandle, TitanJob
 
 NOTE = 'echo "$TITAN_RUN_ID/$TITAN_JOB_ID" >> '  # what a job has done, for the ledger
@@ -27,6 +28,7 @@ async def main(masters: str, ledger: str) -> None:
     runs: list[AsyncRunHandle] = []
     failed: list[str] = []
     counted = 0
+    refused: set[str] = set()
 
     async def submit() -> None:
         first = TitanJob("first", command=f"{NOTE}{ledger}; sleep 0.2")
@@ -42,6 +44,17 @@ async def main(masters: str, ledger: str) -> None:
         await client.list_runs(limit=5)
         await client.store_get("counted")
 
+    async def be_refused() -> None:
+        for request in (
+            lambda: client.submit_saved_dag("typed", parameters={"count": "größe"}),
+            lambda: client.submit_saved_dag("absent"),
+            lambda: client.store_sadd("counted", "größe"),
+        ):
+            try:
+                failed.append(f"not refused: {await request()}")
+            except (Conflict, InvalidSpec, NotFound) as error:
+                refused.add(error.code)
+
     async def again(what: Callable[[], Awaitable[None]], every_s: float) -> None:
         while not stopped.is_set():
             try:
@@ -53,12 +66,21 @@ async def main(masters: str, ledger: str) -> None:
     async with AsyncClient(masters) as client:
         tick = f'echo "tick/$TITAN_PARAM_scheduled_time_ms" >> {ledger}'
         await client.save_dag("tick", [TitanJob("tick", command=tick)])
+        typed = {"count": {"type": "int"}}
+        await client.save_dag("typed", [TitanJob("a", command="true")], parameters=typed)
         await client.set_schedule("tick", "* * * * * *", catchup="all")
-        await asyncio.gather(again(submit, 0.5), again(count, 0.03), again(read, 0.2))
+        await count()
+        await asyncio.gather(
+            again(be_refused, 0.2), again(submit, 0.5), again(count, 0.03), again(read, 0.2)
+        )
         await client.pause_schedule("tick")
         ends = [await run.wait(timeout=60) for run in runs]
     states = {str(run): end for run, end in zip(runs, ends, strict=True)}
-    sys.stdout.write(json.dumps({"runs": states, "counted": counted, "failed": failed}))
+    sys.stdout.write(
+        json.dumps(
+            {"runs": states, "counted": counted, "failed": failed, "refused": sorted(refused)}
+        )
+    )
 
 
 if __name__ == "__main__":

@@ -20,10 +20,11 @@ import aiohttp
 import pytest
 
 from tests.cluster.cluster import Cluster, kill, wait_until
+from titan import __version__, limits
 from titan.api import commands
 from titan.api.masters import version_of
 from titan.cli.local import Member
-from titan.errors import TitanError
+from titan.errors import InvalidSpec, TitanError, UserError
 from titan.sdk import AsyncClient, TitanJob
 from titan.wire.messages import LeaderNamed, SnapshotTaken, TakeSnapshot, TransferLeadership
 
@@ -31,6 +32,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
 RELEASED: Final = "4f3dd08603447931e7aeeb0a7ec4fabc273c891d"
 ITS_VERSION: Final = 2
+PREVIOUS: Final = "bbeb46224017bf16007de5d7e72ad9094d049e9b"  # cluster version 6
 REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
@@ -39,13 +41,16 @@ PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The environment in which `python -m titan…` is the released version."""
-    folder = tmp_path_factory.mktemp("released")
+    return checkout(RELEASED, tmp_path_factory.mktemp("released"))
+
+
+def checkout(commit: str, folder: Path) -> dict[str, str]:
     archive = folder / "titan.tar"
-    command = ["git", "archive", f"--output={archive}", RELEASED, "titan"]
+    command = ["git", "archive", f"--output={archive}", commit, "titan"]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.skip(
-            f"the released version is not in this clone: git fetch --depth 1 origin {RELEASED} "
+            f"the released version is not in this clone: git fetch --depth 1 origin {commit} "
             f"({done.stderr.strip()})"
         )
     with tarfile.open(archive) as packed:
@@ -109,11 +114,15 @@ async def check_ledger(cluster: Cluster, ledger: Path, submitted: Iterable[str])
     assert set(done.values()) == {1}, "none twice"
 
 
-async def a_released_master_gets_no_namespace(cluster: Cluster) -> None:
-    """It would take it for the default one."""
+async def a_released_master_is_called_too_old(cluster: Cluster) -> None:
+    """It would take a namespace for the default one."""
     async with AsyncClient(cluster.addresses, namespace="a") as team:
         with pytest.raises(TitanError, match="too old for namespaces"):
             await team.store_put("counted", "0")
+    client = cluster.client
+    for request in (client.list_secrets, lambda: client.delete_secret("A"), client.who_am_i):
+        with pytest.raises(UserError, match="too old for this request"):
+            await request()
 
 
 async def a_released_worker_tells_the_namespace(cluster: Cluster) -> None:
@@ -148,7 +157,7 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
         cluster.processes.start()
         await cluster.wait_ready(timeout_s=PATIENCE_S)
         async with load(cluster, ledger, released) as report:
-            await a_released_master_gets_no_namespace(cluster)
+            await a_released_master_is_called_too_old(cluster)
             await each_master("--hold-version")
             await each_worker()
             info = await cluster.client.cluster_info()
@@ -189,6 +198,69 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
         masters[masters.index(leader)] = await replace(leader, old)
         assert await asyncio.to_thread(old.wait, time.monotonic() + PATIENCE_S), "it must not serve"
         assert "too old for the snapshot" in old.last_words()
+    except BaseException:
+        cluster.show_logs()
+        raise
+    finally:
+        await cluster.stop()
+
+
+async def pass_a_digest_comparison(cluster: Cluster) -> None:
+    """Write until the masters have compared their digests once more."""
+    every = limits.DIGEST_EVERY_ENTRIES
+    goal = (await cluster.client.store_put("filler", "") // every + 1) * every
+    while await cluster.client.store_put("filler", "") <= goal:
+        pass
+    await wait_until(
+        cluster.client.cluster_info,
+        lambda info: all(master.applied_index > goal for master in info.masters),
+        timeout_s=PATIENCE_S,
+    )
+
+
+async def test_a_rolling_upgrade_from_the_previous_release_with_refused_commands(
+    tmp_path: Path,
+) -> None:
+    previous = checkout(PREVIOUS, tmp_path)
+    cluster = Cluster(tmp_path / "c", masters=3, workers=1, slots=4)
+    masters, workers, ledger = cluster.masters, cluster.workers, tmp_path / "ledger"
+    new_masters, new_worker = list(masters), workers[0]
+    for members in (masters, workers):
+        members[:] = [member.with_options(env=previous) for member in members]
+    ledger.touch()
+    try:
+        cluster.processes.start()
+        await cluster.wait_ready(timeout_s=PATIENCE_S)
+        async with load(cluster, ledger, previous) as report:
+            await wait_until(
+                lambda: cluster.client.store_get("counted"), bool, timeout_s=PATIENCE_S
+            )
+            for place, new in enumerate(new_masters):
+                masters[place] = await replace(masters[place], new)
+                await wait_until(lambda one=new: is_ready(one), bool, timeout_s=PATIENCE_S)
+                if place == 0:
+                    await pass_a_digest_comparison(cluster)  # between the two releases
+                with pytest.raises(InvalidSpec):
+                    await cluster.client.submit_saved_dag(
+                        "typed", parameters={"count": "\U0001fa77"}
+                    )
+            await wait_until(
+                cluster.client.cluster_info,
+                lambda info: version_of(info) == commands.VERSION,
+                timeout_s=PATIENCE_S,
+            )
+            (seen,) = await cluster.client.list_workers()
+            assert (seen.version, seen.outdated) == ("0.1.0", True)
+            workers[0] = await replace(workers[0], new_worker)
+            await cluster.wait_ready(timeout_s=PATIENCE_S)
+            await pass_a_digest_comparison(cluster)
+        (seen,) = await cluster.client.list_workers()
+        assert (seen.version, seen.outdated) == (__version__, False)
+        assert report["failed"] == []
+        assert report["refused"] == ["conflict", "invalid_spec", "not_found"]
+        assert int(str(await cluster.client.store_get("counted"))) == report["counted"]
+        await check_ledger(cluster, ledger, report["runs"])
+        assert not any("the state at index" in master.log.read_text() for master in masters)
     except BaseException:
         cluster.show_logs()
         raise

@@ -5,6 +5,8 @@ A pipeline is here all runs of one name, whether it is saved or not.
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import msgspec
 
 from titan.api.base import Query
@@ -19,6 +21,7 @@ class SearchRuns(Query, frozen=True, kw_only=True, tag="runs.search"):
     """Runs for which all conditions hold, newest first, from `offset` on → RunsFound."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     words: tuple[str, ...] = ()  # each a label's key, or a part of the name, id or agent run
     name: str = ""  # exact
     state: str = ""
@@ -34,6 +37,7 @@ class SearchJobs(Query, frozen=True, kw_only=True, tag="jobs.search"):
     """Jobs with `word` in their id, of `run` and of the last run of each pipeline → list[JobView]."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     word: str = ""
     run: str = ""
 
@@ -42,6 +46,7 @@ class GetActivity(Query, frozen=True, kw_only=True, tag="activity"):
     """What goes on now, and what has failed since `since_ms` → Activity."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     since_ms: int = 0
 
 
@@ -49,6 +54,7 @@ class GetDecisions(Query, frozen=True, kw_only=True, tag="decisions"):
     """What stands still until a person decides → Decisions."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
 
 
 class GetTimeline(Query, frozen=True, kw_only=True, tag="timeline"):
@@ -58,6 +64,7 @@ class GetTimeline(Query, frozen=True, kw_only=True, tag="timeline"):
     """
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     since_ms: int = 0
     step_ms: int = 600_000
 
@@ -66,6 +73,7 @@ class GetPipelineHistory(Query, frozen=True, kw_only=True, tag="pipeline.history
     """The last runs of that name, job by job → PipelineHistory."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     name: str
     limit: int = 25
 
@@ -74,6 +82,7 @@ class ListPipelineSummaries(Query, frozen=True, kw_only=True, tag="pipeline.summ
     """Pipelines that have runs, the one that ran last first → list[PipelineSummary]."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
 
 
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):

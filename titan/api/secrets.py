@@ -66,6 +66,7 @@ class ListSecrets(Query, frozen=True, kw_only=True, tag="secrets"):
     """Every secret by name, without its value → list[SecretView]."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 4
 
 
 class SecretView(msgspec.Struct, frozen=True, kw_only=True):

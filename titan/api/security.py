@@ -221,6 +221,7 @@ class GetTrust(Query, frozen=True, kw_only=True, tag="trust"):
     """Whom the cluster trusts → TrustView."""
 
     permission = Can.MANAGE_ACCESS
+    since: ClassVar[int] = 3
 
 
 class ListOwned(Query, frozen=True, kw_only=True, tag="owned"):

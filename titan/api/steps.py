@@ -37,6 +37,7 @@ class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):
 
     permission = Can.VIEW
     cursor = Cursor("after", lambda row: row.key)
+    since: ClassVar[int] = 5
     run: RunId
     job: JobId
     limit: int = 1000
@@ -48,6 +49,7 @@ class GetStepValues(Query, frozen=True, kw_only=True, tag="job.step_values"):
     last key of the answer before."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 6
     run: RunId
     job: JobId
     after: str = ""

@@ -99,6 +99,7 @@ class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
 
     permission = Can.VIEW
     cursor = Cursor("after", lambda row: row.name)
+    since: ClassVar[int] = 5
     limit: int = 1000
     after: str = ""  # the last name of the page before
     pipeline: str = ""  # only those of this one
@@ -108,6 +109,7 @@ class GetTrigger(Query, frozen=True, kw_only=True, tag="trigger"):
     """One trigger → TriggerView."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 5
     name: str
 
 
@@ -115,6 +117,7 @@ class TryTrigger(Query, frozen=True, kw_only=True, tag="trigger.try"):
     """What an event would lead to now → TrialView. Nothing happens."""
 
     permission = Can.VIEW
+    since: ClassVar[int] = 5
     name: str
     event: bytes  # JSON
     kind: str = ""

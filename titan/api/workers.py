@@ -164,6 +164,8 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     used: dict[str, int] = {}  # of its resources
     host: str = ""  # where its services are reached
     waiting: int = 0  # tasks that have lent their slots; not among `running`
+    version: str = ""  # its Titan release; "" from masters older than 0.3.0
+    outdated: bool = False  # its release is older than the master's
     policy: WorkerPolicy | None = None  # None: it accepts any job
 
 

@@ -94,6 +94,10 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
             output.say(f"{worker.id} ({worker.name}) takes no jobs: {resting[worker.id]}")
         if worker.policy is not None:
             output.say(f"{worker.id} ({worker.name}) accepts only {worker.policy}")
+    for worker in found:
+        if worker.outdated:
+            name = worker.name or worker.id
+            output.say(f"{name} runs Titan {worker.version}, older than the masters: upgrade it")
     if fleet is not None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
 

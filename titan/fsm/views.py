@@ -5,12 +5,14 @@ Changes nothing. Times are as committed; what a view says is true at `State.inde
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
 import msgspec
 
+from titan import __version__
 from titan.api.activity import (
     GetActivity,
     GetDecisions,
@@ -191,7 +193,13 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         policy=worker.policy,
         used=dict(sorted(worker.used.items())),
         host=worker.host,
+        version=worker.version,
+        outdated=() < _release(worker.version) < _release(__version__),
     )
+
+
+def _release(version: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall("[0-9]{1,9}", version)[:3]))
 
 
 def _without_query(url: str) -> str:

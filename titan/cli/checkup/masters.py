@@ -69,13 +69,14 @@ async def look(
     has_workers = any(one.kind == WORKER for one in here)
     while missing := sorted(wanted - seen.keys()):
         answers = await asyncio.gather(
-            *(_ask(each, tls, about_workers=has_workers) for each in missing)
+            *(_ask(each, tls, needs_workers=has_workers) for each in missing)
         )
         seen.update(zip(missing, answers, strict=True))
         infos = [each.info for each in answers if isinstance(each, Seen)]
         wanted |= {master.address for info in infos for master in info.masters if master.address}
     own = own if are_members else members(here, wanted)
-    return Report([*_findings(seen, is_client=not own), *_workers(seen, own)], sorted(wanted), own)
+    found = [*_findings(seen, is_client=not own), *_workers(seen, own), *_outdated_workers(seen)]
+    return Report(found, sorted(wanted), own)
 
 
 def _credentials(processes: Iterable[Process]) -> Iterator[Credentials]:
@@ -96,7 +97,7 @@ async def _of_same_ca(here: Sequence[Process], addresses: Iterable[str]) -> Cred
 
 
 async def _ask(
-    address: str, tls: ssl.SSLContext | None, *, about_workers: bool
+    address: str, tls: ssl.SSLContext | None, *, needs_workers: bool
 ) -> Seen | TitanError:
     try:
         hello = Hello(role=ROLE_CLIENT, id="doctor")
@@ -114,7 +115,9 @@ async def _ask(
             checked = await integrations.look(connection, versions) if versions else ()
             checked = (*checked, *await recovery.look(connection))
             workers: tuple[WorkerView, ...] = ()
-            if about_workers:
+            with suppress(
+                *(() if needs_workers else (TitanError,))
+            ):  # not every role may list them
                 workers = await integrations.read(
                     connection,
                     ListWorkers(),
@@ -207,6 +210,19 @@ def _workers(seen: dict[str, Seen | TitanError], here: Iterable[Process]) -> Ite
             remedy=f"it takes no new jobs: titan workers uncordon {own}"
             if is_out
             else "its log says why: journalctl -u titan-worker -n 20",
+        )
+
+
+def _outdated_workers(seen: dict[str, Seen | TitanError]) -> Iterator[Finding]:
+    workers = (each for one in seen.values() if isinstance(one, Seen) for each in one.workers)
+    old = {each.id: each for each in workers if each.outdated and each.state != "lost"}
+    if names := [f"{each.name or each.id} ({each.version})" for each in old.values()]:
+        more = f" and {len(names) - 5} more" if len(names) > 5 else ""
+        yield judged(
+            "worker versions",
+            f"older than the masters: {', '.join(names[:5])}{more}",
+            note=True,
+            remedy="upgrade these workers: they lack newer features",
         )
 
 

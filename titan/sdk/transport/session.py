@@ -13,7 +13,7 @@ import msgspec
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
 from titan.api.paging import rest_of
-from titan.errors import Conflict, NotLeader, ProtocolError, ReplyTooLarge
+from titan.errors import Conflict, NotLeader, ProtocolError, ReplyTooLarge, UserError
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
@@ -21,10 +21,13 @@ from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
 from titan.sdk.transport.discovery import first_masters
 from titan.sdk.transport.retry import Transport
+from titan.spec.versions import needed_version, since_of
 from titan.wire.connection import Connection
 from titan.wire.messages import (
+    ClusterInfo,
     Follow,
     FollowUpdate,
+    GetCluster,
     Message,
     Read,
     ReadDone,
@@ -34,6 +37,8 @@ from titan.wire.messages import (
 )
 from titan.wire.refusals import refusal
 from titan.wire.session import ClientSession
+
+_FIRST_RELEASE = 2  # its cluster version
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
@@ -137,7 +142,12 @@ class ClientCore:
                     raise NotLeader("the leader has changed")
                 return done
 
-            done = await self._transport.retry(ask, timeout_s=timeout_s, changes=True)
+            try:
+                done = await self._transport.retry(ask, timeout_s=timeout_s, changes=True)
+            except UserError as error:
+                if type(error) is UserError:  # as for a command that the master cannot decode
+                    await self._refuse_old_masters(needed_version(command))
+                raise
         refused = refusal(done)
         if refused is not None:
             raise refused
@@ -152,6 +162,10 @@ class ClientCore:
                 done = _expect(await self._transport.call(asked), ReadDone)
             except ReplyTooLarge:
                 done = await self._read_chunked(asked)
+            except UserError as error:
+                if type(error) is UserError:
+                    await self._refuse_old_masters(since_of(type(query)))
+                raise
             value: Any = msgspec.msgpack.decode(done.value, type=answer)
             if not done.is_cut:
                 return cast("T", rows + value if rows else value)
@@ -198,7 +212,21 @@ class ClientCore:
             )
 
     async def _ask(self, message: Message, answer: type[M]) -> M:
+        # Checked first: a master closes the connection on a message that it does not know.
+        await self._refuse_old_masters(since_of(type(message)))
         return _expect(await self._transport.call(message), answer)
+
+    async def _refuse_old_masters(self, needed: int) -> None:
+        """Raise `UserError` if the release of a master is older than cluster version `needed`."""
+        if needed <= _FIRST_RELEASE:
+            return
+        for master in _expect(await self._transport.call(GetCluster()), ClusterInfo).masters:
+            if master.role != "down" and master.version < needed and not master.holds_version:
+                raise UserError(
+                    f"the master {master.address} is too old for this request: it supports cluster "
+                    f"version {master.version}, and the request needs version {needed}",
+                    hint="upgrade all masters",
+                ) from None
 
 
 def _expect(reply: Message, kind: type[M]) -> M:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 from titan.wire.messages.base import MasterInfo, Message
 
 
@@ -41,6 +43,7 @@ class TransferLeadership(Message, frozen=True, kw_only=True, tag="leader.transfe
 class ReplaceAuthority(Message, frozen=True, kw_only=True, tag="master.authority"):
     """Call → `Ok` once another authority signs certificates; a repeat changes nothing."""
 
+    since: ClassVar[int] = 4
     replaces: str  # the digest of the one that signs
     keep_ms: int = 0  # so long the old one counts at least
     who: str = ""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 from titan.wire.messages.base import Message, Scoped
 
 
@@ -9,6 +11,7 @@ class PutSignIn(Message, frozen=True, kw_only=True, tag="sign_in.put"):
     """Call of an admin → `WriteDone`. `provider` as `titan.api.sign_in.Provider` in msgpack, b"" for none;
     `secret` None keeps the one there is."""
 
+    since: ClassVar[int] = 4
     provider: bytes
     secret: str | None = None
     who: str = ""
@@ -50,6 +53,8 @@ class SignInPending(Message, frozen=True, kw_only=True, tag="sign_in.pending"):
 
 class WhoAmI(Scoped, frozen=True, kw_only=True, tag="sign_in.who"):
     """Call → `YouAre`."""
+
+    since: ClassVar[int] = 4
 
 
 class YouAre(Message, frozen=True, kw_only=True, tag="sign_in.you"):
