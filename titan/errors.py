@@ -54,10 +54,11 @@ class InvalidSpec(UserError):
     code = "invalid_spec"
 
     def __init__(
-        self, message: str = "", *, hint: str = "", problems: tuple[str, ...] = ()
+        self, message: str = "", *, hint: str = "", problems: tuple[str, ...] = (), reason: str = ""
     ) -> None:
         super().__init__(message or "\n".join(problems), hint=hint)
         self.problems = problems
+        self.reason = reason  # the refusal code, if the cluster refused it
 
 
 class NotFound(UserError):

@@ -1,4 +1,4 @@
-"""Installs the wheel into empty environments, and runs a pipeline with each.
+"""Installs the wheel into empty environments, runs a pipeline and replays the recordings with each.
 
 python -m tools.try_wheel [PYTHON …]
 
@@ -74,6 +74,8 @@ def _try(python: str, wheel: Path, env: Path) -> bool:
         flush=True,
     )
     is_good = _run(env / "bin/titan", env / "cluster")
+    replay = [sys.executable, "-m", "tests.golden.pythons", str(env / "bin/python")]
+    is_good &= subprocess.run(replay, cwd=ROOT, check=False).returncode == 0
     shutil.rmtree(env)
     return is_good
 

@@ -103,13 +103,13 @@ async def replay_member(path: Path) -> dict[str, Any]:
     return {"index": replica.state.index, "digest": replica.digest.hex()}
 
 
-def main(folder: Path) -> None:
-    """Print what a folder leads to."""
+def replay_folder(folder: Path) -> dict[str, Any]:
+    """What a folder leads to."""
     found = {path.stem: replay_entries(path) for path in sorted(folder.glob("entries-*.z"))}
     for path in sorted(folder.glob("member*.tar.z")):
         found[path.name.removesuffix(".tar.z")] = asyncio.run(replay_member(path))
-    sys.stdout.write(json.dumps(found))
+    return found
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    sys.stdout.write(json.dumps(replay_folder(Path(sys.argv[1]))))

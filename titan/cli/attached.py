@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import re
 import tempfile
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +15,7 @@ from titan.cli.text import Styled, log_line
 from titan.errors import TitanError
 from titan.ids import JobId, RunId
 from titan.spec.problems import nearest
+from titan.wire.attempt_details import LEFT_BEHIND, missing_program
 from titan.wire.log_streams import STDERR
 
 if TYPE_CHECKING:
@@ -26,8 +26,6 @@ _PATIENCE_S: Final = 2.0  # until somebody wonders why nothing happens
 _ASK_AGAIN_S: Final = 10.0
 _EXIT_CANCELLED: Final = 130
 _EXIT_NO_PROGRAM: Final = 127  # as a shell says it
-_LEFT_BEHIND: Final = "left behind"
-_NO_PROGRAM: Final = re.compile(r"there is no program '([^']+)' in PATH")
 
 
 async def follow_job(
@@ -48,7 +46,7 @@ async def follow_job(
     await client.wait(run)
     ended = await client.get_job(job, run)
     if (
-        _LEFT_BEHIND in ended.reason
+        LEFT_BEHIND in ended.reason
         and ended.state == "COMPLETED"
         and await client.run_artifacts(run)
     ):
@@ -80,8 +78,8 @@ def tell_end(job: JobView) -> int:
         output.say(
             output.styled(job.state), f" {job.id}: {job.reason or 'it did not run'}", err=True
         )
-    if found := _NO_PROGRAM.search(job.reason):
-        if (near := nearest(found[1], _programs())) and near != found[1]:
+    if program := missing_program(job.reason):
+        if (near := nearest(program, _programs())) and near != program:
             output.say(Styled("hint:", "cyan"), f" did you mean {near}?", err=True)
         return _EXIT_NO_PROGRAM
     return code or 1
@@ -99,7 +97,7 @@ def _programs() -> list[str]:
 def tell_remark(job: JobView, *, how: str = "--out brings such files here") -> None:
     """What its author may not expect of a job that has ended well."""
     if job.reason:
-        how = f"; {how}" if _LEFT_BEHIND in job.reason else ""
+        how = f"; {how}" if LEFT_BEHIND in job.reason else ""
         output.say(Styled(f"{job.id}: {job.reason}{how}", "dim"), err=True)
 
 

@@ -46,7 +46,11 @@ def _print(answer: Why, command: str, names: dict[str, str]) -> None:
     if command:
         say(f"  runs: {command}")
     say(f"  {answer.text}")
-    if answer.ahead and "your turn" not in answer.text:
+    if (
+        answer.ahead
+        and not answer.starts_in_ms
+        and answer.code not in ("quota", "rate", "concurrency")
+    ):
         say(f"  more urgent: {output.counted(answer.ahead, 'ready job')}")
     if answer.change.text:
         say(Styled("would start it: ", "bold"), answer.change.text)

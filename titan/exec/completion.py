@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from titan.exec.attempt_errors import reason_of
 from titan.exec.core_events import ProcessEnded
-from titan.exec.files.attempts import LEFT_BEHIND, NOT_STORED, AttemptFiles, Ending, left_behind
+from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending, left_behind
 from titan.exec.functions.protocol import CALL_FAILED, FAILED_MARK
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.exit_causes import ExitCause
@@ -28,6 +28,7 @@ from titan.exec.warden.helpers import last_of
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.wire.attempt_details import LEFT_BEHIND
 from titan.wire.log_streams import MARKS, without_marks
 from titan.wire.messages import RunAttempt
 

@@ -120,7 +120,8 @@ def _job_line(job: JobView) -> str:
     parts = [f"job {job.id} {job.state}"]
     if job.reason:
         parts.append(job.reason)
-    if job.exit_code and "exit code" not in job.reason:
+    is_the_reason = job.reason and job.history and not job.history[-1].cause
+    if job.exit_code and (job.exit_code > 128 or not is_the_reason):
         parts.append(f"exit code {job.exit_code}")
     if job.attempts > 1:
         parts.append(f"{job.attempts} attempts")

@@ -175,7 +175,7 @@ class CallsApi(RunsApi):
         try:
             await self._write(addition(run, own, detached=graph.detached()))
         except InvalidSpec as error:
-            if me.number == 1 or "duplicate_job" not in str(error):
+            if me.number == 1 or error.reason != "duplicate_job":
                 raise
             graph.rename(f".{me.number}")  # a cluster that was older does not know who added them
             own = tuple(msgspec.structs.replace(spec, bundle=bundle) for spec in graph.specs())

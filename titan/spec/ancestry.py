@@ -15,6 +15,7 @@ from titan.spec.gates import gate_id
 from titan.spec.graph import HINTS_MAX, Fault
 from titan.spec.job_texts import expressions_of
 from titan.spec.model import Scalar
+from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 from titan.spec.templates import expressions_in
 
@@ -31,23 +32,30 @@ class Ancestry:
         self._parents_of = parents_of
         self._left = ANCESTRY_STEPS_MAX
 
-    def why_not(self, job: str, asked: Iterable[str], *, exists: Callable[[str], bool]) -> str:
+    def why_not(
+        self,
+        job: str,
+        asked: Iterable[str],
+        *,
+        exists: Callable[[str], bool],
+        suggest: Iterable[str] = (),
+    ) -> str:
         """Why the job cannot ask about one of these; "" when it can."""
         parents = self._parents_of(job) or ()
         far = [name for name in asked if name not in parents]
         if not far:
             return ""
         if job in far:
-            return f"job {job!r} cannot ask about itself"
+            return f"job {quoted(job)} cannot ask about itself"
         above, is_open = self._above(parents, wanted=dict.fromkeys(far))
         for name in far:
             if name in above or is_open:
                 continue
             if not exists(name):
-                return f"there is no job {name!r}"
+                return f"there is no job {quoted(name)}" + did_you_mean(name, suggest)
             if self._left <= 0:
-                return f"{name!r} is too far above: add it to depends_on"
-            return f"does not depend on {name!r}: add it to depends_on"
+                return f"{quoted(name)} is too far above: add it to depends_on"
+            return f"does not depend on {quoted(name)}: add it to depends_on"
         return ""
 
     def _above(
@@ -117,19 +125,12 @@ def find_faults(
         for field, expression in job.expressions:
             asked = expression.jobs
             who = gate_of.get(job.id, job.id) if field == _MESSAGE else job.id
-            why = ancestry.why_not(who, asked, exists=parents.__contains__)
+            why = ancestry.why_not(
+                who, asked, exists=parents.__contains__, suggest=parents if hints else ()
+            )
             if why:
-                why += _hint(why, asked, parents) if hints else ""
                 yield Fault(position, field, why, expression.text)
                 hints = max(0, hints - 1)
-
-
-def _hint(why: str, asked: Iterable[str], known: Iterable[str]) -> str:
-    if not why.startswith("there is no job"):
-        return ""
-    return next(
-        (hint for name in asked if name not in known and (hint := did_you_mean(name, known))), ""
-    )
 
 
 def faults_of_declared(

@@ -19,6 +19,7 @@ from titan.limits import (
 )
 from titan.spec import portable, secrets
 from titan.spec.cron import Calendar
+from titan.spec.portable import quoted
 from titan.spec.stores import typed_options
 
 _CONFIDENTIAL: Final = ("secret", "password", "token", "key_file", "credential")
@@ -40,8 +41,10 @@ def why_not(to: str, *, every_ms: int, cron: str, timezone: str, options: Mappin
         return f"a store takes at most {BACKUP_OPTIONS_MAX} options"
     for name, value in options.items():
         if not 0 < len(name) <= NAME_CHARS_MAX or len(value) > URL_CHARS_MAX:
-            return f"the option {name[:50]!r} is too long"
-        if any(word in name.lower() for word in _CONFIDENTIAL) and not secrets.refers(value):
+            return f"the option {quoted(name[:50])} is too long"
+        if any(word in portable.lower(name) for word in _CONFIDENTIAL) and not secrets.refers(
+            value
+        ):
             return (
                 f"everybody who may look at the cluster would read the option {name}: keep it by "
                 f"`titan secrets set NAME`, and say {name}='${{{{ secrets.NAME }}}}'"

@@ -27,6 +27,7 @@ from titan.spec.expressions import (
 from titan.spec.json_text import decode_json
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
+from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean, nearest
 from titan.spec.values import kind_of
 from titan.spec.version_gates import Since
@@ -116,7 +117,7 @@ def problem_of(expression: Expression) -> str:
         if word == "DEAD":
             return "a job that is DEAD has the state 'FAILED' here: compare with that"
         if word not in STATE_WORDS:
-            return f"there is no state {word!r}{did_you_mean(word, STATE_WORDS)}"
+            return f"there is no state {quoted(word)}{did_you_mean(word, STATE_WORDS)}"
     for owner, known in (("run", RUN_KEYS), ("job", JOB_KEYS)):
         for key in expression.keys_of(owner) if owner in expression.names else ():
             if key not in known:
@@ -196,7 +197,7 @@ def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
     if spec.foreach_of and not spec.expressions:
         return "foreach_of belongs to a job with expressions"
     if spec.foreach_of and spec.foreach_of not in spec.depends_on:
-        return f"foreach: {spec.foreach_of[:200]!r} is not in depends_on"
+        return f"foreach: {quoted(spec.foreach_of[:200])} is not in depends_on"
     return _why_not_items(spec.foreach_items) if spec.foreach_items else ""
 
 
@@ -234,7 +235,7 @@ def why_not_parameters(expression: Expression, parameters: Mapping[str, object])
     for name in expression.parameters:
         if name not in parameters:
             hint = did_you_mean(name, parameters)
-            return f"there is no parameter {name!r}{hint}"
+            return f"there is no parameter {quoted(name)}{hint}"
     return ""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from titan.spec import scalars
+from titan.spec import portable, scalars
 
 _UNITS: Final = {  # seconds, by every way to write the unit
     **dict.fromkeys(("ms", "msec", "msecs", "millisecond", "milliseconds"), 0.001),
@@ -41,7 +41,7 @@ def seconds_in(text: str) -> float | None:
     if not text or len(text) > _CHARS_MAX or text.endswith("M"):  # M: a month, or a minute
         return None
     total, at, smallest = 0.0, 0, float("inf")
-    rest = text.lower()
+    rest = portable.lower(text)
     while at < len(rest):
         part = _PART.match(rest, at)
         unit = _UNITS.get(part.group(2)) if part else None

@@ -25,6 +25,7 @@ from titan.spec.operations import (
     key_of,
     number,
 )
+from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 from titan.spec.scalars import has_64_bits
 
@@ -152,7 +153,7 @@ def _check(node: ast.expr, names: tuple[str, ...], *, depth: int) -> None:
             if name not in names:
                 hint = "" if names == OF_FIRST else did_you_mean(name, names)
                 hint = hint or f"; known are {', '.join(names)}"
-                raise _refused(node, f"unknown name {name!r}{hint}")
+                raise _refused(node, f"unknown name {quoted(name)}{hint}")
         case ast.Call():
             _check_call(node)
         case ast.Compare(ops=ops):
@@ -209,7 +210,7 @@ def _refused(node: ast.expr, why: str) -> ExpressionError:
 
 
 def _spelt(node: ast.expr) -> str:
-    return type(node).__name__.lower()
+    return portable.lower(type(node).__name__)
 
 
 _BY_JOB: Final = ("outputs", "states")
@@ -302,12 +303,12 @@ def _value(node: ast.expr, data: Mapping[str, Any]) -> Any:
             return [_value(item, data) for item in items]
         case ast.Call(func=ast.Name(id=name), args=arguments):
             return bounded(FUNCTIONS[name][1](*(_value(each, data) for each in arguments)))
-    raise AssertionError(f"unchecked {node!r}")
+    raise AssertionError(f"unchecked {quoted(node)}")
 
 
 def _look_up(data: Mapping[str, Any], name: str) -> Any:
     if name not in data:
-        raise ExpressionError(f"there is no {name!r} here")
+        raise ExpressionError(f"there is no {quoted(name)} here")
     return data[name]
 
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from titan.ids import is_job_id, strip_v1_prefix
 from titan.limits import ARTIFACT_PATTERNS_MAX
 from titan.spec.manifest import is_inside
+from titan.spec.portable import quoted
 
 _WILD = frozenset("*?[")
 _ARROW = " -> "
@@ -37,7 +38,7 @@ def clean(pattern: str) -> str:
     """The pattern in its normal form. Raises `ValueError` when it could lead out of its folder."""
     text = pattern.strip().removeprefix("./").rstrip("/")
     if not is_inside(text):
-        raise ValueError(f"{pattern!r} is not a path inside the job's folder")
+        raise ValueError(f"{quoted(pattern)} is not a path inside the job's folder")
     return text
 
 
@@ -47,7 +48,7 @@ def read_input(text: str) -> Input:
     job, colon, pattern = source.strip().partition(":")
     job = strip_v1_prefix(job.strip())
     if not colon or not is_job_id(job):
-        raise ValueError(f"{text!r} must be 'job:path' or 'job:path -> target'")
+        raise ValueError(f"{quoted(text)} must be 'job:path' or 'job:path -> target'")
     return Input(job, clean(pattern), clean(target) if arrow else "")
 
 

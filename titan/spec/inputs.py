@@ -17,6 +17,7 @@ import msgspec
 from titan.limits import INPUTS_MAX, NAME_CHARS_MAX
 from titan.spec import portable
 from titan.spec.model import Input, Scalar
+from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 from titan.spec.scalars import meaning, truth
 from titan.spec.values import kind_of, text_of
@@ -135,7 +136,7 @@ def why_not_input(one: Input) -> str:
     for value in (*one.choices, one.default):
         read, problem = read_value(msgspec.structs.replace(one, choices=()), value)
         if problem or read != value or type(read) is not type(value):
-            return problem or f"{value!r} is not of type {one.type}"
+            return problem or f"{quoted(value)} is not of type {one.type}"
     if one.choices and one.default is not None and one.default not in one.choices:
         return "the default is none of the choices"
     return ""
@@ -161,7 +162,7 @@ def fill(
         problem = _not_scalar(value)
         if not also:
             known = ", ".join(wanted) or "none"
-            wrong.append(f"{name[:NAME_CHARS_MAX]!r} is unknown; there is: {known}")
+            wrong.append(f"{quoted(name[:NAME_CHARS_MAX])} is unknown; there is: {known}")
         elif problem:
             wrong.append(f"{name}: {problem}")
     for name, one in wanted.items():
@@ -200,7 +201,7 @@ def with_truths(wanted: Mapping[str, Input], given: Mapping[str, Scalar]) -> dic
     """What is given, where `on` and `off` are truth values, too, if one is wanted."""
     found = dict(given)
     for name, value in given.items():
-        is_flag = isinstance(value, str) and value.strip().lower() in _FLAGS
+        is_flag = isinstance(value, str) and portable.lower(value.strip()) in _FLAGS
         if is_flag and name in wanted and wanted[name].type == "bool":
             found[name] = truth(str(value))
     return found
@@ -255,7 +256,7 @@ def read_value(one: Input, value: object) -> tuple[Scalar, str]:
 
 def _shown(value: str | float) -> str:
     text = text_of(value)
-    return repr(text if len(text) <= NAME_CHARS_MAX else text[:NAME_CHARS_MAX] + "…")
+    return quoted(text if len(text) <= NAME_CHARS_MAX else text[:NAME_CHARS_MAX] + "…")
 
 
 def _listed(one: Input) -> str:
@@ -296,7 +297,7 @@ def _type_of(value: object) -> str:
 
 
 def _bool(value: str | float) -> bool:
-    found = _TRUTH.get(text_of(value).strip().lower())
+    found = _TRUTH.get(portable.lower(text_of(value).strip()))
     if found is None:
         raise ValueError(value)
     return found

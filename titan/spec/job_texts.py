@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from titan.spec import globs, sharing, values
+from titan.spec import globs, portable, sharing, values
 from titan.spec.expressions import OF_FIRST, OF_JOBS, Expression, NotAnExpression, parse
 from titan.spec.model import Concurrency, JobSpec, Rate
 from titan.spec.operations import ExpressionError, bounded
@@ -48,7 +48,7 @@ _FIXED: Final = {  # what must be known when a job is submitted
     "pipeline": "pipeline",
 }
 # What other programs write between the same braces stays text: a job may write files for them.
-_FOREIGN: Final = re.compile(
+_FOREIGN: Final = portable.Pattern(
     r"(?<![\w.])(?:github|env|vars|steps|needs|matrix|strategy|runner|secrets|inputs|jobs|variables)\."
 )
 _SECRET: Final = re.compile(r"(\$\{\{\s*secrets\.[^\s}]*\s*\}\})")
@@ -88,7 +88,7 @@ def may_have_any(attrs: Mapping[str, Any]) -> bool:
 def is_foreign(source: str) -> bool:
     """Whether an expression is for another program."""
     return _FOREIGN.search(source) is not None and not any(
-        re.search(rf"(?<![\w.]){name}\b", source) for name in OF_JOBS
+        re.search(rf"(?<![\w.]){name}\b", portable.masked(source)) for name in OF_JOBS
     )
 
 

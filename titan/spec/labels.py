@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from titan.limits import LABEL_KEY_CHARS_MAX, LABEL_VALUE_CHARS_MAX, LABELS_PER_RUN_MAX
+from titan.spec.portable import quoted
 from titan.spec.values import kind_of
 
 _KEY_TEXT: Final = rf"[A-Za-z0-9._/-]{{1,{LABEL_KEY_CHARS_MAX}}}"
@@ -33,9 +34,7 @@ def why_not_key(key: str) -> str:
     """What is wrong with a key; "" when nothing is."""
     if _KEY.fullmatch(key):
         return ""
-    return (
-        f"{key[:_SHOWN]!r} is no key of a label: 1 to {LABEL_KEY_CHARS_MAX} of A-Z a-z 0-9 . _ / -"
-    )
+    return f"{quoted(key[:_SHOWN])} is no key of a label: 1 to {LABEL_KEY_CHARS_MAX} of A-Z a-z 0-9 . _ / -"
 
 
 def why_not_value(value: object) -> str:

@@ -15,6 +15,7 @@ import msgspec
 
 from titan.ids import Digest, is_digest
 from titan.limits import MANIFEST_BYTES_MAX, MANIFEST_FILES_MAX
+from titan.spec.portable import quoted
 from titan.spec.versions import Since7
 
 _PATH_BYTES_MAX = 4096
@@ -149,9 +150,9 @@ def why_not_manifest(manifest: Manifest) -> str:
             return "the metadata does not match the files"
     for entry in manifest.files:
         if not is_inside(entry.path):
-            return f"{entry.path[:200]!r} leads out of its folder"
+            return f"{quoted(entry.path[:200])} leads out of its folder"
         if entry.digest and not is_digest(entry.digest):
-            return f"{entry.path[:200]!r} has no digest"
+            return f"{quoted(entry.path[:200])} has no digest"
         if entry.size < 0 or not 0 <= entry.mode <= 0o7777:
-            return f"{entry.path[:200]!r} has a wrong size or mode"
+            return f"{quoted(entry.path[:200])} has a wrong size or mode"
     return ""

@@ -14,6 +14,7 @@ from typing import Final
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
+from titan.spec.portable import quoted
 
 VARIABLE: Final = "TITAN_NAMESPACE"
 ALL: Final = "*"  # in rights: every namespace that is not named
@@ -29,7 +30,7 @@ def why_not_namespace(name: str) -> str:
     if re.fullmatch(_NAME, name):
         return ""
     return (
-        f"{name[:100]!r} cannot name a namespace: 1 to 63 characters of a-z 0-9 _ -, "
+        f"{quoted(name[:100])} cannot name a namespace: 1 to 63 characters of a-z 0-9 _ -, "
         "the first a letter or digit"
     )
 
@@ -105,7 +106,7 @@ def why_not_roles(roles: Mapping[str, str]) -> str:
         if name != ALL and (problem := why_not_namespace(name)):
             return problem
         if role and role not in _ROLES:
-            return f"a role in a namespace is one of {', '.join(_ROLES)}, not {role[:50]!r}"
+            return f"a role in a namespace is one of {', '.join(_ROLES)}, not {quoted(role[:50])}"
     return ""
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from titan.limits import OUTPUT_BYTES_MAX
 from titan.spec import portable
+from titan.spec.portable import quoted
 from titan.spec.scalars import has_64_bits
 from titan.spec.typed_values import Typed, TypedText
 
@@ -70,13 +71,13 @@ def key_of(owner: Any, key: Any) -> Any:
         key = key.text
     if isinstance(owner, dict) and isinstance(key, str):
         if key not in owner:
-            raise ExpressionError(f"there is no {key!r} in {_shown(owner)}")
+            raise ExpressionError(f"there is no {quoted(key)} in {_shown(owner)}")
         return owner[key]
     if isinstance(owner, list) and isinstance(key, int) and not isinstance(key, bool):
         if not -len(owner) <= key < len(owner):
             raise ExpressionError(f"there is no element {key} in a list of {len(owner)}")
         return owner[key]
-    raise ExpressionError(f"{_kind(owner)} has no {key!r}")
+    raise ExpressionError(f"{_kind(owner)} has no {quoted(key)}")
 
 
 def _shown(owner: dict[str, Any]) -> str:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.limits import DAY_MS, NAME_CHARS_MAX, NOTICES_MAX
 from titan.spec import durations
+from titan.spec.portable import quoted
 
 if TYPE_CHECKING:
     from zoneinfo import ZoneInfo
@@ -38,10 +39,10 @@ def read_pace(quiet: str, digest: str) -> Pace:
     if quiet:
         found = _HOURS.fullmatch(quiet.strip())
         if found is None:
-            raise ValueError(f"quiet: {quiet[:50]!r} are no hours: write 22:00-07:00")
+            raise ValueError(f"quiet: {quoted(quiet[:50])} are no hours: write 22:00-07:00")
         hours = _minutes(found[1], found[2]), _minutes(found[3], found[4])
         if hours[0] == hours[1]:
-            raise ValueError(f"quiet: {quiet[:50]!r} has no end")
+            raise ValueError(f"quiet: {quoted(quiet[:50])} has no end")
     if not digest:
         return Pace(hours)
     if at := _MOMENT.fullmatch(digest.strip()):
@@ -49,7 +50,9 @@ def read_pace(quiet: str, digest: str) -> Pace:
     seconds = durations.seconds_in(digest)
     if seconds is None or not _DIGEST_MIN_MS <= seconds * 1000 <= DAY_MS:
         why = "write 15m (from 1m to 1d), or 08:00 for once a day"
-        raise ValueError(f"digest: {digest[:50]!r} is neither a length nor a time of day: {why}")
+        raise ValueError(
+            f"digest: {quoted(digest[:50])} is neither a length nor a time of day: {why}"
+        )
     return Pace(hours, every_ms=int(seconds * 1000))
 
 

@@ -16,6 +16,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from itertools import pairwise
 from typing import Any, Final, NamedTuple, TypeVar, cast
 from urllib.parse import urlsplit
 
@@ -61,8 +62,12 @@ def lru_cache(*, maxsize: int) -> Callable[[_Function], _Function]:
 @functools.cache
 def recent(also: str = "") -> re.Pattern[str]:
     """Return a pattern that captures one character added after Unicode 14, or one of `also`."""
-    ranges = ("-".join(chr(int(end, 16)) for end in one.split("-")) for one in UNASSIGNED.split())
-    return re.compile(f"([{''.join(ranges)}{also}])")
+    gaps = [[int(end, 16) for end in one.split("-")] for one in UNASSIGNED.split()]
+    gaps = sorted([[-1], *gaps, *([ord(char)] for char in also), [0x110000]])
+    known = ((before[-1] + 1, after[0] - 1) for before, after in pairwise(gaps))
+    # Negated, because `re` finds common characters in a class much faster than it rules them out.
+    ranges = "".join(rf"\U{first:08x}-\U{last:08x}" for first, last in known if first <= last)
+    return re.compile(f"([^{ranges}])")
 
 
 def masked(text: str) -> str:

@@ -34,10 +34,21 @@ def parse(text: str) -> tuple[ast.expr, str]:
         tree = ast.parse(text.translate(hidden), mode="eval").body
     if hidden:
         _restore(tree, {new: old for old, new in hidden.items()})
-    return (
-        tree,
-        f"unknown character name '{unknown[0]}': write the character itself" if unknown else "",
-    )
+    if "\\" in text and _replace_surrogates(tree):
+        return tree, "a surrogate escape is not valid Unicode: write the character itself"
+    if unknown:
+        return tree, f"unknown character name '{unknown[0]}': write the character itself"
+    return tree, ""
+
+
+def _replace_surrogates(tree: ast.expr) -> int:
+    """Return how many there were. A state or a result that held one could not be encoded."""
+    total = 0
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str):
+            node.value, count = re.subn("[\ud800-\udfff]", "\ufffd", node.value)
+            total += count
+    return total
 
 
 def _is_known(name: str) -> bool:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import difflib
 import itertools
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import Final, NamedTuple
 from unicodedata import normalize
 
 from titan.errors import InvalidSpec
 from titan.limits import NAME_CHARS_MAX, NOTES_MAX, PROBLEMS_MAX, SUGGESTION_NAMES_MAX
 from titan.spec import portable
+from titan.spec.portable import quoted
 
 _LOOKED_AT_CLOSELY: Final = 200  # names; among more, only those that differ by a slip of the hand
 _SLIP_CHARS: Final = 2
@@ -104,15 +104,15 @@ def nearest(name: str, names: Iterable[str]) -> str | None:
     candidates = tuple(itertools.islice(names, SUGGESTION_NAMES_MAX))
     if len(candidates) <= _LOOKED_AT_CLOSELY:
         return _closest(name[:NAME_CHARS_MAX], candidates)
-    wanted = name.lower()
-    slips = [one for one in candidates if _is_one_slip(wanted, one.lower())]
+    wanted = portable.lower(name)
+    slips = [one for one in candidates if _is_one_slip(wanted, portable.lower(one))]
     return _closest(name[:NAME_CHARS_MAX], tuple(slips[:_LOOKED_AT_CLOSELY]))
 
 
-@lru_cache(maxsize=256)  # a generated file makes the same mistake in every job
+@portable.lru_cache(maxsize=256)  # a generated file makes the same mistake in every job
 def _closest(name: str, candidates: tuple[str, ...]) -> str | None:
-    by_lower = {candidate.lower(): candidate for candidate in reversed(candidates)}
-    close = difflib.get_close_matches(name.lower(), by_lower, n=1, cutoff=0.6)
+    by_lower = {portable.lower(candidate): candidate for candidate in reversed(candidates)}
+    close = difflib.get_close_matches(portable.lower(name), by_lower, n=1, cutoff=0.6)
     return by_lower[close[0]] if close else None
 
 
@@ -141,6 +141,7 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
         return ""
     if found != name and _composed(found) == _composed(name):
         return (
-            f"; {found!r} only looks the same, its accents are stored in another way: copy its name"
+            f"; {quoted(found)} only looks the same, its accents are stored in another way: "
+            "copy its name"
         )
-    return f"; did you mean {found!r}?"
+    return f"; did you mean {quoted(found)}?"

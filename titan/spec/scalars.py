@@ -11,6 +11,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from titan.spec import portable
+
 _CHARS_MAX: Final = (
     400  # the longest that a finite fraction can sensibly be; reading a longer one is slow
 )
@@ -49,7 +51,7 @@ def meaning(text: str) -> str | int | float | bool | None:
 
 def truth(text: str) -> bool:
     """The truth value where one is declared: also `yes`, `on` and 1. Raises `ValueError`."""
-    meant = _MEANINGS.get(text.strip().lower())
+    meant = _MEANINGS.get(portable.lower(text.strip()))
     if meant is None:
         raise ValueError(text)
     return meant

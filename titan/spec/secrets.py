@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from titan.limits import SECRET_BYTES_MAX, SECRET_NAME_CHARS_MAX, SECRETS_PER_JOB_MAX
 from titan.spec.model import UNATTENDED, JobSpec
+from titan.spec.portable import quoted
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
 _IN_TEXT: Final = re.compile(r"\$\{\{\s*secrets\.([^\s}]*)\s*\}\}")
@@ -24,9 +25,11 @@ _OF_BUILDS: Final = "PIP_"
 def why_not_name(name: str) -> str:
     """Why no secret can be called that; "" when one can: it names an environment variable."""
     if len(name) > SECRET_NAME_CHARS_MAX or not _NAME.fullmatch(name):
-        return f"{name[:100]!r} cannot name a secret: letters, digits and _, as a variable has"
+        return (
+            f"{quoted(name[:100])} cannot name a secret: letters, digits and _, as a variable has"
+        )
     if name.startswith(_OF_TITAN):
-        return f"{name[:100]!r} cannot name a secret: {_OF_TITAN}… are Titan's own variables"
+        return f"{quoted(name[:100])} cannot name a secret: {_OF_TITAN}… are Titan's own variables"
     return ""
 
 

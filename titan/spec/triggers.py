@@ -24,6 +24,7 @@ from titan.spec.expressions import OF_EVENTS, Expression, NotAnExpression, parse
 from titan.spec.inputs import scalars
 from titan.spec.model import Input, Scalar, TriggerSpec
 from titan.spec.operations import ExpressionError
+from titan.spec.portable import quoted
 from titan.spec.secrets import why_not_name
 from titan.spec.stores import redacted
 from titan.spec.typed_values import to_json
@@ -177,7 +178,7 @@ def why_not(triggers: Mapping[str, TriggerSpec]) -> str:
         return f"a pipeline has at most {TRIGGERS_PER_PIPELINE_MAX} triggers"
     for name, spec in triggers.items():
         if not _NAME.fullmatch(name):
-            return f"{name[:100]!r} is no name of a trigger: 1 to 64 letters, digits, _ and -"
+            return f"{quoted(name[:100])} is no name of a trigger: 1 to 64 letters, digits, _ and -"
         if problem := _why_not_one(spec):
             return f"{name}: {problem}"
     return ""
@@ -185,7 +186,7 @@ def why_not(triggers: Mapping[str, TriggerSpec]) -> str:
 
 def _why_not_one(spec: TriggerSpec) -> str:
     if spec.on not in SOURCES:
-        return f"there is no event {spec.on[:100]!r}"
+        return f"there is no event {quoted(spec.on[:100])}"
     if problem := _why_not_what(spec):
         return problem
     if spec.secret and spec.on != WEBHOOK:
@@ -231,7 +232,7 @@ def _why_not_what(spec: TriggerSpec) -> str:
     if spec.on != WEBHOOK:
         return ""
     if spec.what not in SENDERS:
-        return f"{spec.on}: {spec.what[:100]!r} is not one of {', '.join(SENDERS)}"
+        return f"{spec.on}: {quoted(spec.what[:100])} is not one of {', '.join(SENDERS)}"
     if not spec.secret:
         return "secret: a web hook needs one, by which its sender signs"
     return f"secret: {problem}" if (problem := why_not_name(spec.secret)) else ""

@@ -16,10 +16,11 @@ from typing import Any, Final
 
 from titan.ids import is_job_id, strip_v1_prefix
 from titan.limits import DURATION_MS_MAX, JOB_LIMIT_MAX, NAME_CHARS_MAX, PARENTS_PER_JOB_MAX
-from titan.spec import foreign_words, globs, scalars
+from titan.spec import foreign_words, globs, portable, scalars
 from titan.spec.durations import seconds_in
 from titan.spec.gpu_shares import MEMORY, MILLI, WHOLE
 from titan.spec.isolation import LIMITS
+from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 
 EXPRESSION: Final = re.compile(r"\$\{\{.*?\}\}", re.DOTALL)
@@ -192,9 +193,9 @@ def resources(value: object) -> dict[str, Any]:
             found |= part
             continue
         amount = number(given)
-        meant = foreign_words.RESOURCE_WORDS.get(name.lower(), name)
+        meant = foreign_words.RESOURCE_WORDS.get(portable.lower(name), name)
         if meant != name and (amount is None or amount % 1):  # custom ones are whole numbers
-            raise ValueError(f"there is no {name!r}; did you mean {meant!r}?")
+            raise ValueError(f"there is no {quoted(name)}; did you mean {quoted(meant)}?")
         if amount is None:
             example = _AMOUNTS.get(name, "1")
             raise ValueError(f"{name} must be a number such as {example}, not {_shown(given)}")
@@ -243,7 +244,7 @@ def _shown(value: object) -> str:
     """A wrong value for a message: itself when it is one line, else its kind."""
     if isinstance(value, str | int | float) and not isinstance(value, bool):
         text = str(value)
-        return repr(text if len(text) <= _SHOWN_CHARS else text[:_SHOWN_CHARS] + "…")
+        return quoted(text if len(text) <= _SHOWN_CHARS else text[:_SHOWN_CHARS] + "…")
     return kind_of(value)
 
 
@@ -252,7 +253,7 @@ def limits(value: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, amount in sorted(_mapping(value).items()):
         if name not in LIMITS:
-            raise ValueError(f"there is no limit {name!r}{did_you_mean(name, LIMITS)}")
+            raise ValueError(f"there is no limit {quoted(name)}{did_you_mean(name, LIMITS)}")
         try:
             found[name] = (
                 amount if is_expression(amount) else whole(amount, low=1, high=JOB_LIMIT_MAX)
@@ -298,7 +299,7 @@ def seconds(value: object, *, low_ms: int = 0) -> int:
     """A length of time as whole milliseconds, `low_ms` or more: seconds, or a text such as `1h30m`."""
     found = seconds_in(value) if isinstance(value, str) else number(value)
     if found is None and isinstance(value, str):
-        remedy = "; write 90, 5m or 1h30m" if any(map(str.isdigit, value)) else ""
+        remedy = "; write 90, 5m or 1h30m" if any(map(str.isdigit, portable.masked(value))) else ""
         raise ValueError(f"must be a number of seconds, not {_shown(value)}{remedy}")
     if found is None:
         raise ValueError(f"must be a number of seconds, not {kind_of(value)}")
@@ -343,7 +344,7 @@ def name(value: object) -> str:
     """A name for people: one line, not too long."""
     text = text_of(value).strip()
     seen = text.translate(dict.fromkeys(map(ord, _IN_WORDS)))  # emoji and Persian words have them
-    if not seen or len(text) > NAME_CHARS_MAX or not seen.isprintable():
+    if not seen or len(text) > NAME_CHARS_MAX or not portable.is_printable(seen):
         raise ValueError(f"must be 1 to {NAME_CHARS_MAX} printable characters")
     return text
 

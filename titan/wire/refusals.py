@@ -75,7 +75,7 @@ def refusal(done: WriteDone) -> TitanError | None:
     if code == "invalid":
         return UserError(done.why)
     if code in _INVALID:
-        return InvalidSpec(text, problems=(text,))
+        return InvalidSpec(text, problems=(text,), reason=code)
     if code == "not_an_approver":
         return AccessDenied(
             text, hint="say who you are: by a user's name or a role that may decide"

@@ -42,13 +42,13 @@ from titan.spec.fileset import Found, Incomplete, Store
 from titan.spec.manifest import Manifest
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
+from titan.wire.attempt_details import LEFT_BEHIND
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
 
 MISSING: Final = "artifact_missing"
 NOT_STORED: Final = "artifacts_not_stored"
-LEFT_BEHIND: Final = "it left behind:"
 _NAMES_TOLD: Final = 3
 _SPACE_RETRY_S: Final = 2.0
 

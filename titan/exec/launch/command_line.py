@@ -21,6 +21,7 @@ import titan
 from titan.errors import Unavailable, UserError
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec.model import JobSpec
+from titan.wire.attempt_details import program_not_found
 
 CALL_FILE_NAME: Final = (
     "call"  # in the attempt's private folder: what an isolated function is given
@@ -276,7 +277,7 @@ def _search(name: bytes, folders: bytes, *, start: bytes) -> bytes:
         if os.path.isfile(path) and os.access(path, os.X_OK):  # noqa: PTH113 - bytes
             return path
     shown = os.fsdecode(folders)
-    raise CannotStart(f"there is no program {os.fsdecode(name)!r} in PATH={shown}")
+    raise CannotStart(program_not_found(os.fsdecode(name), path=shown))
 
 
 def _check_program(path: bytes, name: bytes) -> None:

@@ -31,6 +31,7 @@ from titan.limits import (
 from titan.spec.namespaces import plain, qualified
 from titan.spec.notify import OF_RUNS, SEEN, TEST, UNLESS_SAID, Rules, kinds_of
 from titan.spec.pace import read_pace
+from titan.spec.portable import quoted
 
 _KEPT: Final = ("on", "quiet", "digest", "timezone", "urgent")  # unless the command has them
 
@@ -71,14 +72,14 @@ def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected |
         return Rejected("too_large", f"an address has at most {URL_CHARS_MAX} characters")
     for kind, after in (cmd.on or {}).items():
         if kind not in kinds:
-            return Rejected("invalid", f"{kind[:50]!r} is not one of {', '.join(kinds)}")
+            return Rejected("invalid", f"{quoted(kind[:50])} is not one of {', '.join(kinds)}")
         if not 0 <= after <= DURATION_MS_MAX:
             return Rejected("invalid", f"{kind} after {after} ms: at most {DURATION_MS_MAX}")
     if len(cmd.timezone or "") > NAME_CHARS_MAX:
         return Rejected("too_large", f"a time zone has at most {NAME_CHARS_MAX} characters")
     for kind in cmd.urgent or ():
         if kind not in kinds:
-            return Rejected("invalid", f"{kind[:50]!r} is not one of {', '.join(kinds)}")
+            return Rejected("invalid", f"{quoted(kind[:50])} is not one of {', '.join(kinds)}")
     try:
         read_pace(cmd.quiet or "", cmd.digest or "")
     except ValueError as error:
@@ -92,7 +93,9 @@ def why_not_notify(state: State, rules: Rules, *, namespace: str) -> Rejected | 
     """Why a pipeline cannot have these rules: a typing error would only show when somebody is needed."""
     for kind, told in rules.items():
         if kind not in OF_RUNS:
-            return Rejected("invalid", f"notify: {kind[:50]!r} is not one of {', '.join(OF_RUNS)}")
+            return Rejected(
+                "invalid", f"notify: {quoted(kind[:50])} is not one of {', '.join(OF_RUNS)}"
+            )
         for name, after in told.items():
             if qualified(namespace, name) not in state.channels:
                 return _unknown(name)
@@ -162,7 +165,7 @@ def defer_notices(state: State, cmd: DeferNotices, at: Stamp) -> Outcome:
 def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
     """Once for each, however often it is seen."""
     if cmd.kind not in SEEN or not 0 < len(cmd.about) <= NOTICE_CHARS_MAX:
-        return Rejected("invalid", f"{cmd.kind[:50]!r} is nothing that leaders see")
+        return Rejected("invalid", f"{quoted(cmd.kind[:50])} is nothing that leaders see")
     turn = Turn(state, at)
     if cmd.is_over:
         telling.end(turn, cmd.kind, cmd.about, what=cmd.about)

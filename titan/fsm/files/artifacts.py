@@ -20,6 +20,7 @@ from titan.limits import ARTIFACT_KEY_BYTES_MAX, ARTIFACT_KEYS_MAX, NAME_CHARS_M
 from titan.spec.manifest import Manifest, is_inside, why_not_manifest
 from titan.spec.model import BlobRef
 from titan.spec.namespaces import plain
+from titan.spec.portable import quoted
 from titan.spec.version_gates import Since
 
 
@@ -40,7 +41,9 @@ def why_not_publish(state: State, cmd: PublishArtifact) -> Rejected | None:
         return Rejected("invalid", f"a key has 1 to {ARTIFACT_KEY_BYTES_MAX} bytes")
     is_name = is_inside(cmd.name) and "/" not in cmd.name and len(cmd.name) <= 2 * NAME_CHARS_MAX
     if not is_name or not 0 <= cmd.mode <= 0o7777:
-        return Rejected("invalid", f"{cmd.name[:200]!r} is not the name of a file without folders")
+        return Rejected(
+            "invalid", f"{quoted(cmd.name[:200])} is not the name of a file without folders"
+        )
     if not is_digest(cmd.digest):
         return Rejected("invalid", "an artifact is named by its SHA-256 in hex")
     if cmd.digest not in state.blobs:

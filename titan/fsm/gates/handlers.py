@@ -30,6 +30,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Decision, Gate
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import ERROR_TEXT_BYTES_MAX, GATE_HISTORY_MAX, NAME_CHARS_MAX, OUTPUT_BYTES_MAX
+from titan.spec import portable
 from titan.spec.gates import behind_gates, gate_id
 from titan.spec.inputs import fill, with_truths
 from titan.spec.model import JobSpec
@@ -289,7 +290,11 @@ def _why_not_now(job: Job, gate: Gate | None) -> Rejected:
         return Rejected("not_ready", f"gate '{job.id}' does not wait for anybody yet")
     last = gate.decisions[-1] if gate is not None and gate.decisions else None
     if last is None or job.state not in (JobState.COMPLETED, JobState.FAILED):
-        said = f": {job.reason}" if job.reason and job.reason != job.state.value.lower() else ""
+        said = (
+            f": {job.reason}"
+            if job.reason and job.reason != portable.lower(job.state.value)
+            else ""
+        )
         why = f"gate '{job.id}' is {job.state.value} since {_when(job.ended_ms)}{said}"
     else:
         why = f"gate '{job.id}' was {job.reason}, at {_when(job.ended_ms)}"

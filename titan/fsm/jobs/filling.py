@@ -24,6 +24,7 @@ from titan.fsm.state.records import instance_id
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.limits import COMMAND_CHARS_SHOWN, EXPRESSION_DATA_BYTES_MAX, LABEL_VALUE_CHARS_MAX
+from titan.spec import portable
 from titan.spec.conditions import ITEM, ITEM_INDEX
 from titan.spec.expressions import OF_RUNS, Expression, parse
 from titan.spec.job_texts import filled, filled_keys
@@ -101,7 +102,7 @@ def source_of(run: Run, spec: JobSpec, name: JobId) -> Job:
     """The job that is meant by a name: for an instance that goes with one of that job, this one."""
     at = spec
     while at.instance_of and at.foreach_of:
-        beside = instance_id(at.foreach_of, int(at.env.get(ITEM_INDEX, "0")))
+        beside = instance_id(at.foreach_of, _index_of(at))
         if at.foreach_of == name:
             return run.jobs[beside]
         at = decode_spec(run.jobs[beside])
@@ -150,11 +151,18 @@ def carry_failures(run: Run, job: Job) -> None:
         job.earlier_failures += job.retries_used + (job.state in (JobState.FAILED, JobState.DEAD))
 
 
+def _index_of(instance: JobSpec) -> int:
+    try:
+        return portable.to_int(instance.env.get(ITEM_INDEX, "0"))
+    except ValueError:  # a client has set the variable, and apply must not raise
+        return 0
+
+
 def _about_job(run: Run, job: Job, spec: JobSpec) -> dict[str, Any]:
     """`JOB_KEYS` of the language. A job that has yet to start is about its next attempt."""
     about: dict[str, Any] = {"id": job.id, "attempt": _attempt(run, job)}
     if spec.instance_of:
-        about["index"] = int(spec.env.get(ITEM_INDEX, "0"))
+        about["index"] = _index_of(spec)
     return about
 
 

@@ -48,7 +48,9 @@ from titan.limits import (
     USERS_MAX,
 )
 from titan.security.permissions import MASTER
+from titan.spec import portable
 from titan.spec.namespaces import why_not_roles, written_roles
+from titan.spec.portable import quoted
 from titan.spec.scopes import why_not_scopes
 from titan.spec.version_gates import Since
 
@@ -92,7 +94,9 @@ def add_join_token(state: State, cmd: AddJoinToken, at: Stamp) -> Outcome:
     if not state.trust.issuer:
         return Rejected("not_safe", "this cluster is open: machines join it without a token")
     if cmd.role not in ROLES:
-        return Rejected("invalid", f"a token is for one of {', '.join(ROLES)}, not {cmd.role!r}")
+        return Rejected(
+            "invalid", f"a token is for one of {', '.join(ROLES)}, not {quoted(cmd.role)}"
+        )
     if cmd.policy is not None and not (cmd.role == "worker" and cmd.policy.is_valid):
         return Rejected("invalid", "only a worker token can be limited, and to valid namespaces")
     if cmd.valid_ms <= 0 or cmd.uses < 0:
@@ -335,10 +339,12 @@ def new_user(state: State, at: Stamp, *, role: str) -> User:
 
 
 def _why_not_user(cmd: SetUser, *, is_known: bool, count: int) -> Rejected | None:
-    if not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not cmd.name.isprintable():
+    if not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not portable.is_printable(cmd.name):
         return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} printable characters")
     if cmd.role is not None and cmd.role not in USER_ROLES:
-        return Rejected("invalid", f"a role is one of {', '.join(USER_ROLES)}, not {cmd.role!r}")
+        return Rejected(
+            "invalid", f"a role is one of {', '.join(USER_ROLES)}, not {quoted(cmd.role)}"
+        )
     if not is_known and count >= USERS_MAX:
         return Rejected("limit", f"a cluster knows at most {USERS_MAX} people")
     if problem := why_not_scopes(cmd.may or ()) or why_not_roles(cmd.namespaces or {}):

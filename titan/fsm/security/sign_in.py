@@ -16,6 +16,8 @@ from titan.fsm.security.handlers import USER_ROLES, new_user
 from titan.fsm.state.model import State
 from titan.fsm.state.security import ANYBODY, User
 from titan.limits import ERROR_TEXT_BYTES_MAX, GRANTS_MAX, NAME_CHARS_MAX, USERS_MAX
+from titan.spec import portable
+from titan.spec.portable import quoted
 
 _ISSUERS = ("https://", "http://127.0.0.1:", "http://localhost:", "http://[::1]:")
 
@@ -31,7 +33,9 @@ def set_sign_in(state: State, cmd: SetSignIn, at: Stamp) -> Outcome:
     if not given.client_id or not given.name_claim:
         return Rejected("invalid", "a provider needs a client id and a claim for names")
     if unknown := [grant.role for grant in given.grants if grant.role not in USER_ROLES]:
-        return Rejected("invalid", f"a role is one of {', '.join(USER_ROLES)}, not {unknown[0]!r}")
+        return Rejected(
+            "invalid", f"a role is one of {', '.join(USER_ROLES)}, not {quoted(unknown[0])}"
+        )
     if len(given.grants) > GRANTS_MAX or len(given.scopes) > GRANTS_MAX:
         return Rejected("limit", f"at most {GRANTS_MAX} grants and scopes")
     texts = [given.issuer, given.client_id, given.secret, given.name_claim, *given.scopes]
@@ -73,7 +77,7 @@ def admit_person(state: State, cmd: AdmitPerson, at: Stamp) -> Outcome:
 
 def _why_not(cmd: AdmitPerson, user: User | None, *, count: int) -> Rejected | None:
     if user is None and (
-        not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not cmd.name.isprintable()
+        not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not portable.is_printable(cmd.name)
     ):
         return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} printable characters")
     if len(cmd.subject) > ERROR_TEXT_BYTES_MAX:

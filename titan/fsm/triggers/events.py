@@ -34,6 +34,7 @@ from titan.limits import (
     TRIGGER_REJECTIONS_KEPT,
     TRIGGER_REMEMBERED_MAX,
 )
+from titan.spec import portable
 from titan.spec.triggers import FAILED, FILES, REJECTED, SKIPPED, STARTED, WEBHOOK
 from titan.spec.version_gates import Since
 
@@ -99,7 +100,7 @@ def _waiting(trigger: Trigger, event: str) -> tuple[str, Waiting | None]:
     """The run or key that the event is about, as it waits: since then, or for a later change."""
     subject, _, at = event.rpartition("@")
     waiting = trigger.waiting.get(subject)
-    if waiting is None or not at.isdecimal() or int(at) > waiting.at:
+    if waiting is None or not portable.masked(at).isdecimal() or int(at) > waiting.at:
         return subject, None
     return subject, waiting
 

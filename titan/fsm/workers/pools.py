@@ -30,6 +30,7 @@ from titan.limits import (
     URL_CHARS_MAX,
 )
 from titan.spec import portable
+from titan.spec.portable import quoted
 
 PROVIDERS: Final = ("local", "webhook")
 _OUTCOMES: Final = ("started", "failed", "ended")
@@ -77,7 +78,7 @@ def _wrong_pool(cmd: SetPool) -> str:
         return "idle and cool-down times are 0 or more, the time to register is more than 0"
     for tag in cmd.capabilities:
         if not tag or "," in tag or tag != tag.strip() or len(tag) > NAME_CHARS_MAX:
-            return f"{tag!r} is not a capability tag"
+            return f"{quoted(tag)} is not a capability tag"
     return ""
 
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 from titan.limits import COMMAND_VALUE_CHARS_MAX
+from titan.spec import portable
 from titan.spec.quoting import languages
 from titan.spec.quoting.interpreters import (
     SHELL,
@@ -65,7 +65,7 @@ class Template(NamedTuple):
         return words, {name: escape(text) for text, name in names.items()}
 
 
-@lru_cache(maxsize=256)
+@portable.lru_cache(maxsize=256)
 def of_script(pieces: Pieces) -> Template:
     """Parse a command that is written as text. Raises `CannotQuote`."""
     (word,) = _words((pieces,))
@@ -73,7 +73,7 @@ def of_script(pieces: Pieces) -> Template:
     return Template((pieces,), tuple(word.slots))
 
 
-@lru_cache(maxsize=256)
+@portable.lru_cache(maxsize=256)
 def of_arguments(arguments: tuple[Pieces, ...], *, may_be_program: bool = True) -> Template:
     """Parse a command that is written as a list. Raises `CannotQuote`.
 

@@ -6,11 +6,11 @@ import enum
 import re
 import shlex
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Final
 
-from titan.spec import values
+from titan.spec import portable, values
 from titan.spec.operations import ExpressionError
+from titan.spec.portable import quoted
 from titan.spec.quoting.slots import CannotQuote
 from titan.spec.templates import BEGIN, Source, split
 
@@ -23,19 +23,19 @@ _BEFORE: Final = (  # of a command: words of the shell, programs that run others
     r"^\s*(?:(?:if|then|else|elif|do|while|until|!|\{|time|exec|command|builtin|sudo|nohup|env"
     r"|\w+=\S*)\s+)*"
 )
-_EVALUATES: Final = re.compile(_BEFORE + r"(eval|trap|ssh|alias)\s")
-_RUNS_TEXT: Final = re.compile(
+_EVALUATES: Final = portable.Pattern(_BEFORE + r"(eval|trap|ssh|alias)\s")
+_RUNS_TEXT: Final = portable.Pattern(
     r"(?:^|[\s/])((?:ba|da|z|k|mk|a)?sh|python[\d.]*|perl|ruby|node|php)(?:\s+-\S+)*\s+(?:-\w*[ce]|--eval)\s*$"
 )
-_READS_CODE: Final = re.compile(
+_READS_CODE: Final = portable.Pattern(
     _BEFORE + r"(?:\S*/)?((?:ba|da|z|k|mk|a)?sh|python[\d.]*|perl|ruby|node|php|ssh)(?:\s|$)"
 )
 _NUMBERS: Final = re.compile(r"\s-(?:eq|ne|lt|le|gt|ge|v)\s")
-_LET: Final = re.compile(_BEFORE + r"(?:let|unset|(?:declare|typeset|local)\s+-\w*i\w*)\s")
+_LET: Final = portable.Pattern(_BEFORE + r"(?:let|unset|(?:declare|typeset|local)\s+-\w*i\w*)\s")
 _NAME_FOLLOWS: Final = re.compile(r"\s-v\s+$")  # of a variable, whose subscript is evaluated
-_SUBSCRIPT: Final = re.compile(r"(?:^|[\w(\s])\[[^\]\s]*$|\$\[[^\]]*$")
-_OFFSET: Final = re.compile(r"^[\w@*]+(?:\[[^\]]*\])?:(?![-=+?])[^}]*$")  # in ${x:1:2}
-_ARITHMETIC: Final = re.compile(r"(?:^|[;&|\n]|\b(?:if|then|else|elif|do|while|until)|!)\s*$")
+_SUBSCRIPT: Final = portable.Pattern(r"(?:^|[\w(\s])\[[^\]\s]*$|\$\[[^\]]*$")
+_OFFSET: Final = portable.Pattern(r"^[\w@*]+(?:\[[^\]]*\])?:(?![-=+?])[^}]*$")  # in ${x:1:2}
+_ARITHMETIC: Final = portable.Pattern(r"(?:^|[;&|\n]|\b(?:if|then|else|elif|do|while|until)|!)\s*$")
 
 
 class Place(enum.Enum):
@@ -312,7 +312,7 @@ def filled(
         text = text_of(part)
         if place is Place.NUMBER and values.number(text.strip()) is None:
             why = "bash evaluates what stands there, so it has to be a number"
-            raise ExpressionError(f"command: {BEGIN} {part} }}}}: {why}, not {text[:50]!r}")
+            raise ExpressionError(f"command: {BEGIN} {part} }}}}: {why}, not {quoted(text[:50])}")
         if for_people:
             written.append(written_out(place, text))
             continue
@@ -322,7 +322,7 @@ def filled(
     return "".join(written).encode("utf-8", "surrogateescape"), variables
 
 
-@lru_cache(maxsize=256)
+@portable.lru_cache(maxsize=256)
 def parsed(text: str) -> tuple[tuple[str | Source, ...], tuple[Place, ...]]:
     """The parts of a line for the shell, and where its expressions stand. Raises `CannotQuote`."""
     parts = tuple(split(text))
