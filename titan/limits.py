@@ -260,6 +260,9 @@ STANDBY_MAX: Final = 32  # on one worker; each has a folder
 RESULTS_WAIT_S: Final = 0.04  # of a busy worker, for others to be told with
 RESULTS_TOGETHER_MAX: Final = 64
 DISK_FREE_TARGET_BYTES: Final = 2 * GIB  # with less free, a worker evicts its caches
+LOGS_UNEVICTED_BYTES: Final = (
+    1 * MIB
+)  # the newest logs stay: only the worker has those of failed builds
 DISK_FREE_MIN_BYTES: Final = (
     64 * MIB
 )  # with less a worker takes no job: there is room for its output

@@ -25,7 +25,7 @@ async def test_low_disk_space_evicts_caches_but_no_unsent_log(
     master.say(order(1, artifacts_out=("b",), **job))
     await result(master, 1)
     master.takes_uploads.clear()
-    master.say(order(2, shell=b"seq 9999"))
+    master.say(order(2, shell=b"seq 199999"))
     await result(master, 2)
 
     def cached() -> list[object]:

@@ -18,6 +18,8 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle
 from tests.exec.support import order, until
 from tests.exec.wheels import make_wheel, offline
+from titan.exec.python.interpreters import discover
+from titan.exec.python.layouts import Layout, add_overlay
 from titan.spec.model import Call
 
 pytestmark = pytest.mark.timeout(240)
@@ -73,12 +75,13 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (packages,) = folder.glob("lib/*/site-packages")
     (packages / "pip").symlink_to(pip.__path__[0])
     (packages / "tool.py").write_text(TOOL)
-    for name, module in (("pip", "pip._internal.cli.main"), ("tool", "tool")):
+    for name, module in (("pip3", "pip._internal.cli.main"), ("tool", "tool")):
         script = folder / "bin" / name
         script.write_text(
             f"#!{folder}/bin/python\nimport sys\nfrom {module} import main\nsys.exit(main())\n"
         )
         script.chmod(0o755)
+    (folder / "bin" / "pip").symlink_to("pip3")  # as pyenv installs it
     monkeypatch.setenv("PATH", f"{folder}/bin:{os.defpath}")
     return folder
 
@@ -154,3 +157,19 @@ async def test_only_calls_with_the_same_env_share_a_process(
     assert (await run(env={"URL": "staging"}, **call)).startswith("staging ")
     assert (await run(**call)).startswith("None ")
     assert await run(env={"URL": "production"}, **call) == first
+
+
+def test_console_scripts_of_every_installer_move_to_the_layer(host: Path) -> None:
+    trampoline = "#!/bin/sh\n'''exec' {} \"$0\" \"$@\"\n' '''\n".format
+    heads = {
+        "fedora": f"#! {host}/bin/python3 -sP\n",
+        "long": trampoline(f"{host}/bin/python"),
+        "uv": trampoline('"$(dirname -- "$(realpath -- "$0")")"/\'python\''),
+        "standalone": trampoline('"$(dirname -- "$(realpath -- "$0")")/python3"'),
+    }
+    for name, head in heads.items():
+        (host / "bin" / name).write_text(f"{head}sys.exit(main())")
+    python, _ = discover(f"{host}/bin/python", env={"PATH": ""}, user=None)
+    add_overlay(layout := Layout(), python, Path("/layer"), search="")
+    for name in heads:
+        assert layout.files[f"/layer/bin/{name}"] == b"#!/layer/bin/python\nsys.exit(main())"

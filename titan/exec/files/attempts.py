@@ -261,7 +261,7 @@ class AttemptFiles:
         return msgspec.structs.replace(beside, output=digest, output_size=size)
 
     async def _put(self, digest: Digest, path: Path) -> None:
-        await self._links.upload(digest, path)
+        await self._links.upload(digest, path, waits_for_space=False)
         await self._cache.adopt(digest, path)
 
     async def _put_when_space(

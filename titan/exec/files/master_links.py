@@ -121,11 +121,11 @@ class MasterLinks:
 
     # --- up -----------------------------------------------------------------------------------
 
-    async def upload(self, digest: Digest, path: Path) -> int:
+    async def upload(self, digest: Digest, path: Path, *, waits_for_space: bool = True) -> int:
         """Store a file in the cluster, unless it is there; how many bytes were sent.
 
         Goes on at another master where one has failed. Raises `Unavailable` when none takes it in time,
-        and `DiskFull` as soon as all have refused it for lack of space.
+        and `DiskFull` as soon as all have refused it for lack of space, unless it `waits_for_space`.
         """
         with path.open("rb") as stream:
             size = os.fstat(stream.fileno()).st_size
@@ -141,7 +141,7 @@ class MasterLinks:
                     question_s=_QUESTION_TIMEOUT_S,
                 )
 
-            return await self._insist(put, time_s=time_s, waits_for_space=False)
+            return await self._insist(put, time_s=time_s, waits_for_space=waits_for_space)
 
     async def write(self, command: Command, *, attempt: AttemptId, time_s: float = 30.0) -> object:
         """Give one command; answers its value. Raises `Conflict` with the code of a refusal."""

@@ -252,6 +252,9 @@ class FunctionPool:
 
     def _could_not_start(self, attempt: AttemptId, detail: str, cause: str) -> None:
         self._end_log(attempt, log_bytes=0, is_wanted=True)  # a build may have begun one
+        unused = self._crew(self._orders[attempt])
+        if unused not in self._crew_of.values():
+            del self._function_pool[unused.key]
         self._forget(attempt)
         self._feed(StartFailed(attempt=attempt, detail=detail, cause=cause))
 

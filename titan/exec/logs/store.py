@@ -26,6 +26,7 @@ from titan.limits import (
     LOG_INLINE_BYTES_MAX,
     LOG_SILENT_KNOWN_MAX,
     LOGS_KEPT,
+    LOGS_UNEVICTED_BYTES,
 )
 from titan.wire.in_threads import remove_file
 from titan.wire.log_text import Sample, read_samples
@@ -132,6 +133,8 @@ class LogStore:
 
     def evict(self, *, keeps: Callable[[Path], bool]) -> bool:
         """Delete the oldest finished log that `keeps` does not protect. Returns whether there was one."""
+        if self._ended_bytes <= LOGS_UNEVICTED_BYTES:
+            return False
         oldest = next((name for name in self._ended if not keeps(Path(name))), None)
         if oldest is not None:
             self._remove(oldest)

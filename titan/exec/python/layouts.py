@@ -34,7 +34,7 @@ _NOT_MIRRORED: Final = re.compile(
 _DATA_FOLDERS: Final = re.compile(r"lib|include|(etc|share)(/jupyter(/.*)?)?")
 _PYTHON_NAME: Final = re.compile(r"(python|pypy)[\d.]*t?")
 _SHEBANG: Final = re.compile(
-    rb"""#!/bin/sh\n'''exec' ["']?(.+?)["']? "\$0" "\$@"\n' '''\n|#! ?(\S+)\n"""
+    rb"""#!/bin/sh\n'''exec' ["']?(.+?)["']? "\$0" "\$@"\n' '''\n|#! ?(\S+)(?: -[sP]+)?\n"""
 )
 _ENTRY_POINT_BYTES_MAX: Final = 4096
 _PLAIN_PATH: Final = re.compile(r"\S{1,120}")  # fits into a #! line on every kernel
@@ -138,15 +138,8 @@ def _program(entry: os.DirEntry[str], python: Interpreter, own: Path) -> bytes |
     if python.is_virtual and entry.name.startswith("activate"):
         old, new = os.fsencode(python.prefix), os.fsencode(own.parent.parent)
         return Path(entry).read_bytes().replace(old, new)
-    if entry.is_file(follow_symlinks=False) and entry.stat().st_size <= _ENTRY_POINT_BYTES_MAX:
-        text = Path(entry).read_bytes()
-        head = _SHEBANG.match(text)
-        if (
-            head
-            and b"sys.exit(" in text
-            and _is_same(Path(os.fsdecode(head[1] or head[2])), python)
-        ):
-            return shebang(own) + text[head.end() :]
+    if body := _console_script(entry, python):
+        return shebang(own) + body
     if python.prefix in _SYSTEM_PREFIXES or Path(entry).parent != python.prefix / "bin":
         return ""
     # Packages look for their programs beside `sys.executable`.
@@ -154,6 +147,23 @@ def _program(entry: os.DirEntry[str], python: Interpreter, own: Path) -> bytes |
         # Not a link: Poetry would write a new version through it.
         return os.fsencode(f'#!/bin/sh\nexec {shlex.quote(entry.path)} "$@"\n')
     return entry.path
+
+
+def _console_script(entry: os.DirEntry[str], python: Interpreter) -> bytes:
+    """The code of an entry point that runs with `python`; b"" for any other program."""
+    if not entry.is_file() or entry.stat().st_size > _ENTRY_POINT_BYTES_MAX:
+        return b""
+    text = Path(entry).read_bytes()
+    head = _SHEBANG.match(text)
+    if head is None or b"sys.exit(" not in text:
+        return b""
+    folder = Path(entry).resolve().parent
+    if folder.name != "bin":
+        return b""  # a link to an application that imports from its own directory
+    named = os.fsdecode(head[1] or head[2])
+    if named.startswith("$(dirname"):  # relocatable, as uv writes them
+        named = str(folder / Path(named).name.strip("'"))
+    return text[head.end() :] if _is_same(Path(named), python) else b""
 
 
 def _is_same(program: Path, python: Interpreter) -> bool:
