@@ -138,6 +138,7 @@ async def the_tools_of_titan_v1_mean_what_they_did(single: Cluster) -> None:
         decided = json.loads(await say(client, "approve_hitl_gate", gate_id="hitl-gate-one"))
         assert decided["status"] == "approved"
         assert "COMPLETED" in await say(client, "wait_for_run", run=begun["run_id"])
+        await _approves_only_what_it_has_listed(client, single)
 
         assert json.loads(await say(client, "store_put", key="k", value="v"))["status"] == "ok"
         assert json.loads(await say(client, "store_get", key="k"))["value"] == "v"
@@ -228,3 +229,24 @@ async def test_an_assistant_works_with_a_cluster(single: Cluster) -> None:
     await the_tools_of_titan_v1_mean_what_they_did(single)
     await saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(single)
     await over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(single)
+
+
+async def _approves_only_what_it_has_listed(client: Client, cluster: Cluster) -> None:
+    async def waiting() -> str:
+        form = {"amount": {"default": 50}}
+        run = await cluster.client.submit_job(
+            TitanJob("ok", job_type="gate", approvers=2, form=form)
+        )
+        await cluster.wait_until(lambda: cluster.client.pending_gates(run), bool, timeout_s=20)
+        return run.id
+
+    first = await waiting()
+    assert "amount=50" in await say(client, "list_gates")
+    await cluster.client.approve("ok", by="ann", answers={"amount": 1000})
+    await waiting()
+    for run, refusal in (("", "also waits in"), (first, "amount is now 1000")):
+        answer = await client.call_tool("approve_hitl_gate", {"gate_id": "ok", "run_id": run})
+        assert refusal in answer.content[0].text
+    await say(client, "list_gates")
+    await say(client, "approve_hitl_gate", gate_id="ok", run_id=first)
+    assert await cluster.client.get_output("ok", first) == {"amount": 1000}

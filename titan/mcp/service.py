@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, ParamSpec, TypeVar
 
 from mcp.server.mcpserver.exceptions import ToolError
 
-from titan.errors import TitanError
+from titan.errors import Conflict, TitanError
 
 if TYPE_CHECKING:
     from titan.api.gates import GateView
@@ -39,6 +39,16 @@ class Service:
         self.gates_seen: dict[tuple[str, str], GateView] = {}  # the last listing, by run and gate
         self._is_limited = False
         self._limiting = asyncio.Lock()
+
+    async def gate_as_seen(self, name: str, run: str) -> GateView:
+        """The gate as it was last listed. Raises `Conflict` if the name now means that of a newer run."""
+        gate = await self.client.get_gate(name, run or None)
+        if not run and (gate.run, gate.id) not in self.gates_seen:
+            for other in await self.client.pending_gates():
+                if other.id == gate.id and (other.run, other.id) in self.gates_seen:
+                    why = f"gate '{gate.id}' was listed in run {other.run}, but also waits in {gate.run}"
+                    raise Conflict(why, hint="pass run_id", reason="gate_changed")
+        return self.gates_seen.get((gate.run, gate.id), gate)
 
     async def started(
         self, start: Callable[[str], Awaitable[AsyncRunHandle]], agent_run_id: str = ""

@@ -168,19 +168,18 @@ class GateTools(Tools):
 
     @tool
     async def approve_hitl_gate(
-        self, gate_id: str, comment: str = "", answers_json: str = ""
+        self, gate_id: str, comment: str = "", answers_json: str = "", run_id: str = ""
     ) -> str:
         """Approve a gate, such as hitl-gate-build, so that the jobs after it begin. Ask your user first.
 
         `answers_json` is a JSON object that fills in the gate's form; `list_gates` shows its fields.
         The approval is refused if the answers have changed since `list_gates` showed them. Changing an
-        answer voids the approvals of others.
+        answer voids the approvals of others. `run_id` defaults to the newest run where the gate waits.
         """
         given = _parsed(answers_json, name="answers_json") if answers_json else None
         if not isinstance(given, dict | None):
             raise InvalidSpec("answers_json must be an object")
-        gate = await self.client.get_gate(gate_id)
-        gate = self.service.gates_seen.get((gate.run, gate.id), gate)
+        gate = await self.service.gate_as_seen(gate_id, run_id)
         seen = gate.answers if gate.checks_seen else None
         done = await self.client.approve(gate, comment=comment, answers=given, seen=seen)
         self.service.gates_seen.pop((gate.run, gate.id), None)
@@ -193,9 +192,11 @@ class GateTools(Tools):
         )
 
     @tool
-    async def reject_hitl_gate(self, gate_id: str, comment: str = "") -> str:
+    async def reject_hitl_gate(self, gate_id: str, comment: str = "", run_id: str = "") -> str:
         """Reject a gate: it fails, and what follows it does not run."""
-        done = await self.client.reject(gate_id, comment=comment)
+        gate = await self.service.gate_as_seen(gate_id, run_id)
+        self.service.gates_seen.pop((gate.run, gate.id), None)
+        done = await self.client.reject(gate, comment=comment)
         said = "the jobs after it do not run"
         return answers.as_json(
             {"status": "rejected", "gate_id": gate_id, "run_id": done.run, "message": said}
