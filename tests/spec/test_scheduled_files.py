@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.fsm.driver import MachineDriver
+from titan.api.pipeline_commands import run_command, save_command
+from titan.api.pipelines import SubmitSaved
 from titan.errors import InvalidSpec
 from titan.spec.yaml_file import parse_pipeline
 
@@ -15,6 +18,11 @@ JOBS = "jobs: [{id: a, command: 'echo ${{ params.scheduled_time_ms }}'}]\n"
 def test_a_scheduled_file_can_use_its_nominal_time() -> None:
     loaded = parse_pipeline(f"schedule: '@daily'\n{JOBS}".encode(), path=Path("p.yaml"))
     assert loaded.spec.inputs == {}
+    assert run_command(loaded.spec, run="r", bundle="").parameters["scheduled_time_ms"] > 0
+    machine = MachineDriver()
+    machine.do(save_command(loaded.spec, name="p", bundle=""))
+    run = machine.run(machine.do(SubmitSaved(run="r", name="p")))
+    assert run.parameters == {"scheduled_time_ms": run.created_ms}
 
 
 @pytest.mark.parametrize(

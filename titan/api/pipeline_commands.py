@@ -7,8 +7,11 @@ Everything is checked before anything is sent. What is too large for one entry i
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import Final
+
+import msgspec
 
 from titan.api.commands import encode_command
 from titan.api.pipelines import SavePipeline
@@ -21,7 +24,15 @@ from titan.limits import PIPELINE_JOBS_MAX
 from titan.spec import labels as run_labels
 from titan.spec.budgets import BudgetSpec
 from titan.spec.inputs import fill_typed
-from titan.spec.model import Concurrency, GitSource, Input, PipelineSpec, Scalar
+from titan.spec.model import (
+    SCHEDULED_TIME,
+    USES_SCHEDULED_TIME,
+    Concurrency,
+    GitSource,
+    Input,
+    PipelineSpec,
+    Scalar,
+)
 from titan.spec.notify import Rules
 
 _NO_FILE: Final = Digest("")
@@ -161,6 +172,8 @@ def _filled(spec: PipelineSpec, given: Mapping[str, Scalar] | None) -> dict[str,
     values, wrong = fill_typed(spec.inputs, given or {}, undeclared=spec.undeclared)
     if wrong:
         raise InvalidSpec(problems=tuple(f"{spec.name}: parameter {one}" for one in wrong))
+    if spec.schedule is not None and USES_SCHEDULED_TIME in msgspec.msgpack.encode(spec):
+        values.setdefault(SCHEDULED_TIME, time.time_ns() // 1_000_000)
     return {**spec.parameters, **values}
 
 

@@ -188,6 +188,7 @@ class JobSpec(
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing
+USES_SCHEDULED_TIME: Final = b"params.scheduled_time_ms"  # then a manual run gets the current time
 CATCHUPS: Final = ("none", "last", "all")
 OVERLAPS: Final = ("allow", "skip", "queue", "cancel_running")
 

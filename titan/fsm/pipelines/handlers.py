@@ -35,7 +35,7 @@ from titan.limits import (
 )
 from titan.spec.budgets import problem_of
 from titan.spec.inputs import as_typed, fill, why_not_input, with_truths
-from titan.spec.model import JobSpec, Scalar
+from titan.spec.model import SCHEDULED_TIME, USES_SCHEDULED_TIME, JobSpec, Scalar
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.version_gates import Since
 
@@ -246,6 +246,8 @@ def prepare(
         return refusal
     values, _ = fill(version.inputs, given)
     values |= as_typed(values, given, names=version.undeclared)
+    if state.version >= Since.SCHEDULED_TIME and USES_SCHEDULED_TIME in version.jobs:
+        values.setdefault(SCHEDULED_TIME, state.now_ms)
     refusal = runs.why_not_parameters(values) or allowances.why_not_expand(
         state, namespace, size=allowances.size_of_run(version)
     )
