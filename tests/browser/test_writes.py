@@ -48,7 +48,7 @@ async def get(cluster, page, path):
 
 
 async def test_writes_send_what_the_person_meant(cluster, page, tmp_path) -> None:
-    for part in (second_approver, values_and_run_again, edit_and_save, keys):
+    for part in (second_approver, values_and_run_again, edit_and_save, keys, settings):
         folder = tmp_path / part.__name__
         folder.mkdir()
         await part(cluster, page, folder / "p.yaml")
@@ -141,7 +141,7 @@ async def edit_and_save(cluster, page, file) -> None:
 
 
 async def keys(cluster, page, file) -> None:
-    await cluster.client.store_put("lease", "a", ttl=3600)
+    await cluster.client.store_put("lease", "a", ttl_s=3600)
     await page.goto(f"{base(cluster)}/keys")
     await button(page, "lease").click()
     await page.get_by_label("value").fill("edited")
@@ -150,3 +150,39 @@ async def keys(cluster, page, file) -> None:
     await button(page, "Delete key").click()
     await button(page, "Cancel").click()
     assert (await get(cluster, page, "store/lease"))["expires_ms"] > 0
+
+
+PASTE = """(field, text) => {
+  const clipboardData = new DataTransfer();
+  clipboardData.setData("text/plain", text);
+  field.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+}"""
+
+
+async def settings(cluster, page, file) -> None:
+    async def sent():
+        async with page.expect_response(lambda one: one.request.method == "PUT") as caught:
+            await button(page, "Set").click()
+        assert (await caught.value).ok
+        return (await caught.value).request.post_data_json
+
+    await page.goto(f"{base(cluster)}/secrets")
+    await page.get_by_label("Name", exact=True).fill("KEY")
+    await page.get_by_label("Value").evaluate(PASTE, "first line\nsecond line\n")
+    assert (await sent())["value"] == "first line\nsecond line\n"
+
+    await cluster.client.set_team("ml", share=3, quota="gpus=8,slots=64")
+    await page.goto(f"{base(cluster)}/teams")
+    await shown(page, "table.rows", "ml")
+    await page.get_by_label("Team", exact=True).fill("ml")
+    assert await page.get_by_label("Quota").input_value() == "gpus=8,slots=64"
+    await page.get_by_label("Quota").fill("")
+    assert await sent() == {"quota": "none"}
+
+    run = await cluster.client.submit_job(TitanJob("web", command="sleep 600", job_type="service"))
+    await page.goto(f"{base(cluster)}/services")
+    await button(page, "Stop").click()
+    await shown(page, "dialog", "Stop web?")
+    assert not (await cluster.client.get_job("web", run)).ended_ms
+    await button(page.get_by_role("dialog"), "Stop").click()
+    await run.wait(60)

@@ -12,6 +12,7 @@ import pytest
 from tests.security.test_distrust import Ring
 from titan.api.gates import DecideGate
 from titan.api.mutations import MutateRun
+from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import AccessDenied, UserError
 from titan.exec.app import Worker
@@ -262,8 +263,10 @@ def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
         if on == "key":
             assert gateway._signed(write, order, ann)[1].owner == "ann"
             continue
-        with pytest.raises(AccessDenied, match="look for files"):
-            gateway.Gateway._admit_write(None, write, order, ann)
+        staged = StagePipelineChanges(batch="b", part=0, steps=(order,))
+        for command in (order, staged, ApplyPipelineChanges(steps=(order,))):
+            with pytest.raises(AccessDenied, match="look for files"):
+                gateway.Gateway._admit_write(None, write, command, ann)
 
 
 def test_a_token_of_a_removed_person_opens_nothing(master):

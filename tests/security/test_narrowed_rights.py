@@ -6,6 +6,7 @@ from tests.fsm.driver import call, job
 from tests.security.test_job_tokens import Cluster
 from titan.api.coordination import AcquireLock, KvPut
 from titan.api.mutations import Add, MutateRun
+from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import AddJobs, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.api.schedules import DeleteSchedule, SetSchedule, TriggerSchedule
@@ -77,6 +78,8 @@ def test_each_way_to_start_or_change_something_is_narrowed(cluster):
             SubmitSaved(run="r-1", name=name),
             SavePipeline(name=name, jobs=JOBS),
             DeletePipeline(name=name),
+            ApplyPipelineChanges(steps=(SavePipeline(name=name, jobs=JOBS),)),
+            StagePipelineChanges(batch="b", part=0, steps=(DeletePipeline(name=name),)),
             SetSchedule(name="new", spec=spec, pipeline=name),
             SetSchedule(name=f"nightly {name}", spec=spec, pipeline="etl-x"),
             TriggerSchedule(name=f"nightly {name}"),

@@ -262,7 +262,7 @@ class Gateway:
         version = self._replica.state.version
         if isinstance(command, SavePipeline):
             message, command = _known(message, command, version=version)
-        elif version < Since.SUBMITTED_SOURCE and bool(getattr(command, "source_file", "")):
+        elif version < Since.SUBMITTED_SOURCE and bool(getattr(command, "source_file", None)):
             command = msgspec.structs.replace(command, source_file=Digest(""))
             message = msgspec.structs.replace(message, command=encode_command(command))
         elif version < Since.TOKEN_ISSUERS and isinstance(command, AddJoinToken | AddAccessToken):

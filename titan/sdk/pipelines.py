@@ -19,7 +19,7 @@ from titan.api.pipelines import (
     SubmitSaved,
 )
 from titan.errors import InvalidSpec
-from titan.ids import new_run_id
+from titan.ids import Digest, new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner, values
@@ -65,12 +65,14 @@ class PipelinesApi(RunsApi):
 
             loaded = await asyncio.to_thread(load_pipeline, jobs)
             check_count(name, len(loaded.spec.jobs))
+            # An edit of the file's text would lose these.
+            is_overridden = wanted or limit or rules or concurrency
             async with self._bundled(loaded) as (bundle, times):
                 command = save_command(
                     loaded.spec,
                     name=name,
                     bundle=bundle,
-                    source_file=loaded.source.digest,
+                    source_file=Digest("") if is_overridden else loaded.source.digest,
                     bundle_times=times,
                     inputs=wanted,
                     budget=limit,

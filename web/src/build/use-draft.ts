@@ -108,14 +108,17 @@ export function useDraft({ client, name, now, isTouched: isEdited, mayKeep, onLo
   }, [now, isTouched, state === "loading", state === "conflict"]);
 
   // Who leaves the page, or looks at another one, has done the last change a moment ago.
+  const isAhead = useRef(false);
+  isAhead.current = isTouched && state !== "loading" && saved.current !== now;
   const hasMore = useRef(false);
-  hasMore.current = isTouched && state !== "loading" && state !== "conflict" && saved.current !== now;
+  hasMore.current = isAhead.current && state !== "conflict";
   useEffect(() => {
     const keep = () => void (hasMore.current && save());
     const hidden = () => document.visibilityState === "hidden" && keep();
     document.addEventListener("visibilitychange", hidden);
     return () => {
       document.removeEventListener("visibilitychange", hidden);
+      if (isAhead.current) keepInTab(); // the page may be opened again before the save is done
       keep();
     };
   }, [draft]);

@@ -124,7 +124,7 @@ function Decisions({ gate }: { readonly gate: GateView }) {
         <li key={at} className={each.superseded ? "is-void" : undefined}>
           <strong>{each.by}</strong> approved <RelativeTime ms={each.at_ms} />
           {Object.entries(each.answers).map(([name, value]) => (
-            <code key={name}>{` ${name}=${toJson(value)}`}</code>
+            <code key={name}>{`${name}=${toJson(value)}`}</code>
           ))}
           {each.comment !== "" && ` “${each.comment}”`}
           {each.superseded && " (voided: the answers changed)"}

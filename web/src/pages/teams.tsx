@@ -30,7 +30,8 @@ export function Teams() {
   const limits = usePolled<LimitsView>("/api/v1/limits").answer;
   const act = useAct();
   const [leaving, setLeaving] = useState("");
-  const save = async (name: string, typed: object) => (await act.run(() => client.change("PUT", pathOf(name), typed))) !== undefined;
+  const save = async (name: string, typed: Readonly<Record<string, string>>) =>
+    (await act.run(() => client.change("PUT", pathOf(name), typed["quota"] === "" ? { ...typed, quota: "none" } : typed))) !== undefined;
   return (
     <div className="teams">
       <h1>Teams</h1>

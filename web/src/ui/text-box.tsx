@@ -26,6 +26,7 @@ export function TextBox({ value, onText, onEnter, ...rest }: Props) {
       title="Shift+Enter adds a line"
       spellCheck={false}
       {...rest}
+      className={`text-box ${rest.className ?? ""}`}
       value={text}
       onKeyDown={pressed}
       onChange={(event) => onText(withLineEnds(value, event.target.value))}
