@@ -82,6 +82,9 @@ STEPS_BYTES_PER_JOB_MAX: Final = 4 * MIB  # of their values in state; large ones
 STEP_TEXT_BYTES_MAX: Final = 1024  # of its name, key and function
 ATTEMPT_HISTORY_MAX: Final = 16  # ended attempts kept per job, newest last
 LOSSES_IN_A_ROW_MAX: Final = 8  # a job whose workers die again and again is what kills them
+LOSSES_APART_MS: Final = 3_600_000  # worker losses further apart are unrelated
+LOST_AFTER_RUN_MS_MIN: Final = 30_000  # a shorter job is cheaper to rerun than to wait for
+LOST_AFTER_DEFAULT_MS_MAX: Final = 600_000  # outlasts the reboot of a switch
 RESTART_TIMEOUT_S: Final = 300  # jobs wait for the next worker process: time to install a release
 RESTART_TIMEOUT_S_MAX: Final = 86_400  # jobs never run unsupervised for longer
 UPLOAD_RECONNECTS_MAX: Final = 32  # network outages that the upload of one attempt's files outlasts
@@ -347,6 +350,7 @@ LARGEST_FILES_SHOWN: Final = 5  # in the error about a bundle that is too large
 
 # --- clients --------------------------------------------------------------------------------
 ENTRY_MARGIN_BYTES: Final = 16 * KIB  # room for the envelope around one client command in an entry
+CLIENT_FAIL_FAST_S: Final = 15.0  # a shorter deadline also holds while a job's worker is cut off
 CLIENT_DEADLINE_S: Final = 30.0  # how long a call is retried through failovers by default
 CLIENT_DISK_FULL_PATIENCE_S: Final = 3.0  # another master may have room; then people must act
 CLIENT_ATTEMPT_TIMEOUT_S: Final = 5.0  # one try at one master, before another one is asked

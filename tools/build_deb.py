@@ -64,7 +64,14 @@ if [ "$1" = configure ]; then
         --no-index --find-links {WHEELS} titan-cluster
     if [ -d /run/systemd/system ]; then
         systemctl daemon-reload
-        systemctl try-restart titan-node titan-worker
+        systemctl try-restart titan-node
+        # An older worker cannot hand over its jobs, and the restart signal would skip its drain.
+        if dpkg --compare-versions "$2" lt-nl 0.3.0 && systemctl is-active --quiet titan-worker; then
+            systemctl stop titan-worker
+            systemctl start titan-worker
+        else
+            systemctl try-restart titan-worker
+        fi
     fi
 fi
 """

@@ -26,7 +26,8 @@ def main() -> int:
     order, *names = words
     for name in names:
         if order in ("stop", "restart"):
-            stop(_log(name).with_suffix(".pid"))
+            by = _unit(name).get("RestartKillSignal") if order == "restart" else None
+            stop(_log(name).with_suffix(".pid"), by=signal.Signals[by or "SIGTERM"])
         is_wanted = order in ("start", "restart") or "--now" in sys.argv
         if is_wanted and not _log(name).with_suffix(".pid").exists():
             _start(name)
@@ -60,9 +61,13 @@ def _is_alive(process: int) -> bool:
         return False
 
 
-def _start(name: str) -> None:
+def _unit(name: str) -> dict[str, str]:
     unit = Path(os.environ["XDG_CONFIG_HOME"], "systemd/user", f"{name}.service").read_text()
-    said = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
+    return dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
+
+
+def _start(name: str) -> None:
+    said = _unit(name)
     settings = Path(said.get("EnvironmentFile", "-").removeprefix("-"))
     lines = settings.read_text().splitlines() if settings.is_file() else []
     heard = Path(os.environ["XDG_DATA_HOME"], f"{name}.notify")

@@ -114,6 +114,7 @@ from titan.api.triggers import (
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import (
     DescribeWorker,
+    DisconnectWorker,
     ExpireWorker,
     JoinWorker,
     RecordLaunch,
@@ -670,6 +671,7 @@ def _fields(run: Run, job: Job, dice: Dice) -> mutation.Fields:
 def _join(state: State, dice: Dice) -> Command:
     worker = dice.choice(WORKERS)
     held = list(state.workers[worker].live) if worker in state.workers else []
+    held += state.workers[worker].adoptable if worker in state.workers else ()
     awaited = ""
     if dice.random() < 0.4:
         coming = [one.id for one in state.launches.values() if one.state in AWAITED]
@@ -690,6 +692,12 @@ def _expire(state: State, dice: Dice) -> Command:
     worker = dice.choice(WORKERS)
     known = state.workers.get(worker)
     incarnation = known.incarnation if known and dice.random() < 0.8 else 0
+    if known and state.version >= DisconnectWorker.since and dice.random() < 0.7:
+        running = tuple(one for one in known.live if dice.random() < 0.8)
+        restart_ms = dice.choice([0, 0, 5000])
+        return DisconnectWorker(
+            worker=worker, incarnation=incarnation, running=running, restart_ms=restart_ms
+        )
     cause = dice.choice(["silent", "left"])
     return ExpireWorker(worker=worker, incarnation=incarnation, cause=cause)
 

@@ -296,6 +296,7 @@ def test_losses_of_workers_end_a_service_only_when_they_come_quickly(
 def test_draining_a_worker_moves_its_services_and_leaves_its_jobs(machine: MachineDriver) -> None:
     run, attempt = start(machine, job("plain"))
     plain = machine.assign(run, "plain")
+    machine.host("w2")
     machine.do(SetWorkerMode(worker=WorkerId("w1"), mode="draining"))
     assert machine.told(AttemptRevoked) == [AttemptRevoked(attempt, run, WEB, "w1", "drained")]
     assert list(machine.state.attempts) == [plain]

@@ -11,10 +11,13 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from tests.sim.loop import Life, SimLoop
+from titan.exec.handover import records
+from titan.exec.handover.inheritance import Inheritance, OldWarden, catch_up
 from titan.exec.warden.client import WardenListener
+from titan.exec.warden.custody import Custody, now_ms
 from titan.exec.warden.spawn import SpawnOrder
 from titan.exec.warden.standby_queue import StandbyQueue
 from titan.ids import AttemptId
@@ -84,6 +87,7 @@ class SimWarden:
 
     loop: SimLoop
     executions: Executions
+    detached: ClassVar[dict[str, list[SimWarden]]] = {}  # by host
 
     def __init__(self, reports: WardenListener) -> None:
         life = self.loop.current
@@ -91,6 +95,9 @@ class SimWarden:
         self._reports, self._life = reports, life
         self._running: dict[AttemptId, tuple[Execution, Path, bool]] = {}
         self._standby = StandbyQueue()
+        self._custody = Custody()
+        self._signalled: set[AttemptId] = set()
+        self._is_handed_over = False
         self.pid = 1
 
     def spawn(
@@ -122,7 +129,7 @@ class SimWarden:
         self.loop.later(SPAWN_S, self.loop.post, self._life, self._reports.on_passing_stopped)
 
     def _start(self, order: SpawnOrder | None) -> None:
-        if order is None or not self._life.is_alive:
+        if order is None or not self._life.is_alive or self._is_handed_over:
             return
         attempt, env, log = AttemptId(order.key), order.env, Path(order.log.decode())
         rng = self.executions.rng
@@ -140,7 +147,8 @@ class SimWarden:
         self.loop.later(duration_s, self._exit, attempt, code)
 
     def _exit(self, attempt: AttemptId, code: int) -> None:
-        if attempt not in self._running or not self._life.is_alive:
+        is_detached = self in self.detached.get(self._life.host, ())
+        if attempt not in self._running or not (self._life.is_alive or is_detached):
             return
         execution, output, _ = self._running.pop(attempt)
         code = code or int(not output.parent.is_dir())  # it notices that it cannot write its output
@@ -149,6 +157,10 @@ class SimWarden:
         if code == 0:
             output.write_bytes(execution.output)
         duration_us = int((self.loop.now - execution.started_s) * 1e6)
+        ending = ((code, duration_us, 0, 0, 0), now_ms(), attempt in self._signalled)
+        self._custody.exited(attempt, ending)
+        if is_detached:
+            return
         successor = self._standby.job_ended(attempt, has_succeeded=not code)
         if successor is not None:
             self.loop.post(self._life, self._reports.on_slot_passed, attempt)
@@ -156,20 +168,65 @@ class SimWarden:
         self._start(successor)
 
     def _report(self, attempt: AttemptId, code: int, duration_us: int) -> None:
+        if self in self.detached.get(self._life.host, ()):
+            return
         self._reports.on_exited(
             attempt, exit_code=code, duration_us=duration_us, log_bytes=0, cpu_us=0, memory_kb=0
         )
 
     def terminate(self, attempt: AttemptId) -> None:
+        self._signalled.add(attempt)
         running = self._running.get(attempt)
         if running is not None and not running[2]:
             self.loop.later(0.01, self._exit, attempt, TERMINATED)
 
     def kill(self, attempt: AttemptId) -> None:
+        self._signalled.add(attempt)
         self.loop.later(0.01, self._exit, attempt, KILLED)
 
     def linger(self, wait_ms: int) -> None:
-        self._wait_s = wait_ms / 1000
+        """Simulated workers always return before the wait times out."""
+
+    def listen(self, _listener: object) -> None:
+        """`inherit` finds it by its host."""
+
+    def keep(self, attempt: AttemptId, *record: Any) -> None:
+        self._custody.keep(attempt, *record)
+
+    def forget(self, attempt: AttemptId) -> None:
+        del self._custody.kept[attempt]
+
+    def detach(self) -> None:
+        self._is_handed_over = True
+        self._standby = StandbyQueue()
+        self._running = {
+            key: one for key, one in self._running.items() if key in self._custody.kept
+        }
+        self.detached.setdefault(self._life.host, []).append(self)
+
+    @classmethod
+    def inherit(cls, _folder: Path) -> Inheritance:
+        """Replaces `titan.exec.handover.inheritance.inherit`."""
+        wardens = cls.detached.pop(cls.loop.current.host, [])
+        return Inheritance([OldWarden(1, one, bytearray(), one._records(), []) for one in wardens])
+
+    def _records(self) -> list[records.Record]:
+        return [
+            catch_up(
+                records.decode(kept.record),
+                was_signalled=key in self._signalled if key in self._running else None,
+                ending=kept.ending,
+            )
+            for key, kept in self._custody.kept.items()
+        ]
+
+    @staticmethod
+    def attach(reports: WardenListener, old: OldWarden) -> SimWarden:
+        """Replaces `InheritedWarden`."""
+        warden = old.link
+        warden._reports, warden._life = reports, warden.loop.current
+        warden.keys = list(warden._custody.kept)
+        return warden
 
     async def close(self) -> None:
         self._running.clear()

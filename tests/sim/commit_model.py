@@ -42,8 +42,16 @@ class CommitModel:
             case CommitEffects():
                 self._committed(command, attempt=attempt, index=index, state=state)
 
+    def adopted(self, attempt: int, *, index: int) -> None:
+        """A lost attempt is live again: never one that was superseded or had a write refused."""
+        self._happened("lost attempt adopted")
+        if attempt in self._over or self._newest[self._job_of[attempt]] != attempt:
+            self._violate(f"I4 attempt {attempt} is adopted at {index} after it was fenced")
+
     def refused(self, command: Any, code: str, *, attempt: int, index: int, state: State) -> None:
         """A command was refused: then nothing of it may be there, unless it is a late repeat."""
+        if attempt and code == "attempt_not_live":
+            self._over.setdefault(attempt, index)
         key = _key(command)
         if not key:
             return

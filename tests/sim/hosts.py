@@ -238,6 +238,10 @@ class WorkerHost(Host):
         self.worker: Worker | None = None
         self.is_double = False  # it runs with the identity of another worker
         self.was_doubled = False
+        self.is_restarting = False
+        # Simulated jobs are too short for the default to make them wait.
+        waits_ms = (None, None, 1500, 8000)
+        self.lost_after_ms = random.Random(f"{name} {world.seed}").choice(waits_ms)
 
     def main(self) -> Coroutine[Any, Any, None]:
         self.worker = Worker(
@@ -248,6 +252,7 @@ class WorkerHost(Host):
                 name=self.name,
                 python="/usr/bin/python3",
                 kill_grace_ms=500,
+                lost_after_ms=self.lost_after_ms,
             )
         )
         return self.worker.run()
@@ -260,10 +265,13 @@ class WorkerHost(Host):
     def may_end(self, error: BaseException | None) -> bool:
         if self.is_double or self.was_doubled:
             return error is None or isinstance(error, Fatal)
-        return error is None and self.world.drains > 0  # it was told to leave
+        return error is None and (
+            self.world.drains > 0 or self.is_restarting
+        )  # it was told to leave
 
     def died(self, *, power: bool, is_clean: bool) -> None:
         worker, self.worker = self.worker, None
+        self.is_restarting = False
         if not is_clean:
             for name in ("_outbox", "_data"):  # the kernel closes files and gives up locks
                 opened = getattr(worker, name, None)

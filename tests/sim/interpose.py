@@ -7,6 +7,7 @@ the seam is used instead.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import random
@@ -19,6 +20,7 @@ from msgspec.structs import replace
 
 import titan.consensus.raft
 import titan.exec.app
+import titan.exec.handover.wardens
 import titan.exec.host.resources
 import titan.exec.runner
 import titan.master.app
@@ -71,6 +73,9 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     SimWarden.executions = executions
     titan.consensus.raft.ThreadPoolExecutor = _Threads  # type: ignore[assignment, misc]
     titan.exec.runner.WardenClient = SimWarden  # type: ignore[assignment, misc]
+    titan.exec.app.inherit = SimWarden.inherit
+    titan.exec.handover.wardens.InheritedWarden = SimWarden.attach
+    titan.exec.handover.wardens.listen = contextlib.nullcontext
     titan.exec.app.kill_leftovers = lambda _folder, **_kept: 0
     titan.exec.host.resources.detect_resources = lambda declared, **_: {
         "cpu_milli": 4000,

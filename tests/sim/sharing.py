@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from titan.api.base import Command
 from titan.api.teams import SetTeam
 from titan.api.waits import ReturnSlot
+from titan.api.workers import JoinWorker
 from titan.errors import TitanError
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked, LoanChanged
@@ -83,7 +84,7 @@ class LimitModel:
             self._quota = command.quota["slots"]
         for event in outcome.events:
             if isinstance(event, AttemptAssigned):
-                self._assigned(event, state)
+                self._assigned(event, state, is_adopted=isinstance(command, JoinWorker))
             elif isinstance(event, AttemptFinished | AttemptRevoked):
                 self._live.pop(event.attempt, None)
             elif isinstance(event, LoanChanged) and isinstance(command, ReturnSlot):
@@ -92,7 +93,7 @@ class LimitModel:
             elif isinstance(event, LoanChanged):
                 self._lent.add(event.attempt)
 
-    def _assigned(self, event: AttemptAssigned, state: State) -> None:
+    def _assigned(self, event: AttemptAssigned, state: State, *, is_adopted: bool) -> None:
         run = state.runs[event.run]
         if run.namespace != DEFAULT_NAMESPACE:
             return
@@ -104,7 +105,13 @@ class LimitModel:
         for key in holders:
             at_once = {one.holders[key] for one in self._live.values() if key in one.holders}
             self._judge(f"key {key}", len(at_once), LIMITS[key])
-        if spec.rates:
+        causes = [
+            one.cause
+            for one in job.history
+            if one.attempt < event.attempt and one.cause != "retracted"
+        ]
+        has_paid = is_adopted or causes[-1:] == ["suspended"]
+        if spec.rates and not has_paid:
             recent = [at_ms for at_ms in self._starts_ms if at_ms > state.now_ms - RATE.period_ms]
             self._starts_ms = [*recent, state.now_ms]
             self._judge("rate", len(self._starts_ms), RATE.limit)

@@ -9,6 +9,8 @@ from tests.sim.lock_model import LockModel
 from tests.sim.sharing import LimitModel
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import Entry, Proposal, decode_entry
+from titan.api.workers import DisconnectWorker, JoinWorker
+from titan.fsm.kernel.events import AttemptAssigned
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.ids import AttemptId
@@ -23,7 +25,7 @@ class Witness:
         self.limits = LimitModel(violate=violate, happened=happened)
         self._leaders: dict[int, str] = {}  # who opened each epoch
         self._answered: dict[tuple[str, int], None] = {}  # a repeat has no second effect
-        self._violate = violate
+        self._violate, self._happened = violate, happened
 
     def saw(self, index: int, payload: bytes, outcomes: Sequence[Outcome], state: State) -> None:
         """The first master has applied the entry; `state` is what it led to."""
@@ -44,11 +46,22 @@ class Witness:
         elif isinstance(outcome, Applied):
             if isinstance(command, OpenEpoch):
                 self._leaders[command.epoch] = command.leader.partition(":")[0]
+            self._saw_worker(command, outcome, index=index, state=state)
             self.limits.applied(command, outcome, state=state)
             self.locks.applied(command, outcome.value, now_ms=state.now_ms, index=index)
             self.commits.applied(command, outcome.value, attempt=attempt, index=index, state=state)
         if proposal.client:
             self._answered[request] = None
+
+    def _saw_worker(self, command: object, outcome: Applied, *, index: int, state: State) -> None:
+        if isinstance(command, JoinWorker):
+            for event in outcome.events:
+                if isinstance(event, AttemptAssigned):
+                    self.commits.adopted(event.attempt, index=index)
+        elif isinstance(command, DisconnectWorker) and state.workers[command.worker].live:
+            self._happened(
+                "jobs wait for a restart" if command.restart_ms else "jobs wait for a worker"
+            )
 
     def dispatched(self, master: str, attempt: AttemptId, *, epoch: int, state: State) -> None:
         """I5: only the leader that opened an epoch sends out in its name, and only until it knows that

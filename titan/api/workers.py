@@ -31,6 +31,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     idle_ms: Since2[int] = 0  # for how long; 0: its pool says, or the default
     launch: Since2[str] = ""  # the launch that it comes of; refused when that is not awaited
     policy: Since7[WorkerPolicy | None] = None
+    lost_after_ms: Since7[int | None] = None  # default for its jobs; None: by their run time
 
 
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
@@ -45,6 +46,18 @@ class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
 
 def _describe_mode(cmd: SetWorkerMode, _: object) -> str:
     return cmd.mode if cmd.timeout_ms is None else f"{cmd.mode} within {cmd.timeout_ms} ms"
+
+
+class DisconnectWorker(Command, frozen=True, kw_only=True, tag="worker.disconnect"):
+    """The worker is silent or restarting. Attempts in `running` stay live until their `lost_after` has
+    passed; the leader repeats this command when one is due. Its other attempts are reassigned at once."""
+
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 7
+    worker: WorkerId
+    incarnation: int
+    running: tuple[AttemptId, ...] = ()
+    restart_ms: int = 0  # it has announced a restart within this time
 
 
 class SetWorkerMode(ClientCommand, frozen=True, kw_only=True, tag="worker.mode"):
@@ -149,7 +162,7 @@ class ListWorkers(Query, frozen=True, kw_only=True, tag="workers"):
 
 
 class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
-    """A worker as people see it. `state`: online, cordoned, draining, lost."""
+    """A worker as people see it. `state`: online, cordoned, draining, restarting, disconnected, lost."""
 
     id: WorkerId
     name: str
@@ -167,6 +180,8 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""  # its Titan release; "" from masters older than 0.3.0
     outdated: bool = False  # its release is older than the master's
     policy: WorkerPolicy | None = None  # None: it accepts any job
+    disconnected_ms: int = 0  # since when it is restarting or disconnected
+    lost_at_ms: int = 0  # when the last of its jobs stops waiting for it
 
 
 class ListPools(Query, frozen=True, kw_only=True, tag="pools"):

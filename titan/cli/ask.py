@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -58,7 +59,9 @@ async def transport(masters: Masters) -> Transport:
 
 async def _found(masters: Masters) -> tuple[str, ...]:
     addresses = first_masters(masters)
-    if not await anyone_listens(addresses):
+    # A job retries its own cluster through a network outage.
+    is_own = "TITAN_ATTEMPT" in os.environ and addresses == first_masters(None)
+    if not is_own and not await anyone_listens(addresses):
         raise Unavailable(
             f"no master answers at {', '.join(addresses)}",
             hint="start a cluster with `titan up`, or name its masters by --masters or TITAN_MASTERS",

@@ -17,7 +17,7 @@ from click.core import ParameterSource
 
 from titan.cli import output, service_users
 from titan.cli.service_users import JOB_USER, MASTER_USER, WORKER_USER
-from titan.cli.units import NODE, WORKER, Service, unit
+from titan.cli.units import NODE, WORKER, Service, keeps_jobs, unit
 from titan.errors import UserError
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
@@ -98,6 +98,8 @@ def install(
         if file.exists():
             _ask(place, "stop", name)
         service_users.give(data, user=user)
+    elif file.exists() and not no_start and not keeps_jobs(file.read_text(), text):
+        _ask(place, "stop", name)
     _write(file, text, mode=0o644)
     if token:
         _write(place.settings, f"{_TOKEN}={token}\n", mode=0o600)

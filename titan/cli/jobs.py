@@ -99,14 +99,16 @@ def _overview(masters: ask.Masters, *, as_json: bool) -> None:
         return await client.cluster_info(), await client.list_runs(10), await client.list_workers()
 
     cluster, latest, workers = ask.look(masters, work)
-    online = sum(worker.state != "lost" for worker in workers)
+    online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
     if as_json:
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
         output.print_json({**summary, "runs": [as_printed(run) for run in latest]})
         return
     up = sum(master.role != "down" for master in cluster.masters)
     busy = sum(worker.running for worker in workers)
-    slots = sum(worker.slots for worker in workers if worker.state != "lost")
+    slots = sum(
+        worker.slots for worker in workers if worker.state != "lost" and not worker.disconnected_ms
+    )
     output.say(
         f"{up} of {output.counted(len(cluster.masters), 'master')} up, leader {cluster.leader or 'unknown'}"
     )

@@ -41,6 +41,8 @@ STATE_STYLES: Final = {
     "online": "green",
     "cordoned": "yellow",
     "draining": "yellow",
+    "restarting": "yellow",
+    "disconnected": "red",
     "lost": "bold red",
     "leader": "bold green",
     "follower": "green",

@@ -11,6 +11,7 @@ WORKER: Final = "worker"
 LEAVING_S: Final = (
     15.0  # beyond the time that jobs have: to tell the masters and write what is left
 )
+_HANDOVER: Final = re.compile(r'RestartKillSignal=.*|User=.*|--(?:data|run-as)[ =](?:"[^"]*"|\S+)')
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_@+=:,./-]+")
 
 _UNIT: Final = """\
@@ -40,10 +41,14 @@ TimeoutStopSec=30
 LimitNOFILE=65536"""
 _WORKER: Final = """\
 # Stopping tells the worker alone; it lets its jobs end, for as long as --drain-timeout says.
-KillMode=mixed
+KillMode=process
+# Restarting leaves the jobs running, and the next worker adopts them.
+RestartKillSignal=SIGUSR2
 TimeoutStopSec={stop_s:.0f}
 # Limits of jobs are control groups below this one. A job without memory ends alone.
 Delegate=yes
+# Keeps those limits in force during a restart. Ignored before systemd 254.
+DelegateSubgroup=titan-self
 OOMPolicy=continue
 TasksMax=infinity"""
 _GUARDED: Final = """\
@@ -81,6 +86,12 @@ def unit(service: Service) -> str:
         restart="always" if is_node else "on-failure",
         target="multi-user.target" if service.user else "default.target",
     )
+
+
+def keeps_jobs(old: str, new: str) -> bool:
+    """Whether a restart can switch between these units. If not, the old worker must drain first: it
+    predates hand-overs, or its successor has another user or data directory."""
+    return "RestartKillSignal" not in new or _HANDOVER.findall(old) == _HANDOVER.findall(new)
 
 
 def quoted(word: str) -> str:

@@ -66,6 +66,7 @@ class Asked:
     env: tuple[str, ...] = ()
     retries: int = 0
     timeout: str = ""
+    lost_after: str = ""
     name: str = ""
     service: bool | None = None  # None: as the arguments of a script say
     port: int | None = None
@@ -116,6 +117,8 @@ def work_options() -> Decorator:
         click.option("--retries", type=click.IntRange(0, 1000), default=0, metavar="N",
                      help="Further attempts when it fails.  [default: 0]"),
         click.option("--timeout", default="", metavar="TIME", help="End it after 10m, 2h, 1d."),
+        click.option("--lost-after", default="", metavar="TIME",
+                     help="Wait this long for a disconnected worker before rerunning it."),
         click.option("--name", default="", metavar="NAME", help="Call the job so."),
         click.option("-i", "--stdin", is_flag=True, help="Give it the standard input of this command."),
         click.option("--out", multiple=True, metavar="PATTERN",
@@ -261,6 +264,8 @@ def work_of(given: Words, asked: Asked) -> Work:
     how["retries"] = asked.retries
     if asked.stdin and asked.each == "-":
         raise UserError("--stdin and --each - want the same input", hint="give --each a file")
+    if asked.lost_after:
+        how["lost_after"] = asked.lost_after
     if asked.timeout:
         how["timeout"] = asked.timeout
     if is_service(given, asked):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,7 @@ from titan.cli.targets import like, meant
 from titan.cli.text import Styled
 from titan.errors import NotFound, TitanError, UserError
 from titan.limits import LAUNCHES_PER_COMMAND_MAX
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.api.fleet import FleetStatus
@@ -98,6 +100,8 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
         if worker.outdated:
             name = worker.name or worker.id
             output.say(f"{name} runs Titan {worker.version}, older than the masters: upgrade it")
+        if worker.disconnected_ms and worker.jobs:
+            _show_wait(worker)
     if fleet is not None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
 
@@ -107,6 +111,18 @@ async def _fleet(client: ReadingClient) -> FleetStatus | None:
         return await client.get_fleet()
     except TitanError:  # the list is useful without it
         return None
+
+
+def _show_wait(worker: WorkerView) -> None:
+    now_ms = time.time_ns() // 1_000_000
+    away, left = (
+        in_words(max(1000, round(span_ms, -3)))
+        for span_ms in (now_ms - worker.disconnected_ms, worker.lost_at_ms - now_ms)
+    )
+    output.say(
+        f"\n{worker.name or worker.id} has been {worker.state} for {away}; its jobs wait up to {left} more"
+    )
+    output.say(f"  to reschedule them now: titan workers shutdown --now {worker.id}")
 
 
 def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:

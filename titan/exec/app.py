@@ -59,6 +59,7 @@ from titan.exec.isolation.detect import detect
 from titan.exec.isolation.launcher import Isolation
 from titan.exec.launch import env_vars
 from titan.exec.leader.orphan_watch import watch_for_a_leader
+from titan.exec.leader.outage_markers import OutageMarkers
 from titan.exec.leader.outbox import Outbox
 from titan.exec.leader.result_batching import ResultBatcher
 from titan.exec.leader.session import LeaderSession
@@ -125,6 +126,7 @@ class Worker:
         self._fatal: Exception | None = None
         self._is_open = False
         self._leader_reads = 0
+        self._is_handing_over = False
         self._user = JobUser.find(config.run_as) if config.run_as else None
         self._credentials: Credentials | None = None
         self._renewal: Renewal | None = None
@@ -140,6 +142,8 @@ class Worker:
         self._data = DataDir(self._config.data_dir)
         with contextlib.closing(self._data):
             await self._join()
+            if self._is_handing_over:
+                return  # inherited jobs stay with their wardens
             self._open()
             with naming_jobs(self._core.order):
                 await self._work()
@@ -198,7 +202,10 @@ class Worker:
         Returns False if that is impossible; the caller should then `stop`. `is_terminated`: the cause is
         SIGTERM, which may have reached the jobs too.
         """
-        if not self._is_open or not self._handover.listen():
+        self._is_handing_over = True
+        if not self._is_open:
+            return True
+        if not self._handover.listen():
             return False
         if is_terminated:
             self._feed(Terminated())
@@ -289,6 +296,7 @@ class Worker:
         self._offered = (*config.offered, *techniques.offered())
         self._open_files()
         self._open_runner(techniques, found)
+        self._outage = OutageMarkers(self._runner.output_folders)
         self._standby = Standby(self._core, self._runner)
         if self._user is not None:
             self._user.open_folder(data.root)
@@ -506,6 +514,8 @@ class Worker:
         while True:
             await asyncio.sleep(_TICK_S)
             has_logs = self._check_output()
+            if not self._session.is_registered:
+                self._outage.disconnected(now_ms=_now_ms())
             due_ms = self._core.due_ms()
             if due_ms is not None and due_ms <= _now_ms():
                 self._feed(TimePassed())
@@ -569,6 +579,7 @@ class Worker:
         """Settle what is held against what the leader knows, then repeat what it may have missed."""
         self._reports.forget()
         self._leader_reads = registered.reads
+        self._outage.connected()
         if registered.may_stay:
             self._stay()
         self._feed(registered)

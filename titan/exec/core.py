@@ -125,7 +125,9 @@ class WorkerCore:
         self._now_ms = now_ms
         self._handlers[type(event)](event)
         self._start_what_fits()
-        self._stop_when_empty()
+        if self.is_leaving:
+            self._stop_services_last()
+            self._stop_when_empty()
         out, self._out = self._out, []
         return out
 
@@ -276,8 +278,6 @@ class WorkerCore:
         for attempt in self._live.values():
             if not message.drain:
                 self._discard(attempt, why="the worker leaves")
-            elif attempt.is_service and not attempt.kill_cause:
-                self._kill_because(attempt, "moved")  # it would never end by itself
             if attempt.escalate_ms is not None and attempt.is_patient:
                 soon_ms = min(attempt.escalate_ms, self._now_ms + self._grace_ms(attempt))
                 attempt.escalate_ms = max(soon_ms, self._leave_by_ms)
@@ -442,8 +442,15 @@ class WorkerCore:
         timeout_ms = 0 if attempt.is_service else attempt.order.spec.timeout_ms
         return self._now_ms + timeout_ms if timeout_ms > 0 else None
 
+    def _stop_services_last(self) -> None:
+        """Services never end by themselves. The leader has already moved those that can run elsewhere."""
+        if all(attempt.is_service for attempt in self._live.values()):
+            for attempt in self._live.values():
+                if not attempt.kill_cause:
+                    self._kill_because(attempt, "moved")
+
     def _stop_when_empty(self) -> None:
-        if not self.is_leaving or not self.is_idle() or self._has_stopped:
+        if not self.is_idle() or self._has_stopped:
             return
         if self._unconfirmed and self._stop_by_ms is None:
             self._stop_by_ms = self._now_ms + CONFIRMATION_PATIENCE_MS

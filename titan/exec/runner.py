@@ -144,12 +144,13 @@ class Runner:
             on_health=on_health,
             on_broken=on_broken,
         )
+        self._calls = isolation.private / "calls"
         self._function_pool = FunctionPool(
             feed=feed,
             warden=self.wardens,
             leader=context.leader,
             logs=logs,
-            starter=self._make_starter(isolation.private / "calls", kept=inheritance.records),
+            starter=self._make_starter(self._calls, kept=inheritance.records),
             ship=shipper.add,
             files=files,
             cause_of=self._cause,
@@ -177,6 +178,10 @@ class Runner:
     def running(self) -> tuple[AttemptId, ...]:
         """Attempts whose process runs."""
         return (*self._running, *self._function_pool.running)
+
+    def output_folders(self) -> list[Path]:
+        """The folders that contain the `TITAN_OUTPUT` files of attempts."""
+        return [self._calls, *(workspace.root for _, workspace in self._held.values())]
 
     def take_started(self) -> tuple[AttemptId, ...]:
         """Attempts whose process, or call, started since this was asked before."""

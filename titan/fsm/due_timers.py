@@ -31,8 +31,8 @@ from titan.fsm.sharing import claims, eviction, rates
 from titan.fsm.state.model import State, Timer
 from titan.fsm.state.sharing import WHOLE_RUN
 from titan.fsm.triggers import outbox
+from titan.fsm.workers import adoption, pools
 from titan.fsm.workers import handlers as workers
-from titan.fsm.workers import pools
 from titan.ids import Digest, JobId, RunId, WorkerId
 from titan.limits import (
     EVENTS_PER_ADVANCE_MAX,
@@ -191,7 +191,7 @@ def _stage_expires(turn: Turn, key: Key) -> None:
 
 
 def _worker_forgotten(turn: Turn, key: Key) -> None:
-    del turn.state.workers[WorkerId(key[0])]
+    adoption.take(turn.state, turn.state.workers.pop(WorkerId(key[0])))
     turn.events.append(WorkerChanged(WorkerId(key[0])))
 
 

@@ -298,6 +298,8 @@ def _validate_job_timers(
 
 
 def _validate_attempts(state: State) -> None:
+    adoptable = sorted(number for worker in state.workers.values() for number in worker.adoptable)
+    assert adoptable == sorted(state.lost_attempts), f"workers may adopt {adoptable}"
     for number, attempt in state.attempts.items():
         name = f"attempt {number} of {attempt.run}/{attempt.job} on {attempt.worker}"
         assert number == attempt.id, f"{name} is filed wrongly"
@@ -309,7 +311,7 @@ def _validate_attempts(state: State) -> None:
         assert job.attempts == attempt.number, f"{name} is number {attempt.number}"
         worker = state.workers.get(attempt.worker)
         assert worker is not None, f"{name}: its worker is unknown"
-        assert worker.online, f"{name}: its worker is gone"
+        assert not worker.is_gone, f"{name}: its worker is gone"
         assert worker.incarnation == attempt.incarnation, f"{name} is of another life"
         assert number in worker.live, f"{name}: its worker does not know it"
 
@@ -333,7 +335,10 @@ def _validate_worker(
         assert worker.mode == "draining", f"{name} is to be cleared out though it stays"
         due_ms = counted.get((timers.DRAIN, (worker.id,)))
         assert due_ms == worker.drain_due_ms, f"{name} is cleared out at {due_ms}"
-    if not worker.online:
+    if worker.online:
+        assert not worker.disconnected_ms, f"{name} is online and disconnected"
+        assert not worker.adoptable, f"{name} is back and has attempts to adopt"
+    if worker.is_gone:
         assert not worker.drain_due_ms, f"{name} is gone and waits to be cleared out"
         assert not worker.live, f"{name} is gone and still holds {list(worker.live)}"
         due_ms = counted.get((timers.WORKER, (worker.id,)))
@@ -459,7 +464,7 @@ def _validate_pools(state: State, counted: dict[tuple[str, tuple[str, ...]], int
         worker = state.workers.get(launch.worker)
         if launch.state == JOINED:
             assert worker is not None, f"{name} has lost its worker"
-            assert worker.online, f"{name} has a worker that is gone"
+            assert not worker.is_gone, f"{name} has a worker that is gone"
             assert worker.launch == launch.id, f"{name}: its worker is of '{worker.launch}'"
         elif launch.state in AWAITED:
             assert not launch.worker, f"{name} has worker {launch.worker} already"

@@ -56,8 +56,8 @@ from titan.fsm.storage import handlers as storage
 from titan.fsm.triggers import events as trigger_events
 from titan.fsm.triggers import handlers as triggers
 from titan.fsm.waits import handlers as waits
+from titan.fsm.workers import adoption, pools
 from titan.fsm.workers import handlers as workers
-from titan.fsm.workers import pools
 from titan.spec import portable
 from titan.spec.version_gates import Since
 
@@ -210,6 +210,8 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
         outcome = Rejected("not_yet", f"needs version {command.since} on every master")
     else:
         fence = pending.why_not_live(state, proposal.attempt) if proposal.attempt else None
+        if fence is not None and not fence.is_for_now:
+            adoption.fence(state, proposal.attempt)
         if proposal.namespace or (state.namespaces and (proposal.client or proposal.attempt)):
             outcome = fence or apply_inside(state, proposal, _signed(at, proposal))
         else:

@@ -90,6 +90,7 @@ from titan.fsm.state.model import Job, KvItem, Run, State, Worker
 from titan.fsm.state.records import AWAITED, JOINED, Pool
 from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
 from titan.fsm.waits.loans import count_returns
+from titan.fsm.workers import lost_after
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
 from titan.spec.labels import has_labels
@@ -176,12 +177,13 @@ def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
 
 def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) -> WorkerView:
     """A worker as people see it; `held_max` of its jobs are named."""
-    mode = "online" if worker.mode == "open" else worker.mode
     held = islice(filter(None, map(state.attempts.get, worker.live)), held_max)
     return WorkerView(
         id=worker.id,
         name=worker.name,
-        state=mode if worker.online else "lost",
+        state=lost_after.state_of(worker),
+        disconnected_ms=worker.disconnected_ms,
+        lost_at_ms=max(lost_after.dues_ms(state, worker)) if worker.disconnected_ms else 0,
         capabilities=worker.capabilities,
         slots=worker.slots,
         resources=dict(worker.resources),

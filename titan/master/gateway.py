@@ -269,6 +269,8 @@ class Gateway:
             command = msgspec.structs.replace(command, issuer="")
             message = msgspec.structs.replace(message, command=encode_command(command))
         refuse_unreadable(command, version=version)
+        if message.attempt:
+            job_identity.refuse_undecided(self._replica.state, message.attempt)
         if self._proposer.leads and self._storage.try_admit(message, command):
             return _when_settled(
                 self._propose(message, command),

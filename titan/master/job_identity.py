@@ -14,6 +14,7 @@ from typing import Final
 from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable
 from titan.fsm.kernel.events import AnyEvent, AttemptFinished, AttemptRevoked
 from titan.fsm.state.model import Attempt, State
+from titan.fsm.workers import adoption
 from titan.ids import AttemptId, WorkerId
 from titan.master.rights import of_user
 from titan.security.job_tokens import AttemptClaim, JobToken, is_signed, sign
@@ -22,6 +23,7 @@ from titan.security.permissions import ROLES, SUBMIT, JobScope, Principal
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 
+_UNDECIDED: Final = "the worker of this attempt is disconnected from the cluster"
 _LAST_ANSWER_S: Final = 1.0  # to a job that has ended its own attempt, as by cancelling its run
 
 
@@ -46,6 +48,7 @@ class JobIdentities:
             raise Unavailable("this master has not heard of the attempt yet")
         attempt = state.attempts.get(token.attempt)
         if attempt is None:
+            refuse_undecided(state, token.attempt)
             raise _over()
         try:
             is_real = is_signed(token, _claim(attempt), keyring=self._keyring)
@@ -69,7 +72,18 @@ class JobIdentities:
             if isinstance(event, AttemptFinished | AttemptRevoked):
                 for connection in self._connections.pop(event.attempt, ()):
                     loop = asyncio.get_running_loop()
-                    loop.call_later(_LAST_ANSWER_S, connection.close, _over())
+                    may_return = adoption.is_undecided(self._state(), event.attempt)
+                    error = Unavailable(_UNDECIDED) if may_return else _over()
+                    loop.call_later(_LAST_ANSWER_S, connection.close, error)
+
+
+def refuse_undecided(state: State, attempt: AttemptId) -> None:
+    """Raise a retryable error for a lost attempt that may still be adopted.
+
+    When the network returns, a job's request can arrive before its worker has registered.
+    """
+    if attempt not in state.attempts and adoption.is_undecided(state, attempt):
+        raise Unavailable(_UNDECIDED)
 
 
 def _over() -> Conflict:
@@ -85,6 +99,7 @@ def of_worker(state: State, worker: WorkerId, attempt_id: AttemptId) -> Principa
     """The job in whose name a worker writes. Raises `AccessDenied` for one that it does not run."""
     attempt = state.attempts.get(attempt_id)
     if attempt is None:
+        refuse_undecided(state, attempt_id)
         raise _over()
     if attempt.worker != worker:
         raise AccessDenied(f"{attempt.run}/{attempt.job} runs on another worker than {worker}")

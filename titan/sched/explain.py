@@ -23,6 +23,7 @@ from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.sharing.waiting import blocks_below
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.waits.loans import QUOTA, why_not_back
+from titan.fsm.workers import lost_after
 from titan.ids import JobId
 from titan.limits import WHY_WORKERS_MAX
 from titan.sched import filters
@@ -207,6 +208,8 @@ def _without_workers(
     if waiting := _circle(state, run, job) or _waiting(state, run, job):
         return waiting
     if job.live:
+        if not state.workers[job.worker].online:
+            return _disconnected(state, job, now_ms=now_ms)
         return _running(state, planner, run, job)
     if pause := pause_over(state, run):
         return _paused(view_of(state, pause), now_ms=now_ms)
@@ -283,7 +286,7 @@ def _over(job: Job) -> _Binding:
 def _running(state: State, planner: Planner, run: Run, job: Job) -> _Binding:
     worker = state.attempts[job.live].worker
     load = planner.fleet.loads.get(worker)
-    if load is None or job.live in load.started or not _is_beyond_slots(load, job):
+    if load is None or job.live not in load.queued():
         text = f"attempt {job.live} is on worker {worker}"
         service = run.services.get(job.id)
         if service is not None and service.detail:
@@ -301,14 +304,18 @@ def _running(state: State, planner: Planner, run: Run, job: Job) -> _Binding:
     return _Binding("queued_on_worker", text, change)
 
 
-def _is_beyond_slots(load: WorkerLoad, job: Job) -> bool:
-    """Whether the attempt's turn on its worker has not come, if those start in order."""
-    taken = 0
-    for attempt, hold in load.held.items():
-        taken += 0 if hold.is_lent else hold.need.slots
-        if attempt == job.live:
-            return taken > load.slots and hold.need.slots > 0
-    return False
+def _disconnected(state: State, job: Job, *, now_ms: int) -> _Binding:
+    attempt = state.attempts[job.live]
+    worker = state.workers[attempt.worker]
+    away, left = (
+        in_words(max(1000, round(span_ms, -3)))
+        for span_ms in (now_ms - worker.disconnected_ms, lost_after.due_ms(state, attempt) - now_ms)
+    )
+    return _Binding(
+        "disconnected",
+        f"attempt {attempt.id} is on worker {worker.id}, {lost_after.state_of(worker)} for {away}; "
+        f"the job is rescheduled unless the worker returns within {left}",
+    )
 
 
 def _not_ready(state: State, run: Run, job: Job, *, now_ms: int) -> _Binding:

@@ -56,7 +56,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     no_workers, capability, namespace, isolation,
     size, port, no_services, offline, no_session, cordoned, draining, resting,
     disk_full,
-    affinity, lent, returning, suspended, lenders, circle,
+    affinity, lent, returning, suspended, lenders, circle, disconnected,
     attempts, resources, slots, behind, unread, concurrency, quota, rate.
     """
 

@@ -1,6 +1,6 @@
 """Who is believed alive: a lease per worker, kept by the leader alone and never in the log.
 
-Owns deadlines, knows no connection and no clock. The leader proposes `ExpireWorker` for what `expired`
+Owns deadlines, knows no connection and no clock. The leader proposes `DisconnectWorker` for what `expired`
 answers; until that is applied and `forget` is called, the worker is answered again from time to time.
 """
 
@@ -59,6 +59,10 @@ class Leases:
         if deadline is not None:
             self._set(worker, until_ms=min(deadline, now_ms + self._config.closed_ms))
 
+    def defer(self, worker: WorkerId, *, until_ms: int) -> None:
+        """Report a worker that has no connection at this time instead."""
+        self._set(worker, until_ms=until_ms)
+
     def forget(self, worker: WorkerId) -> None:
         """The worker has expired or left: it has no lease until it registers again."""
         self._deadline_ms.pop(worker, None)
@@ -109,4 +113,4 @@ class Leases:
 
 def online_workers(state: State) -> list[WorkerId]:
     """Who gets a grace period after an election."""
-    return [worker.id for worker in state.workers.values() if worker.online]
+    return [worker.id for worker in state.workers.values() if not worker.is_gone]

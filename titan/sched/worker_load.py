@@ -114,6 +114,17 @@ class WorkerLoad:
             and self.used >= self.slots * (1 + PREFILL_PLENTY)
         )
 
+    def queued(self) -> dict[AttemptId, None]:
+        """The attempts that wait for a slot there, as far as the leader knows. They start in order."""
+        found: dict[AttemptId, None] = {}
+        slots = 0
+        for attempt, hold in self.held.items():
+            needed = 0 if hold.is_lent else hold.need.slots
+            slots += needed
+            if needed and slots > self.slots and attempt not in self.started:
+                found[attempt] = None
+        return found
+
     def set_depth(self, *, is_deep: bool) -> None:
         """Say whether it may hold a deep queue."""
         depth = DEEP_PREFILL_PER_SLOT_MAX if is_deep else PREFILL_PER_SLOT_MAX

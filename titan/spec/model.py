@@ -185,6 +185,7 @@ class JobSpec(
     artifacts_optional: Since7[tuple[int, ...]] = ()
     keeps_files: Since7[bool] = False  # the files that `tells_files` reports become artifacts
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
+    lost_after_ms: Since7[int | None] = None  # it waits this long for a disconnected worker
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing

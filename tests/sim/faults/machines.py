@@ -16,6 +16,8 @@ class Machines(Hurting):
             Kind(4, self.kill_worker),
             Kind(4, self.zombie),
             Kind(3, self.cut_off_worker),
+            Kind(2, self.cut_off_all_workers),
+            Kind(4, self.restart_worker),
             Kind(1, self.double_worker),
             Kind(2, self.kill_client),
             Kind(1, self.drain_worker),
@@ -43,6 +45,24 @@ class Machines(Hurting):
             pairs = pairs[: len(pairs) // 2]
         Links(self.world, self.rng).block(pairs, noticed=self.rng.random() < 0.3)
         return worker.name
+
+    def cut_off_all_workers(self) -> str:
+        """Lost jobs have nowhere to go, so the workers return with attempts to adopt."""
+        world = self.world
+        pairs = both_ways(
+            (one.name, master.name) for one in world.workers for master in world.masters
+        )
+        Links(world, self.rng).block(pairs, noticed=True)
+        return "all"
+
+    def restart_worker(self) -> str | None:
+        """It hands its jobs over to its next process."""
+        host = self.rng.choice(self.world.workers)
+        if host.life is None or host.worker is None or host.is_restarting:
+            return None
+        host.is_restarting = True
+        self.world.loop.spawn(host.life, host.worker.hand_over(), name=f"restart of {host.name}")
+        return host.name
 
     def double_worker(self) -> str | None:
         """A second machine runs with the identity of a worker."""

@@ -39,7 +39,7 @@ class Wardens:
 
     def __init__(self, own: WardenClient, *, reports: WardenListener, found: Inheritance) -> None:
         self._own = own
-        self._inherited: list[InheritedWarden] = []
+        self._inherited: list[WardenLink] = []
         self._parents: dict[AttemptId, WardenLink] = {}  # of inherited processes, by key
         self._is_listening = False
         self.kept: dict[AttemptId, tuple[WardenLink, Record]] = {}
@@ -96,10 +96,10 @@ class Wardens:
         warden.forget(attempt)
         if record.process is not None:
             self._parents.pop(record.process.key, None)
-        if isinstance(warden, InheritedWarden):
+        if warden is not self._own:
             self._retire_if_unused(warden)
 
-    def _retire_if_unused(self, warden: InheritedWarden) -> None:
+    def _retire_if_unused(self, warden: WardenLink) -> None:
         if all(keeper is not warden for keeper, _ in self.kept.values()):
             self._inherited.remove(warden)
             warden.detach()

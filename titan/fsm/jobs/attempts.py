@@ -38,6 +38,7 @@ from titan.limits import (
     ATTEMPT_HISTORY_MAX,
     DEEP_PREFILL_PER_SLOT_MAX,
     ERROR_TEXT_BYTES_MAX,
+    LOSSES_APART_MS,
     LOSSES_IN_A_ROW_MAX,
     OUTPUT_BYTES_MAX,
     PREFILL_PER_SLOT_MAX,
@@ -355,7 +356,11 @@ def release(turn: Turn, attempt: Attempt, *, cause: str) -> None:
     service = service_life.service_of(run, job)
     if service is not None:
         service.machine = ""  # its process may live on there: another port is sure to be free
-    losses = _lost_in_a_row(job, quick_ms=0 if service is None else SERVICE_LOSS_QUICK_MS)
+    losses = _lost_in_a_row(
+        job,
+        quick_ms=0 if service is None else SERVICE_LOSS_QUICK_MS,
+        apart_ms=LOSSES_APART_MS if turn.state.version >= Since.SPACED_LOSSES else 0,
+    )
     if cause == "lost" and losses and losses % LOSSES_IN_A_ROW_MAX == 0:
         reason = f"its worker was lost {LOSSES_IN_A_ROW_MAX} times in a row while it ran"
         jobs.end(turn, run, job, to=JobState.FAILED, reason=reason)
@@ -365,13 +370,16 @@ def release(turn: Turn, attempt: Attempt, *, cause: str) -> None:
     jobs.refresh_run(turn, run)
 
 
-def _lost_in_a_row(job: Job, *, quick_ms: int) -> int:
-    """How many attempts in a row were lost, up to the last; within `quick_ms` of their start unless 0."""
-    lost = 0
+def _lost_in_a_row(job: Job, *, quick_ms: int, apart_ms: int) -> int:
+    """How many attempts in a row were lost, up to the last; within `quick_ms` of their start and
+    within `apart_ms` of the next loss, unless these are 0."""
+    lost, next_ms = 0, job.history[-1].ended_ms
     for record in reversed(job.history):
         if record.cause != "lost" or 0 < quick_ms < record.ended_ms - record.assigned_ms:
             break
-        lost += 1
+        if 0 < apart_ms < next_ms - record.ended_ms:
+            break
+        lost, next_ms = lost + 1, record.ended_ms
     return lost
 
 

@@ -172,7 +172,7 @@ def _forget_ms(state: State, key: tuple[str, ...]) -> int:  # noqa: ARG001
 
 def _worker_ms(state: State, key: tuple[str, ...]) -> int:
     worker = state.workers.get(WorkerId(key[0]))
-    if worker is None or worker.online:
+    if worker is None or not worker.is_gone:
         return 0
     return worker.expired_ms + limits.WORKER_FORGET_MS
 

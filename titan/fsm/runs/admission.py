@@ -211,6 +211,7 @@ def _problem_of_times(spec: JobSpec) -> str:
         ("timeout_ms", spec.timeout_ms),
         ("queue_timeout_ms", spec.queue_timeout_ms),
         ("stop_timeout_ms", spec.stop_timeout_ms),
+        ("lost_after_ms", spec.lost_after_ms or 0),
     ):
         if not 0 <= value <= limits.DURATION_MS_MAX:
             return f"{name} is 0 to {limits.DURATION_MS_MAX}"

@@ -297,7 +297,7 @@ def bar(state: State, cmd: Bar, at: Stamp) -> Outcome:
 def _expire(state: State, holder: str, at: Stamp) -> Outcome:
     """What runs on a worker that is shut out is to run elsewhere at once."""
     worker = state.workers.get(WorkerId(holder.removeprefix("worker/")))
-    if worker is None or not worker.online or state.version < Since.BARRED_WORKERS:
+    if worker is None or worker.is_gone or state.version < Since.BARRED_WORKERS:
         return Applied()
     order = ExpireWorker(worker=worker.id, incarnation=worker.incarnation, cause="barred")
     return expire_worker(state, order, at)

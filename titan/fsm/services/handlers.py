@@ -129,9 +129,16 @@ def of_worker(state: State, worker: Worker) -> list[AttemptId]:
 
 
 def leave_worker(turn: Turn, worker: Worker) -> None:
-    """The worker is to leave: its services stop here and start elsewhere, at once and without penalty."""
-    for number in of_worker(turn.state, worker):
-        attempts.release(turn, turn.state.attempts[number], cause="drained")
+    """The worker is to leave: its services stop here and start elsewhere, at once and without penalty.
+
+    One that no other worker can run stays until the worker's jobs have ended; the worker then stops it.
+    """
+    state, moving = turn.state, of_worker(turn.state, worker)
+    may_stay = state.version >= Since.SERVICES_DRAIN_LAST and len(worker.live) > len(moving)
+    for number in moving:
+        attempt = state.attempts[number]
+        if not may_stay or ports.has_other_worker(state, attempt):
+            attempts.release(turn, attempt, cause="drained")
 
 
 # --- replacing ------------------------------------------------------------------------------------

@@ -98,6 +98,12 @@ def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) ->
     )
 
 
+def has_other_worker(state: State, attempt: Attempt) -> bool:
+    """Whether an open worker could run the service of an attempt whose own worker is draining."""
+    run = state.runs[attempt.run]
+    return any(_may_take(worker, run, run.jobs[attempt.job]) for worker in state.workers.values())
+
+
 def _may_take(worker: Worker, run: Run, job: Job) -> bool:
     demand = job.demand
     if not worker.online or worker.mode != "open" or not worker.ports[1]:

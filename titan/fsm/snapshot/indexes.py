@@ -103,6 +103,7 @@ def rebuild(state: State) -> None:
         worker.live[attempt.id] = None
         ports.occupy(state, attempt)
     for worker in state.workers.values():
+        worker.live = dict.fromkeys(sorted(worker.live))  # adopted attempts are stored out of order
         count_anew(state, worker)
 
 

@@ -225,6 +225,13 @@ class Attempt(msgspec.Struct, kw_only=True):
     prepaid: Since6[dict[str, int]] = {}  # by rate that it spends of: the rest of its estimate
 
 
+class LostAttempt(msgspec.Struct, kw_only=True):
+    """An attempt that may still be running on a lost worker; see `titan/fsm/workers/adoption.py`."""
+
+    attempt: Attempt
+    inputs: bytes  # digest of its job's spec and inputs
+
+
 class Worker(msgspec.Struct, kw_only=True):
     """A worker that is known. `online` until it expires; forgotten a day after."""
 
@@ -248,10 +255,19 @@ class Worker(msgspec.Struct, kw_only=True):
     machine: str = ""  # workers of one machine share its ports
     ports: tuple[int, int] = (0, 0)  # first and last that Titan may pick; (0, 0): no services
     policy: Since7[WorkerPolicy | None] = None  # None: it accepts any job
+    lost_after_ms: Since7[int | None] = None  # default for its jobs; None: by their run time
+    disconnected_ms: Since7[int] = 0  # since when it is offline but still awaited
+    restart_ms: Since7[int] = 0  # it announced a restart within this time of `disconnected_ms`
+    adoptable: Since7[dict[AttemptId, None]] = {}  # its rows of `State.lost_attempts`
     # index
     live: dict[AttemptId, None] = msgspec.field(default_factory=dict)  # in order of assignment
     used: dict[str, int] = msgspec.field(default_factory=dict)  # resources but slots; no zeroes
     lenders: Since6[dict[AttemptId, None]] = {}  # those of `live` that are lent
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether it is offline and nothing waits for it."""
+        return not self.online and not self.disconnected_ms
 
     @property
     def busy(self) -> int:
@@ -390,6 +406,8 @@ class State(msgspec.Struct, kw_only=True):
     pauses: Annotated[dict[str, Pause], Table(ROWS, BY_ROW)] = {}  # by what they hold
     # by what went into them, oldest first
     results: Annotated[dict[str, KnownResult], Table(ROWS, HIDDEN)] = {}
+    # At most what each lost worker held, until it returns or is removed.
+    lost_attempts: Annotated[dict[AttemptId, LostAttempt], Table(ROWS, HIDDEN)] = {}
     scans: Annotated[dict[str, PendingScan], Table(ROWS, HIDDEN)] = {}  # oldest first
     # all but the default one → when it began
     namespaces: Annotated[dict[str, int], Table(ROWS, HIDDEN)] = {}

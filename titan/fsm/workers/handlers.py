@@ -7,7 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.api.workers import DescribeWorker, ExpireWorker, JoinWorker, RetireWorker, SetWorkerMode
+from titan.api.workers import (
+    DescribeWorker,
+    DisconnectWorker,
+    ExpireWorker,
+    JoinWorker,
+    RetireWorker,
+    SetWorkerMode,
+)
 from titan.config import PORT_MAX
 from titan.fsm.jobs import attempts
 from titan.fsm.kernel import timers
@@ -16,7 +23,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.services import handlers as services
 from titan.fsm.state.model import State, Worker
-from titan.fsm.workers import pools
+from titan.fsm.workers import adoption, lost_after, pools
 from titan.fsm.workers.resources import count_anew
 from titan.limits import (
     DURATION_MS_MAX,
@@ -47,6 +54,8 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
         refusal = attempts.why_not_lost(state, gone)
         if refusal is not None:
             return refusal
+    if worker is not None and (refusal := adoption.why_not_yet(state, worker)):
+        return refusal
     turn = Turn(state, at)
     if worker is None:
         worker = Worker(
@@ -72,7 +81,10 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
     worker.ephemeral = cmd.ephemeral
     worker.idle_ms = cmd.idle_ms
     worker.online = True
-    worker.expired_ms = 0
+    worker.lost_after_ms = cmd.lost_after_ms
+    worker.expired_ms = worker.disconnected_ms = worker.restart_ms = 0
+    if worker.adoptable:
+        adoption.adopt(turn, worker, holds=dict.fromkeys(cmd.holds))
     if cmd.launch:
         pools.joined(turn, worker, cmd.launch)
     turn.events.append(WorkerJoined(worker.id))
@@ -94,6 +106,8 @@ def _why_not(state: State, cmd: JoinWorker) -> Rejected | None:
         return Rejected("too_large", f"the cluster already knows {WORKERS_MAX} workers")
     if not 0 <= cmd.idle_ms <= DURATION_MS_MAX:
         return Rejected("invalid", "an idle time is 0 or more")
+    if not 0 <= (cmd.lost_after_ms or 0) <= DURATION_MS_MAX:
+        return Rejected("invalid", f"lost_after_ms must be between 0 and {DURATION_MS_MAX}")
     return pools.refuses(state, cmd.launch, cmd.worker) if cmd.launch else None
 
 
@@ -106,31 +120,69 @@ def _begin_new_life(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:
             attempts.release(turn, attempt, cause="lost")
     worker.incarnation = cmd.incarnation
     worker.joined_ms = turn.at.now_ms
-    if worker.mode == "draining":
+    if worker.mode == "draining" and not worker.restart_ms:
         worker.mode = (
             "open"  # it has left, as it was told to; it is here because it was started again
         )
         worker.drain_due_ms = 0
 
 
+@handles(DisconnectWorker)
+def disconnect_worker(state: State, cmd: DisconnectWorker, at: Stamp) -> Outcome:
+    """Take the worker offline and give up the attempts that are due. It expires with the last one."""
+    worker = _departing(state, cmd)
+    if not isinstance(worker, Worker):
+        return worker
+    turn = Turn(state, at)
+    if worker.online:
+        worker.online = False
+        worker.disconnected_ms = at.now_ms
+        worker.restart_ms = max(0, min(cmd.restart_ms, DURATION_MS_MAX))
+    running = dict.fromkeys(cmd.running)
+    for number in list(worker.live):
+        attempt = state.attempts.get(number)
+        if attempt is None:
+            continue  # it ended as a consequence of an earlier loss
+        if number not in running and cmd.restart_ms:
+            attempts.release(turn, attempt, cause="retracted")
+        elif number not in running or lost_after.due_ms(state, attempt) <= at.now_ms:
+            adoption.lose(turn, worker, attempt)
+    if worker.live or at.now_ms < worker.disconnected_ms + worker.restart_ms:
+        turn.events.append(WorkerChanged(worker.id))
+    else:
+        _expire(turn, worker, has_left=False)
+    return turn.done()
+
+
 @handles(ExpireWorker)
 def expire_worker(state: State, cmd: ExpireWorker, at: Stamp) -> Outcome:
     """The worker is gone: its attempts are lost, and so is the worker itself a day later."""
+    worker = _departing(state, cmd)
+    if not isinstance(worker, Worker):
+        return worker
+    turn = Turn(state, at)
+    adoption.take(state, worker)
+    _expire(turn, worker, has_left=cmd.cause == "left")
+    return turn.done()
+
+
+def _departing(state: State, cmd: DisconnectWorker | ExpireWorker) -> Worker | Outcome:
+    """The worker that the command applies to, or the outcome if it has no effect."""
     worker = state.workers.get(cmd.worker)
     if worker is None:
         return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
     if worker.incarnation != cmd.incarnation:
         return Rejected("stale_incarnation", f"worker {cmd.worker} has begun another life")
-    if not worker.online:
+    if worker.is_gone:
         return Applied()
-    refusal = attempts.why_not_lost(state, worker.live)
-    if refusal is not None:
-        return refusal
-    turn = Turn(state, at)
+    return attempts.why_not_lost(state, worker.live) or worker
+
+
+def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
+    state, at = turn.state, turn.at
     worker.online = False
     worker.expired_ms = at.now_ms
-    worker.drain_due_ms = 0
-    has_left = cmd.cause == "left"
+    worker.drain_due_ms = worker.disconnected_ms = worker.restart_ms = 0
     turn.events.append(WorkerExpired(worker.id))
     for number in list(worker.live):
         attempts.release(turn, state.attempts[number], cause="left" if has_left else "lost")
@@ -140,7 +192,6 @@ def expire_worker(state: State, cmd: ExpireWorker, at: Stamp) -> Outcome:
         state.certificates.pop(f"worker/{worker.id}", None)
     else:
         timers.set_timer(state, timers.WORKER, worker.id, due_ms=at.now_ms + WORKER_FORGET_MS)
-    return turn.done()
 
 
 # --- whether they take work -------------------------------------------------------------------------
@@ -160,7 +211,8 @@ def set_worker_mode(state: State, cmd: SetWorkerMode, at: Stamp) -> Outcome:
     if worker.mode == cmd.mode and timeout_ms is None:
         return Applied()
     if cmd.mode == "draining":
-        moved = worker.live if timeout_ms == 0 else services.of_worker(state, worker)
+        needs_all = timeout_ms == 0 or state.version >= Since.SERVICES_DRAIN_LAST
+        moved = worker.live if needs_all else services.of_worker(state, worker)
         refusal = attempts.why_not_lost(state, moved)
         if refusal is not None:
             return refusal
@@ -179,7 +231,7 @@ def _drain(turn: Turn, worker: Worker, *, timeout_ms: int | None) -> None:
         clear_out(turn, worker)
         return
     services.leave_worker(turn, worker)
-    if timeout_ms is not None and worker.online:
+    if timeout_ms is not None and not worker.is_gone:
         worker.drain_due_ms = turn.at.now_ms + timeout_ms
         timers.set_timer(turn.state, timers.DRAIN, worker.id, due_ms=worker.drain_due_ms)
 

@@ -48,8 +48,9 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
         declared = msgspec.structs.replace(declared, cache_files=None)  # only masters use it
     if declared.expressions:
         declared = filled_spec(state, run, declared)
-    if declared.concurrency or declared.rates:  # the masters have seen to them
-        declared = msgspec.structs.replace(declared, concurrency=(), rates=())
+    if declared.concurrency or declared.rates or declared.lost_after_ms is not None:
+        # Only the masters act on these.
+        declared = msgspec.structs.replace(declared, concurrency=(), rates=(), lost_after_ms=None)
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
         part = newest_part(declared).part

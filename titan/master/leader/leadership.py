@@ -19,7 +19,7 @@ from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.fleet import FleetStatus
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.waits import ResumeJob, ReturnSlot
-from titan.api.workers import ExpireWorker
+from titan.api.workers import DisconnectWorker, ExpireWorker
 from titan.errors import NotLeader, TitanError
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.events import (
@@ -32,7 +32,8 @@ from titan.fsm.kernel.events import (
     WorkerExpired,
 )
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.state.model import State
+from titan.fsm.state.model import State, Worker
+from titan.fsm.workers import lost_after
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import RESULTS_WAIT_S, UNFIT_REST_LAST_MS
 from titan.master.leader.autoscaler import Autoscaler
@@ -56,6 +57,7 @@ log = logging.getLogger(__name__)
 PLAN_LIMIT: Final = 128  # assignments proposed at once, 15 ms; the rest follows in the next turn
 PLAN_WAIT_S: Final = 2 * RESULTS_WAIT_S  # a busy worker tells of the next results by then
 WATCH_PERIOD_S: Final = 0.05  # how often leases, rests and overdue timers are looked at
+DISCONNECTED_CHECK_MS: Final = 2000  # a disconnected worker's jobs may be cancelled meanwhile
 TIMER_SLACK_MS: Final = 1  # a timer may fire this late, so that it never fires early
 
 
@@ -88,6 +90,7 @@ class Leadership:
         self._plan_scheduled = False
         self._plan_timer: asyncio.TimerHandle | None = None
         self._expiring: set[WorkerId] = set()
+        self.stopping: set[WorkerId] = set()  # got SIGTERM, so their jobs are not worth waiting for
         self.sessions = WorkerSessions(
             self, masters=masters, token_of=token_of, trace_of=trace_of, secrets=secrets
         )
@@ -195,9 +198,12 @@ class Leadership:
             elif isinstance(event, LoanChanged):
                 self.sessions.tell_of_loan(event.attempt)
             elif isinstance(event, WorkerChanged):
+                self.sessions.close_if_offline(event.worker)
                 self.sessions.tell_whether_to_leave(event.worker)
             elif isinstance(event, WorkerExpired) and self.leases is not None:
                 self.leases.forget(event.worker)
+                self.stopping.discard(event.worker)
+                self.sessions.close_if_offline(event.worker)
             elif isinstance(event, TeamChanged):
                 self.fleet.outdate()
         if events:
@@ -341,15 +347,18 @@ class Leadership:
         """A worker has registered and may be given work."""
         assert self.planner is not None
         assert self.leases is not None
+        self.stopping.discard(worker)
         self.leases.opened(worker, now_ms=self._now_ms())
         self.planner.session_up(worker, reads=reads)
         self._schedule_plan()
 
-    def on_session_down(self, worker: WorkerId) -> None:
+    def on_session_down(self, worker: WorkerId, *, restart_ms: int = 0) -> None:
         """A worker's connection ended; it has a moment to come back."""
         if self.is_on and self.planner is not None and self.leases is not None:
             self.planner.session_down(worker)
             self.leases.closed(worker, now_ms=self._now_ms())
+            if restart_ms:
+                self.leases.defer(worker, until_ms=self._now_ms() + restart_ms)
 
     def on_heartbeat(self, worker: WorkerId, *, started: Iterable[AttemptId]) -> None:
         """A worker lives."""
@@ -366,19 +375,37 @@ class Leadership:
         self.planner.fleet.rest(worker, until_ms=until_ms, why=why)
 
     def _expire_silent_workers(self) -> None:
+        """Deadlines of disconnected workers are leases too, not timers of the state machine: after an
+        election or a stall, a worker that is back gets the time to register first."""
         assert self.leases is not None
-        for worker in self.leases.expired(self._now_ms()):
+        now_ms = self._now_ms()
+        for worker in self.leases.expired(now_ms):
             known = self.state.workers.get(worker)
-            if known is None or not known.online:
+            if known is None or known.is_gone:
                 self.leases.forget(worker)
+            elif worker in self._expiring:
                 continue
-            if worker in self._expiring:
-                continue
-            about = {"worker": worker}
-            log.warning("worker %s (%s) has been silent too long", worker, known.name, extra=about)
-            self._expire(ExpireWorker(worker=worker, incarnation=known.incarnation))
+            elif (
+                not known.online and (due_ms := min(lost_after.dues_ms(self.state, known))) > now_ms
+            ):
+                self.leases.defer(worker, until_ms=min(due_ms, now_ms + DISCONNECTED_CHECK_MS))
+            else:
+                about = {"worker": worker}
+                log.warning(
+                    "worker %s (%s) has been silent too long", worker, known.name, extra=about
+                )
+                self._expire(self._silence_of(known))
 
-    def _expire(self, command: ExpireWorker) -> None:
+    def _silence_of(self, worker: Worker) -> DisconnectWorker | ExpireWorker:
+        assert self.planner is not None
+        if self.state.version < Since.LOST_AFTER or worker.id in self.stopping:
+            return ExpireWorker(worker=worker.id, incarnation=worker.incarnation)
+        load = self.planner.fleet.loads.get(worker.id)
+        queued = load.queued() if load is not None and worker.online else {}
+        running = tuple(attempt for attempt in worker.live if attempt not in queued)
+        return DisconnectWorker(worker=worker.id, incarnation=worker.incarnation, running=running)
+
+    def _expire(self, command: DisconnectWorker | ExpireWorker) -> None:
         try:
             answer = self._proposer.submit(command)
         except TitanError:

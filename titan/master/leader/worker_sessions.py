@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,13 +19,20 @@ from titan.api.commands import VERSION
 from titan.api.jobs import FinishAttempt, ReleaseAttempt
 from titan.api.services import SetServiceHealth
 from titan.api.waits import LendSlot
-from titan.api.workers import DescribeWorker, ExpireWorker, JoinWorker, SetWorkerMode
+from titan.api.workers import (
+    DescribeWorker,
+    DisconnectWorker,
+    ExpireWorker,
+    JoinWorker,
+    SetWorkerMode,
+)
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.state.model import Attempt, Run, State
 from titan.ids import AttemptId, WorkerId
+from titan.limits import RESTART_TIMEOUT_S_MAX
 from titan.master.leader.dispatch import kill_message, run_message
 from titan.master.leader.proposer import Answer
 from titan.master.secrets import Secrets
@@ -50,6 +58,7 @@ from titan.wire.messages import (
     Message,
     Register,
     Registered,
+    Restarting,
     RunAttempt,
     ServiceHealth,
     SlotsLent,
@@ -85,8 +94,10 @@ class WorkerSession(Refusing):
         self.is_heard = False  # what it says counts: its registration is committed
         self.is_open = False  # it may be given orders: it has been told so
         self.is_sent_away = False  # it has been told to leave
+        self.restart_ms = 0  # it has announced a restart within this time
         self.trusts: tuple[str, ...] = ()  # the authorities that it was told of
-        self.offers: Register | None = None  # until every master can read all of it
+        self.offers: Register | None = None
+        self.joined_at = 0  # the cluster version at which they were last recorded
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
         """A worker calls once: to register."""
@@ -126,6 +137,8 @@ class WorkerSession(Refusing):
                 self._sessions.on_leaving(self, message)
             case ServiceHealth():
                 self._sessions.on_health(self, message)
+            case Restarting():
+                self._sessions.on_restarting(self, message)
             case Goodbye():
                 self._sessions.on_goodbye(self)
             case _:
@@ -216,6 +229,7 @@ class WorkerSessions:
             live=todo.live,
             heartbeat_ms=HEARTBEAT_MS,
             masters=self._masters,
+            reads=VERSION,
             may_stay=not self._is_draining(message.worker),
         )
 
@@ -233,6 +247,9 @@ class WorkerSessions:
             ephemeral=message.ephemeral,
             idle_ms=message.idle_ms,
             launch=message.launch,
+            lost_after_ms=message.lost_after_ms
+            if self._state.version >= Since.LOST_AFTER
+            else None,
         )
 
     def _offered(self, message: Register) -> dict[str, int]:
@@ -350,14 +367,11 @@ class WorkerSessions:
             self._leadership.let_rest(session.worker, message.rest_ms, why=message.trouble)
         self._leadership.fleet.heard(session.worker, message)
         worker = self._state.workers.get(session.worker)
-        if (
-            session.offers is not None
-            and worker is not None
-            and self._state.version >= Since.FRACTIONAL_GPUS
-        ):
-            if worker.resources != session.offers.resources:
-                self._insist(session, self._join(session.offers))
-            session.offers = None
+        version = self._state.version
+        if session.offers is not None and worker is not None and session.joined_at < version:
+            session.joined_at, join = version, self._join(session.offers)
+            if (worker.resources, worker.lost_after_ms) != (join.resources, join.lost_after_ms):
+                self._insist(session, join)
 
     def on_ended(self, session: WorkerSession, message: AttemptEnded) -> None:
         """Propose the result; confirm it once it is committed, also when it was refused for good."""
@@ -426,6 +440,7 @@ class WorkerSessions:
         """The worker was told to stop: it gets nothing more, and what it queues goes elsewhere."""
         record = self._state.workers.get(session.worker)
         if record is not None and record.mode != "draining":
+            self._leadership.stopping.add(session.worker)
             self._insist(session, SetWorkerMode(worker=session.worker, mode="draining"))
 
     def on_goodbye(self, session: WorkerSession) -> None:
@@ -437,12 +452,33 @@ class WorkerSessions:
         except TitanError as error:
             log.info("worker %s will be missed instead: %s", session.worker, error)
 
+    def on_restarting(self, session: WorkerSession, message: Restarting) -> None:
+        """The worker process exits and its jobs keep running. Until the state records that, which needs
+        version 7, only this leader's lease makes them wait."""
+        session.restart_ms = min(message.within_ms, RESTART_TIMEOUT_S_MAX * 1000)
+        if self._state.version < Since.LOST_AFTER:
+            return
+        restart = DisconnectWorker(
+            worker=session.worker,
+            incarnation=session.incarnation,
+            running=message.holds,
+            restart_ms=session.restart_ms,
+        )
+        with suppress(TitanError):
+            self._leadership.submit(restart).add_done_callback(_was_taken)
+
+    def close_if_offline(self, worker: WorkerId) -> None:
+        """A deferred command can take a worker offline after it has returned: make it register again."""
+        session, record = self._by_worker.get(worker), self._state.workers.get(worker)
+        if session and session.is_open and session.connection and record and not record.online:
+            session.connection.close()
+
     def on_closed(self, session: WorkerSession) -> None:
         """A connection ended."""
         session.is_heard = session.is_open = False
         if self._by_worker.get(session.worker) is session:
             del self._by_worker[session.worker]
-            self._leadership.on_session_down(session.worker)
+            self._leadership.on_session_down(session.worker, restart_ms=session.restart_ms)
 
     # --- orders -------------------------------------------------------------------------------
 

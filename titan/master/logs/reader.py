@@ -15,6 +15,7 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AnyEvent, AttemptAssigned, JobChanged, JobsChanged
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import Job
+from titan.fsm.workers import lost_after
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.logs.packs import KeptLogs
@@ -26,6 +27,8 @@ _NEVER_RAN: Final = (
     -1
 )  # the exit code of an attempt that did not start, or whose end no worker has told
 _NOT_STARTED: Final = ("start_failed", "not_prepared")  # the causes that say which
+
+_RETURN_POLL_S: Final = 0.25
 
 
 class LogReader:
@@ -76,12 +79,20 @@ class LogReader:
             if not waiting:
                 self._waiting.pop(key, None)
 
+    def _is_awaited(self, attempt: AttemptId) -> bool:
+        """Whether the attempt waits for its disconnected or restarting worker."""
+        state = self._replica.state
+        live = state.attempts.get(attempt)
+        return live is not None and not state.workers[live.worker].online
+
     def _why_not(self, attempt: AttemptId, worker: WorkerId) -> TitanError:
         """A worker that is believed alive may be back in a moment; a lost one has taken its logs along."""
         where = f"the output of attempt {attempt} is on worker {worker}"
         record = self._replica.state.workers.get(worker)
         if record is not None and record.online:
             return Unavailable(f"{where}, which is connecting")
+        if record is not None and not record.is_gone:
+            return Unavailable(f"{where}, which is {lost_after.state_of(record)}")
         return NotFound(
             f"{where}, which is lost", hint="start a worker on that data directory to read it"
         )
@@ -103,6 +114,8 @@ class LogReader:
     async def _relay(
         self, message: ReadLog, attempt: AttemptId, channel: Stream, *, offset: int
     ) -> LogEnd:
+        while message.follow and self._is_awaited(attempt):
+            await asyncio.sleep(_RETURN_POLL_S)  # ends with the attempt or the reader's connection
         job = self._job(message)
         worker = _worker_of(job, attempt)
         if attempt != job.live:

@@ -22,6 +22,7 @@ from titan.fsm.kernel.events import (
 )
 from titan.fsm.state.model import State
 from titan.fsm.waits.awaited import suspension_of
+from titan.fsm.workers import lost_after
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import METRIC_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
@@ -204,7 +205,26 @@ def _by_pipeline(name: str, about: str, counts: Counter[tuple[str, str]]) -> str
     return family(name, "counter", about, lines)
 
 
+def _disconnected(state: State) -> Iterator[str]:
+    away = [worker for worker in state.workers.values() if worker.disconnected_ms]
+    counts = Counter(map(lost_after.state_of, away))
+    name = "titan_workers_disconnected"
+    yield family(
+        name, "gauge", "Offline workers that the cluster is waiting for.",
+        [line(name, counts[which], {"state": which}) for which in ("disconnected", "restarting")],
+    )  # fmt: skip
+    name = "titan_jobs_disconnected"
+    waiting = sum(len(worker.live) for worker in away)
+    yield family(name, "gauge", "Running jobs on those workers.", [line(name, waiting, {})])
+    name = "titan_worker_lost_timestamp_seconds"
+    yield family(
+        name, "gauge", "When the last job of a disconnected worker stops waiting for it.",
+        [line(name, max(lost_after.dues_ms(state, one)) // 1000, {"worker": one.id}) for one in away],
+    )  # fmt: skip
+
+
 def _now(state: State) -> Iterator[str]:
+    yield from _disconnected(state)
     online = [worker for worker in state.workers.values() if worker.online]
     busy = sum(worker.busy for worker in online)
     slots = {"busy": busy, "free": max(0, sum(worker.slots for worker in online) - busy)}

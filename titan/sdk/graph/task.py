@@ -70,6 +70,7 @@ class TaskOptions(TypedDict, total=False):
     trigger: str
     timeout: float
     queue_timeout: float
+    lost_after: float | str
     env: Mapping[str, object]
     secrets: Sequence[str]
     python: str

@@ -60,6 +60,7 @@ class TitanJob:
 
     `on_oom="x2"`, or `{"memory_mb": "x2", "max": 64000}`: after it ran out of memory the retry gets more.
     `cache="7d"`: so long its result is used again while its inputs, arguments and code are the same.
+    `lost_after`: how long to wait for a disconnected worker before rerunning, in seconds or as "10m".
     `preemptible`: it gives its place to a job with a higher priority, and runs again later.
     `concurrency={"key": "db", "limit": 4}`, `rate={"openai": "60/m"}`: limits across runs.
 
@@ -119,6 +120,7 @@ class TitanJob:
         cache: float | str = 0,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         rate: Mapping[str, Any] | None = None,
+        lost_after: float | str | None = None,
     ) -> None:
         self.id = job_id
         self.filename = filename
@@ -145,7 +147,7 @@ class TitanJob:
         self.no_retry_exit_codes = no_retry_exit_codes
         self.timeout = timeout
         self.queue_timeout = queue_timeout
-        self.stop_timeout = stop_timeout
+        self.stop_timeout, self.lost_after = stop_timeout, lost_after
         self.health = health
         self.restart = restart
         self.secrets = secrets

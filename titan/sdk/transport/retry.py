@@ -40,9 +40,12 @@ from titan.limits import (
     CLIENT_BACKOFF_MS,
     CLIENT_DEADLINE_S,
     CLIENT_DISK_FULL_PATIENCE_S,
+    CLIENT_FAIL_FAST_S,
+    SESSION_IDLE_MS,
 )
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
+from titan.spec.outage_marker import is_worker_disconnected
 from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import dial
@@ -72,6 +75,7 @@ class _Patience:
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
+        self._began = time.monotonic()
         self._failures = 0
         self._until = time.monotonic() + timeout_s
 
@@ -87,6 +91,17 @@ class _Patience:
         """There was progress: the deadline starts anew."""
         self._failures = 0
         self._until = time.monotonic() + self._timeout_s
+
+    def outlast_outage(self, *, is_uncertain: bool = False) -> None:
+        """In a job, time does not count while its worker is disconnected; the job's timeout bounds it.
+
+        A write that may have been applied is only repeated while the cluster still deduplicates it.
+        """
+        until = time.monotonic() + self._timeout_s
+        if is_uncertain and until - self._began >= SESSION_IDLE_MS / 1000:
+            return
+        if self._timeout_s >= CLIENT_FAIL_FAST_S and is_worker_disconnected():
+            self._until = until
 
     async def pause(self) -> bool:
         """Wait before the next try; False when the deadline leaves no room for one."""
@@ -211,6 +226,7 @@ class Transport:
                 if not error.retryable or self._is_hopeless(error, patience):
                     raise
                 self._judge(connection, error)
+                patience.outlast_outage(is_uncertain=uncertain and changes)
                 if not await patience.pause():
                     raise _given_up(error, uncertain=uncertain and changes) from error
             else:
@@ -244,6 +260,7 @@ class Transport:
                 self._judge(connection, error)
                 if channel is not None and time.monotonic() - opened_s > CLIENT_ATTEMPT_TIMEOUT_S:
                     patience.renew()  # nothing was wrong, there was only nothing to say
+                patience.outlast_outage()
                 if not await patience.pause():
                     raise _given_up(error, uncertain=False) from error
             else:

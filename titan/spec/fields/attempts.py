@@ -61,6 +61,12 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
         "Seconds that the job may take to end when it is told to; 0: as its worker has it.",
     ),
     Field(
+        "lost_after",
+        "lost_after_ms",
+        *seconds(),
+        "Seconds to wait for a disconnected worker before the job reruns elsewhere.",
+    ),
+    Field(
         "queue_timeout",
         "queue_timeout_ms",
         *seconds(),

@@ -2,8 +2,8 @@
 
 import type { Depth, Fleet, WorkerHealth, WorkerView } from "../api/types";
 
-const SIGNS: Readonly<Record<string, string>> = { online: "●", cordoned: "‖", draining: "↘", lost: "✕" };
-const COLOURS: Readonly<Record<string, string>> = { online: "completed", cordoned: "waiting", draining: "waiting", lost: "failed" };
+const SIGNS: Readonly<Record<string, string>> = { online: "●", cordoned: "‖", draining: "↘", restarting: "↻", disconnected: "!", lost: "✕" };
+const COLOURS: Readonly<Record<string, string>> = { online: "completed", cordoned: "waiting", draining: "waiting", restarting: "waiting", disconnected: "failed", lost: "failed" };
 
 export function workerSign(state: string): string {
   return SIGNS[state] ?? "·";
@@ -20,9 +20,22 @@ export function seen(health: WorkerHealth | undefined, fleet: Fleet | null): str
   if (fleet === null || health === undefined) return "unknown";
   const ms = fleet.now_ms - health.last_seen_ms;
   if (ms < SOON_MS) return "just now";
-  const seconds = Math.round(ms / 1000);
-  if (seconds < 120) return `${seconds} s ago`;
-  return seconds < 7200 ? `${Math.round(seconds / 60)} min ago` : `${Math.round(seconds / 3600)} h ago`;
+  return `${roughly(ms)} ago`;
+}
+
+function roughly(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+}
+
+export function isConnected(worker: WorkerView): boolean {
+  return worker.state !== "lost" && !worker.disconnected_ms;
+}
+
+/** How much longer the jobs of a disconnected or restarting worker wait for it. */
+export function jobsWait(worker: WorkerView, fleet: Fleet | null): string {
+  return `wait up to ${roughly(worker.lost_at_ms - (fleet?.now_ms ?? Date.now()))} more`;
 }
 
 export function load(worker: WorkerView, health: WorkerHealth): { readonly share: number; readonly words: string } {
@@ -58,7 +71,7 @@ export function standing(depth: Depth): { readonly sign: string; readonly classN
 
 const PATIENT = new Set(["slots", "resources", "attempts", "behind", "affinity", "resting", "port"]);
 
-const ORDER = ["online", "draining", "cordoned", "lost"];
+const ORDER = ["online", "draining", "cordoned", "restarting", "disconnected", "lost"];
 
 /** By name, those that are lost last. */
 export function byState(a: WorkerView, b: WorkerView): number {

@@ -13,6 +13,7 @@ const SHUTDOWN_S = 60;
 export function ordersOf(state: string): readonly Order[] {
   if (state === "online") return ["cordon", "drain", "shut down"];
   if (state === "cordoned") return ["uncordon", "drain", "shut down"];
+  if (state === "disconnected" || state === "restarting") return ["shut down"];
   return state === "draining" ? ["uncordon", "shut down"] : [];
 }
 

@@ -8,7 +8,7 @@ import { useParam } from "../state/params";
 import { useWorld } from "../state/store";
 import { Allowed } from "../ui/allowed";
 import { Empty, Panel } from "../ui/parts";
-import { byState, load, memory, seen, size, workerClass, workerSign } from "./words";
+import { byState, isConnected, jobsWait, load, memory, seen, size, workerClass, workerSign } from "./words";
 import { WorkerAct, ordersOf, type Order } from "./worker-act";
 
 const SHOWN = 24; // before somebody asks for all
@@ -66,7 +66,7 @@ interface CardProps {
 
 function Card({ worker, health, fleet, onAsk }: CardProps) {
   const name = worker.name || worker.id;
-  const isKnown = fleet !== null && health !== undefined && worker.state !== "lost";
+  const isKnown = fleet !== null && health !== undefined && isConnected(worker);
   const busy = isKnown ? load(worker, health) : null;
   const room = isKnown ? memory(worker, health) : null;
   return (
@@ -91,6 +91,12 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         )}
         <dt>seen</dt>
         <dd>{seen(health, fleet)}</dd>
+        {worker.lost_at_ms > 0 && worker.jobs.length > 0 && (
+          <>
+            <dt>jobs</dt>
+            <dd>{jobsWait(worker, fleet)}</dd>
+          </>
+        )}
       </dl>
       <p className="tags">
         {worker.capabilities.map((tag) => (

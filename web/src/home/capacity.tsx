@@ -18,7 +18,7 @@ export function Slots() {
   const { store } = useLive();
   const workers = [...useWorld(store, (world) => world.workers).values()].sort(byState);
   const isKnown = useWorld(store, (world) => world.index > 0);
-  const sum = (of: (worker: WorkerView) => number) => workers.reduce((all, each) => all + (each.state === "lost" ? 0 : of(each)), 0);
+  const sum = (of: (worker: WorkerView) => number) => workers.reduce((all, each) => all + (each.state === "lost" || each.disconnected_ms ? 0 : of(each)), 0);
   return (
     <Panel title="Workers" actions={<small>{`${sum(taken)} of ${countOf(sum((each) => each.slots), "slot")} taken`}</small>}>
       {isKnown && workers.length === 0 && (
