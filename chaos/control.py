@@ -18,6 +18,7 @@ from typing import Final
 import psutil
 
 from chaos.network.base import Network, repository
+from chaos.network.proxy import WorkerLinks
 
 STOP_GRACE_S: Final = 10.0
 RECORDS: Final = "CHAOS_RECORDS"  # jobs write into this folder; it also marks them as ours
@@ -36,6 +37,7 @@ class Member:
         self.is_hurt = False  # stopped or damaged on purpose: its end is no news
         self.is_paused = False
         self._command = [*command, "--data", str(self.data), "--die-with-parent", str(os.getpid())]
+        self.release = repository()  # where its next process imports Titan from
         self._env = env
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -51,7 +53,7 @@ class Member:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
-                cwd=repository(),
+                cwd=self.release,
                 env={**os.environ, **self._env},
             )
         self.is_hurt = self.is_paused = False
@@ -81,6 +83,11 @@ class Member:
         self.is_hurt = True
         self.resume()
         await self._end(signal.SIGTERM)
+
+    async def hand_over(self) -> None:
+        """SIGUSR2: a worker exits and leaves its jobs running."""
+        self.is_hurt = True
+        await self._end(signal.SIGUSR2)
 
     async def _end(self, number: signal.Signals) -> None:
         if self._process is None:
@@ -136,6 +143,7 @@ class Cluster:
         self.home = home
         self.records = home / "records"
         self.network = network
+        self.worker_links = WorkerLinks(network, workers=workers)
         self.addresses = tuple(place.address for place in network.places)
         self.masters = [self._master(n) for n in range(len(self.addresses))]
         self.workers = [self._worker(n, slots) for n in range(workers)]
@@ -180,10 +188,11 @@ class Cluster:
 
     def _worker(self, n: int, slots: int) -> Member:
         name = f"worker-{n + 1}"
-        command = [sys.executable, "-m", "titan.cli.main", "worker", "--name", name]
+        launch = self.worker_links.launch_worker(n)
+        command = [sys.executable, "-m", launch.module, "worker", "--name", name, *launch.options]
         command += ["--masters", ",".join(self.addresses), "--slots", str(slots)]
         command += ["--drain-timeout", "5"]  # TERM is to end within the grace above
-        return Member(name, command, home=self.home, env={})
+        return Member(name, command, home=self.home, env=dict(launch.env))
 
 
 def kill_jobs(records: Path) -> int:

@@ -129,12 +129,14 @@ async def _standing(world: World, faults: Sequence[Fault]) -> AsyncIterator[None
     mounted = any(Need.TMPFS in fault.needs for fault in faults)
     try:
         await cluster.network.open()
+        await cluster.worker_links.open()
         if mounted:
             await disks.mount(small_disk)
         cluster.start()
         yield
     finally:
         await cluster.stop()
+        await cluster.worker_links.close()
         await cluster.network.close()
         if mounted:
             await disks.unmount(small_disk)
@@ -160,7 +162,10 @@ async def _use_and_hurt(
             until=until,
         )
         lanes = _start_lanes(world, settings, scenario, skipped, until)
-        await _watch_over([*watching, *users, *lanes], settings.duration_s)
+        if scenario.script is None:
+            await _watch_over([*watching, *users, *lanes], settings.duration_s)
+        else:
+            await scenario.script(world)
         until.set()
         await asyncio.gather(*lanes)
         await _heal(world)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
 
-from chaos.faults.base import Fault
+from chaos import long_job
+from chaos.faults.base import Fault, World
 from chaos.faults.catalog import FAULTS
 
 
@@ -18,6 +20,7 @@ class Scenario:
     lanes: tuple[tuple[str, ...], ...]
     gap_s: tuple[float, float] = (0.5, 3.0)
     masters: int = 3
+    script: Callable[[World], Awaitable[None]] | None = None  # fixed faults and duration instead
 
     def faults(self) -> list[Fault]:
         """Everything that may happen."""
@@ -41,6 +44,8 @@ _WORKERS: Final = (
     "empty-folder",
     "pause-worker",
     "zombie-worker",
+    "cut-worker",
+    "restart-worker",
 )
 _DISKS: Final = ("disk-full", "flip-byte")
 _EVERYTHING: Final = (
@@ -64,6 +69,12 @@ SCENARIOS: Final = {
         Scenario("partitions", "cut links between masters, in every shape", (_PARTITIONS,)),
         Scenario("slow-links", "one master's messages are late", (("slow-master",),)),
         Scenario("workers", "kill and pause workers, also beyond their lease", (_WORKERS,)),
+        Scenario(
+            "long-job",
+            "a 10-minute job survives network drops, an upgrade and a leader kill",
+            (),
+            script=long_job.play,
+        ),
         Scenario("disk-full", "the disk of one master fills up", (("disk-full",),)),
         Scenario("damage", "one bit of a log flips", (("flip-byte",),)),
         Scenario("rolling", "orderly restarts, one master at a time", (("rolling-restart",),)),

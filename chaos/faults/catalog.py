@@ -37,6 +37,8 @@ FAULTS: Final = {
         Fault("strangers", strangers.strangers, (2.0, 6.0)),
         Fault("kill-worker", processes.kill_worker, (0.2, 3.0), _WORKERS),
         Fault("stop-worker", processes.stop_worker, (0.2, 2.0), _WORKERS),
+        Fault("restart-worker", processes.restart_worker, (0.2, 4.0), _WORKERS),
+        Fault("cut-worker", links.cut_worker, (3.0, 12.0), _WORKERS),
         Fault("empty-folder", processes.empty_folder, (0.5, 2.0), _WORKERS),
         Fault("pause-worker", processes.pause_worker, (0.5, 3.0), _WORKERS),
         Fault("zombie-worker", processes.pause_worker, (9.0, 12.0), _WORKERS),

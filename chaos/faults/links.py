@@ -1,10 +1,11 @@
 """Partitions of every shape, and slow links, between masters. Clients and workers reach everyone, so
-that both sides of a partition are asked."""
+that both sides of a partition are asked, except during `cut_worker`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from chaos.control import Member
 from chaos.faults.base import Injected, World
 
 Pair = tuple[int, int]
@@ -74,6 +75,14 @@ async def slow_master(world: World) -> Injected:
         await world.cluster.network.slow(n, delay_ms=0)
 
     return Injected(f"{master.name} by {delay_ms} ms", heal)
+
+
+async def cut_worker(world: World, worker: Member | None = None) -> Injected:
+    """Nothing passes between a worker and any master; its jobs keep running."""
+    worker = worker or world.rng.choice(world.cluster.workers)
+    links, n = world.cluster.worker_links, world.cluster.workers.index(worker)
+    await links.set_cut(n, is_cut=True)
+    return Injected(worker.name, lambda: links.set_cut(n, is_cut=False))
 
 
 def _around(world: World, n: int) -> list[Pair]:

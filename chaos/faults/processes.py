@@ -83,6 +83,13 @@ async def stop_worker(world: World) -> Injected:
     return Injected(worker.name, heal)
 
 
+async def restart_worker(world: World, worker: Member | None = None) -> Injected:
+    """SIGUSR2 to a worker, as `systemctl restart` sends it; the next process adopts its jobs."""
+    chosen = worker or world.rng.choice(world.cluster.workers)
+    await chosen.hand_over()
+    return Injected(chosen.name, lambda: world.cluster.restart(chosen))
+
+
 async def empty_folder(world: World) -> Injected:
     """Somebody tidies up below a living worker."""
     worker = world.rng.choice(world.cluster.workers)

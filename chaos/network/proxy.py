@@ -29,10 +29,12 @@ class Proxy(Network):
 
     def __init__(self, *, masters: int) -> None:
         super().__init__(masters=masters)
-        pairs = [(i, j) for i in range(masters) for j in range(masters) if i != j]
+        self._connect([(i, j) for i in range(masters) for j in range(masters) if i != j])
+
+    def _connect(self, pairs: list[Pair]) -> None:
         self._ports = dict(zip(pairs, free_ports(len(pairs)), strict=True))
-        self._gates = {pair: asyncio.Event() for pair in pairs}
-        self._delay_s = dict.fromkeys(range(masters), 0.0)
+        self._gates = {way: asyncio.Event() for i, j in pairs for way in ((i, j), (j, i))}
+        self._delay_s = {source: 0.0 for source, _ in self._gates}
         self._servers: list[asyncio.Server] = []
         self._flows: set[asyncio.Task[None]] = set()
         for gate in self._gates.values():
@@ -115,3 +117,24 @@ class Proxy(Network):
                 await self._gates[pair].wait()
                 writer.write(chunk)
                 await writer.drain()
+
+
+class WorkerLinks(Proxy):
+    """Proxies from each worker to the masters of any network. Workers are numbered after the masters."""
+
+    def __init__(self, network: Network, *, workers: int) -> None:
+        self.places = network.places
+        self._masters = len(self.places)
+        self._connect(
+            [(self._masters + n, to) for n in range(workers) for to in range(self._masters)]
+        )
+
+    def launch_worker(self, worker: int) -> Launch:
+        """How to start a worker. Its jobs get the routes too."""
+        return self.launch(self._masters + worker)._replace(options=("--env", ROUTES))
+
+    async def set_cut(self, worker: int, *, is_cut: bool) -> None:
+        """Cut or restore both directions between a worker and all masters."""
+        for pair in self._gates:
+            if self._masters + worker in pair:
+                await (self.cut if is_cut else self.mend)(*pair)
