@@ -391,3 +391,12 @@ def test_an_attempt_whose_end_the_cluster_has_forgotten_is_given_back() -> None:
     assert core(order(1, epoch=9)) == [Send(AttemptReleased(attempt=1))], (
         "said again if it was lost"
     )
+
+
+def test_a_draining_worker_stops_its_services_after_its_last_job() -> None:
+    core = CoreDriver(slots=2)
+    for attempt, kind in ((1, "service"), (2, "run")):
+        core(order(attempt, type=kind))
+        core.started(attempt)
+    assert Kill(1) not in core(LeaveNow(drain=True, timeout_ms=20_000))
+    assert Kill(1) in core.ended(2)

@@ -238,6 +238,17 @@ def test_limits_in_the_unified_hierarchy(tmp_path: Path) -> None:
     assert (group.oom_kills(), group.peak_mb()) == (2, 3)
 
 
+@pytest.mark.parametrize(("started_in", "control"), [("", "-pids"), ("/titan-self", "+pids")])
+def test_limits_are_lifted_for_a_restart_only_if_the_next_worker_could_not_start_otherwise(
+    tmp_path: Path, started_in: str, control: str
+) -> None:
+    mounts = _unified(tmp_path, controllers="pids", inside="" if started_in else "41\n")
+    groups = open_cgroups("w1", own=f"0::/service{started_in}\n", mounts=mounts, self_pid=41)
+    groups.admit_successor()
+    for folder in ("service", "service/titan-w1"):
+        assert (tmp_path / folder / "cgroup.subtree_control").read_text() == control
+
+
 def test_a_control_group_shared_with_others_is_left_alone(tmp_path: Path) -> None:
     mounts = _unified(tmp_path, inside="41\n42\n")
     groups = open_cgroups("w1", own="0::/service\n", mounts=mounts, self_pid=41)

@@ -206,3 +206,23 @@ async def test_with_keep_jobs_a_job_survives_sigterm_and_sigkill(master, start, 
     await start()
     release(pid)
     assert (await result(master, 1)).exit_code == 5
+
+
+async def test_a_job_learns_of_an_outage_and_its_artifacts_wait_for_the_end_of_it(
+    master, start, monkeypatch
+):
+    monkeypatch.setattr("titan.exec.leader.outage_markers._PERIOD_MS", 50)
+    monkeypatch.setattr("titan.exec.files.master_links._TAKES_S", 0.01)
+    running = await start()
+    line = (
+        b"echo $$; until [ -e ${TITAN_OUTPUT%/*}/disconnected ]; do sleep 0.05; done; echo x > out"
+    )
+    master.say(order(1, shell=line, artifacts_out=("out",)))
+    pid = await pid_of(running, 1)
+    await master.close()
+    await gone(pid)
+    await until(lambda: running.worker._runner._ends.is_storing)
+    monkeypatch.undo()
+    await master.open(master.address)
+    ended = await result(master, 1)
+    assert (ended.cause, master.blobs[ended.artifacts.files[0].digest]) == ("", b"x\n")

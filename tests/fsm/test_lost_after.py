@@ -6,8 +6,8 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, job
 from titan.api.coordination import KvPut
-from titan.api.jobs import FinishAttempt, RetryJob
-from titan.api.runs import CancelRun
+from titan.api.jobs import FinishAttempt
+from titan.api.runs import CancelRun, RetryJob
 from titan.api.workers import DisconnectWorker, ExpireWorker, ListWorkers, SetWorkerMode
 from titan.fsm.invariants import validate
 from titan.fsm.views import read

@@ -154,9 +154,13 @@ class LocalCluster:
 
     def stop(self) -> None:
         """End every process: workers first, so that their jobs' ends reach the masters."""
+        from titan.exec.datadir import WARDENS
+        from titan.exec.handover.inheritance import dismiss
         from titan.master.providers.local import end_launched
 
         _stop_all(self.workers, by=signal.SIGINT)  # at once: TERM would let their jobs end
+        for member in self.workers:
+            dismiss(self.data / member.name / WARDENS)
         _stop_all(self.masters, by=signal.SIGTERM)
         for member in self.masters:
             end_launched(self.data / member.name)  # what a master that was killed could not end

@@ -14,6 +14,7 @@ from titan.spec import data_folders
 
 log = logging.getLogger(__name__)
 
+WARDENS: Final = "wardens"
 _ID_FILE: Final = "worker-id"
 _LOCK_FILE: Final = "lock"
 _MASTER_FILE: Final = "identity.json"  # of titan.master: what tells that a directory is a master's
@@ -76,7 +77,7 @@ class DataDir:
     @property
     def wardens(self) -> Path:
         """The sockets of wardens that keep jobs running across a restart."""
-        return self.root / "wardens"
+        return self.root / WARDENS
 
     def close(self) -> None:
         """Let another worker have it."""

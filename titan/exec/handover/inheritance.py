@@ -85,6 +85,15 @@ def inherit(folder: Path) -> Inheritance:
     return found
 
 
+def dismiss(folder: Path) -> None:
+    """Make the wardens in `folder` kill their jobs and exit, because no worker will follow."""
+    for path in folder.glob("*"):
+        link = socket.socket(socket.AF_UNIX)
+        with link, contextlib.suppress(OSError), _address_of(path) as address:
+            link.connect(address)
+            link.sendall(packed(("linger", 0)))
+
+
 def listen(path: Path) -> socket.socket:
     """A socket on which a warden can wait for the next worker. Raises `OSError`."""
     path.parent.mkdir(mode=0o700, exist_ok=True)
