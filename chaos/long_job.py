@@ -15,6 +15,7 @@ from chaos.control import RECORDS, Member
 from chaos.faults import links, processes
 from chaos.faults.base import Injected, World
 from chaos.network.base import repository
+from chaos.traffic.runs import executions
 from titan.sdk import AsyncClient, TitanJob
 
 JOB_S: Final = 600
@@ -33,37 +34,42 @@ from chaos.launcher import take_detours
 take_detours(json.loads(os.environ["CHAOS_ROUTES"]))
 from titan.sdk import TitanClient
 
-with open(sys.argv[1], "a") as starts:
-    print(os.environ["TITAN_WORKER_DIR"], file=starts)
+def record(*words):
+    name = "{CHAOS_RECORDS}/{TITAN_RUN_ID}.{TITAN_JOB_ID}.{TITAN_ATTEMPT}".format_map(os.environ)
+    with open(name, "a") as file:
+        print(" ".join(map(str, words)).format_map(os.environ), file=file)
+
+record("start {TITAN_FENCE} {TITAN_ATTEMPT_NUMBER}", os.getpid(), time.time_ns(), "{TITAN_WORKER_ID}")
 client, began = TitanClient(), time.monotonic()
-for second in range(1, int(sys.argv[2]) + 1):
+for second in range(1, int(sys.argv[1]) + 1):
     time.sleep(max(0, began + second - time.monotonic()))
     print(client.store_incr("long-job"))
+record("end 0", time.time_ns())
 """
 
 
 async def play(world: World) -> None:
     """Submit the job, inject the faults and check the result."""
     cluster = world.cluster
-    starts = cluster.home / "long-job.starts"
     job = TitanJob(
         "long",
-        command=[sys.executable, "-c", PROGRAM, str(starts), str(JOB_S)],
+        command=[sys.executable, "-c", PROGRAM, str(JOB_S)],
         env={RECORDS: str(cluster.records), "PYTHONPATH": str(repository())},
         retries=0,
     )
     async with AsyncClient(list(cluster.addresses)) as client:
         run = await client.submit_job(job)
         await asyncio.sleep(FIRST_DROP_S)
-        folder = Path(starts.read_text().splitlines()[0])
-        await _inject(world, next(one for one in cluster.workers if one.data == folder))
+        names = {one.id: one.name for one in await client.list_workers()}
+        name = names[(await client.get_job("long", run)).worker]
+        await _inject(world, next(one for one in cluster.workers if one.name == name))
         async with asyncio.timeout(END_TIMEOUT_S):
             while not (view := await client.get_job("long", run)).ended_ms:
                 await asyncio.sleep(1)
         log = await client.fetch_logs("long", run)
     seen = {
         "state": str(view.state),
-        "starts": len(starts.read_text().splitlines()),
+        "starts": sum(one["job"] == "long" for one in executions(cluster.records)),
         "is_log_complete": log.split() == [str(n + 1) for n in range(JOB_S)],
     }
     world.recorder.event("long-job", **seen)
