@@ -84,6 +84,11 @@ class Completion:
         if (task := self._storing.get(attempt)) is not None:
             task.cancel()
 
+    def stop_judging(self) -> None:
+        """The next worker process judges the remaining exits, and must find their files unchanged."""
+        for task in self._looks:
+            task.cancel()
+
     async def close(self) -> None:
         """Give all of them up."""
         tasks = [*self._looks, *self._storing.values()]

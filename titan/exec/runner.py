@@ -307,6 +307,7 @@ class Runner:
     def detach(self) -> None:
         """Leave the recorded attempts, with their files, to the next worker process."""
         self.wardens.detach()
+        self._ends.stop_judging()
         self._function_pool.hang_up()
 
     def adopt(self, record: Record) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Collection
 
 import msgspec
 
+from titan.fsm.inputs.sources import has_rerun_ancestor
 from titan.fsm.jobs import attempts
 from titan.fsm.jobs import lifecycle as jobs
 from titan.fsm.kernel.events import AttemptAssigned
@@ -80,8 +81,12 @@ def _still_waits(state: State, lost: LostAttempt) -> bool:
     job = state.job(lost.attempt.run, lost.attempt.job)
     if job is None or not is_ready(job) or not job.history:
         return False
-    is_latest = job.history[-1].attempt == lost.attempt.id
-    return is_latest and _inputs(state.runs[lost.attempt.run], job) == lost.inputs
+    run, number = state.runs[lost.attempt.run], lost.attempt.id
+    return (
+        job.history[-1].attempt == number
+        and _inputs(run, job) == lost.inputs
+        and not has_rerun_ancestor(run, job, attempt=number)
+    )
 
 
 def _inputs(run: Run, job: Job) -> bytes:
