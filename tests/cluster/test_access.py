@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.test_safe_cluster import machines  # noqa: F401
 from tests.master.one_master import one_master
-from titan.api.files import PublishArtifact
+from titan.api.files import ArtifactView, GetArtifact, PublishArtifact
 from titan.cli.local import quiet_ports
 from titan.errors import AccessDenied, Conflict, NotFound
 from titan.sdk import AsyncClient
@@ -30,10 +30,10 @@ async def site(machines, monkeypatch):  # noqa: F811
         assert found == code, said
         return said
 
-    def client(owner, masters=machines.address):
+    def client(owner, masters=machines.address, **options):
         folder = next((machines.folder / owner).rglob("roots.pem")).parent
         monkeypatch.setenv("TITAN_CREDENTIALS", str(folder))
-        made = AsyncClient(masters)
+        made = AsyncClient(masters, **options)
         stack.push_async_callback(made.close)
         return made
 
@@ -80,6 +80,13 @@ jobs:
     await al._put(digest, 7, lambda: io.BytesIO(b"private"))
     await al._write(publish)
 
+    # An artifact can still be downloaded if it is deleted after the lookup.
+    colleague = site.client("ann", namespace="a")
+    await colleague.publish_artifact("k", password)
+    seen = await al._read(GetArtifact(key="k"), ArtifactView)
+    await colleague.delete_artifact("k")
+    assert await al._load(seen.digest) == password.read_bytes()
+
     # A master of another cluster in the list is skipped.
     async with one_master(tmp_path / "wiped", tls=True) as wiped:
         assert (
@@ -123,7 +130,7 @@ async def test_a_backup_restores_with_its_recovery_key_after_rotations(site, tmp
     assert "secret S" in await site.run(*restore, tmp_path / "bare", "--keyring", stale, code=2)
     await site.run(*restore, tmp_path / "bare")
     assert await asyncio.wait_for((await site.start("bare", *node)).wait(), 60) != 0
-    await site.said("bare", "holds the state of a secure cluster")
+    await site.said("bare", "hint: restore with --recovery-key")
 
     current = tmp_path / "m1" / "keyring.json"
     await site.run(*restore, tmp_path / "new", "--recovery-key", key, "--keyring", current)

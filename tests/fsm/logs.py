@@ -153,6 +153,7 @@ from titan.spec.notify import Rules
 from titan.spec.scopes import read_scopes
 from titan.spec.service import RestartSpec
 from titan.spec.versions import needed_version
+from titan.spec.worker_policy import WorkerPolicy
 
 Dice = random.Random
 RUNS = [RunId(f"r-{n}") for n in range(4)]
@@ -676,8 +677,10 @@ def _join(state: State, dice: Dice) -> Command:
     if dice.random() < 0.4:
         coming = [one.id for one in state.launches.values() if one.state in AWAITED]
         awaited = dice.choice(coming or [*state.launches, "l-none"])
+    is_limited = state.version >= WorkerPolicy.since and dice.random() < 0.1
     return JoinWorker(
         worker=worker,
+        policy=WorkerPolicy(namespaces=("default", "a")) if is_limited else None,
         incarnation=dice.randrange(1, 4),
         capabilities=("GENERAL",),
         slots=dice.randrange(1, 3),

@@ -136,7 +136,8 @@ def _trusted_root(addresses: tuple[str, ...], *, authority: str) -> tuple[bytes,
         )
     if known or not folder_for(digest).exists():
         output.say(
-            f"The cluster at {addresses[0]} is new to you. Its authority is\n  {digest}", err=True
+            f"The cluster at {','.join(addresses)} is new to you. Its authority is\n  {digest}",
+            err=True,
         )
         click.confirm("Is that what `titan ca --digest` prints to an admin?", abort=True, err=True)
     return roots[digest], folder_for(digest)

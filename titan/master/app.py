@@ -459,6 +459,8 @@ class Master:
         # 2. The log: snapshot and journal are loaded and checked before anything is answered.
         if self._is_real:
             self._traces.set_up(os.environ)
+        await self._raft.open()
+        stack.push_async_callback(self._raft.close)
         if self._security is None and not self._config.insecure:
             secure_start.guard(
                 self._replica,
@@ -466,8 +468,6 @@ class Master:
                 has_peers=lambda: self._is_open and bool(self._others()),
                 started_ms=self._time_of_day_ms(),
             )
-        await self._raft.open()
-        stack.push_async_callback(self._raft.close)
         self._learn_cluster_id(0, ())
         self._is_open = True
         http = self._make_http() if self._config.http else None

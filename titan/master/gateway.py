@@ -18,7 +18,7 @@ from titan.api.base import ClientCommand, Query
 from titan.api.cluster import NoteSpansSent
 from titan.api.commands import decode_client_command, encode_command, refuse_unreadable
 from titan.api.coordination import KvGet
-from titan.api.files import KeepLogs
+from titan.api.files import GetArtifact, KeepLogs
 from titan.api.fleet import FleetStatus
 from titan.api.gates import DecideGate
 from titan.api.jobs import GetJob
@@ -342,9 +342,12 @@ class Gateway:
             need(by, query.permission.right, what=f"ask for {tag}")
         if message.stale:
             return self._answer(query, message, age_ms=self._raft.status.heard_ms_ago)
-        return await self._routes.at_leader(
+        done = await self._routes.at_leader(
             message, lambda: self._read_here(query, message), forwarded=forwarded
         )
+        if isinstance(query, GetArtifact):
+            self.files.note_artifact(done, by)
+        return done
 
     async def read_chunked(self, message: Read, channel: Stream, *, by: Principal) -> Message:
         """The same for a reply of any size, from this master's state once that is up to date."""

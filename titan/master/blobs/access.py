@@ -14,7 +14,10 @@ import hashlib
 import time
 from collections.abc import Awaitable, Callable, Iterable
 
+import msgspec
+
 from titan.api.base import Command
+from titan.api.files import ArtifactView
 from titan.errors import Conflict, NotFound, TimedOut
 from titan.fsm.files.blob_refs import by_namespace
 from titan.fsm.state.model import Attempt
@@ -28,7 +31,7 @@ from titan.security.permissions import ADMIN, EVERYBODY, Principal
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
 from titan.wire.channel import Stream
-from titan.wire.messages import PutBlob
+from titan.wire.messages import Message, PutBlob, ReadDone
 
 
 class BlobAccess:
@@ -62,8 +65,17 @@ class BlobAccess:
                 await self._catch_up()
                 if not self._is_input(digest, by, refresh=True):
                     raise worker_access.denied(by)
-        elif await self.unusable((digest,), by):
+        elif (self._replica.state.namespaces or not by.rights) and await self.unusable(
+            (digest,), by
+        ):
             raise NotFound(f"there is no blob {digest[:12]}…")
+
+    def note_artifact(self, reply: Message, by: Principal) -> None:
+        """The caller has looked up an artifact, and may download it even if it is replaced meanwhile."""
+        if self.restricts(by) and isinstance(reply, ReadDone):
+            found = msgspec.msgpack.decode(reply.value, type=ArtifactView | None)
+            if found is not None:
+                self._remember(found.digest, by.namespace)
 
     async def check_command(self, command: Command, by: Principal) -> None:
         """Refuse a reference that would bring another namespace's blob into the caller's."""

@@ -14,7 +14,7 @@ from titan.spec.data_folders import KEYRING
 def guard(
     replica: Replica, config: MasterConfig, *, has_peers: Callable[[], bool], started_ms: int
 ) -> None:
-    """Raise `Fatal` from the snapshot or entry that makes the state secure, before anybody reads it.
+    """Raise `Fatal` now, or from the entry that makes the state secure, before anybody reads it.
 
     If a peer enables TLS while this master runs, it continues until its own restart.
     """
@@ -33,3 +33,4 @@ def guard(
         stop()
 
     stop = replica.listen(check)
+    check(0, ())

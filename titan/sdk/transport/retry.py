@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import functools
 import logging
 import os
 import random
@@ -149,7 +150,6 @@ class Transport:
         if not namespace:
             self._namespace = namespace_of_process()
         self._masters = list(masters)  # in the order in which they are tried
-        self._warned: set[str] = set()  # addresses that were skipped
         self._home = ""  # the user's only namespace, as the first master reported it
         self._leader = ""
         self._cluster_id = ""
@@ -330,9 +330,8 @@ class Transport:
         if connection is None:
             raise dial_error(list(failures.values()))
         for address, error in failures.items():
-            if isinstance(error, AccessDenied) and address not in self._warned:
-                self._warned.add(address)
-                log.warning("warning: using %s instead of %s: %s", self._address, address, error)
+            if isinstance(error, AccessDenied):
+                _warn_once(f"using {self._address} instead of {address}: {error}")
         return await self._prefer_leader(connection)
 
     async def _dial_first(
@@ -476,6 +475,11 @@ class Transport:
                 self._leader = ""  # whoever fails twice is not tried first
             self._connection = None
             connection.close()
+
+
+@functools.lru_cache(maxsize=16)
+def _warn_once(text: str) -> None:
+    log.warning("warning: %s", text)
 
 
 def _may_have_happened(error: TitanError) -> bool:
