@@ -63,7 +63,7 @@ CLIENT = {
     "list_authorities": "",
     "get_fleet": "run_id=None",
     "rotate_authority": "*, keep_s=86400, drop_old=False",
-    "create_join_token": "role, *, uses=1, valid_s=86400",
+    "create_join_token": "role, *, uses=1, valid_s=86400, namespaces=(), require_isolation=False",
     "list_secrets": "",
     "set_secret": "name, value, *, pipelines=None",
     "delete_secret": "name",
@@ -104,7 +104,13 @@ CLIENT = {
     "set_sign_in": "issuer, client_id, *, client_secret=None, name_claim='email', scopes=(), grants=()",
     "remove_sign_in": "",
     "set_user": "name, *, role=None, password=None, groups=None, may=None, sso=None, namespaces=None",
-    "remove_user": "name",
+    "remove_user": "name, *, to='', pause=False, keep_tokens=()",
+    "hand_over": "name, *, to='', pause=False",
+    "invite_user": "name, *, role=None, namespaces=None, valid_s=604800",
+    "list_owned": "name",
+    "revoke_logins": "name",
+    "check_keyring": "",
+    "set_recovery_key": "public_key",
     "bar": "holder, *, lift=False",
     "submit_dag": "name, jobs, agent_run_id=None, *, parameters=None, budget=None, labels=None, "
     "notify=None, project=None, "
