@@ -59,7 +59,7 @@ def recent_unicode(*, version: int = VERSION) -> MachineDriver:
 
     def send(command: Any) -> None:
         machine.apply(command, client="c", request=len(machine.log), who="ann")
-        machine.settle()
+        machine.wait(1)  # opens gates and evaluates conditions
 
     form = {"region": Input(choices=("eu", "us")), "count": Input(type="int")}
     send(SavePipeline(name="p", jobs=(job("a"),), inputs=form))
@@ -69,7 +69,7 @@ def recent_unicode(*, version: int = VERSION) -> MachineDriver:
         send(PlanBackups(to=f"s3://{text}/", every_ms=3_600_000))
         for name in (*form, text):
             run = machine.submit([gate("ship", form=form)])
-            machine.settle()
+            machine.wait(1)  # opens gates and evaluates conditions
             send(
                 DecideGate(run=run, gate="ship", decision="approve", by=text, answers={name: text})
             )

@@ -82,7 +82,10 @@ def _show_comparison(found: Comparison) -> None:
         (name, f"{one.count:,}", ", ".join(one.keys) + (", …" if one.count > len(one.keys) else ""))
         for name, one in found.different_tables.items()
     ]
-    output.print_table(("table", "#differing", "keys"), rows, empty="no table differs")
+    if rows:
+        output.print_table(("table", "#differing", "keys"), rows, empty="")
+    else:
+        output.say("no table differs")
     if found.changed_later:
         output.say(
             f"later entries, which only one side has, change: {', '.join(found.changed_later)}"
