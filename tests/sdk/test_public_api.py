@@ -114,16 +114,16 @@ CLIENT = {
     "bar": "holder, *, lift=False",
     "submit_dag": "name, jobs, agent_run_id=None, *, parameters=None, budget=None, labels=None, "
     "notify=None, project=None, "
-    "concurrency=None",
+    "concurrency=None, no_cache=False",
     "submit": "task, /, *args, **kwargs",
     "map": "task, *iterables, timeout=None, return_exceptions=False",
-    "submit_pipeline": "graph, *, labels=None, budget=None",
+    "submit_pipeline": "graph, *, labels=None, budget=None, no_cache=False",
     "get_result": "run, job, timeout=None",
     "get_results": "run, nodes, timeout=None",
     "submit_each": "job, items, *, labels=None, project=None",
     "submit_job": "job, *, labels=None",
     "submit_yaml": "path, agent_run_id=None, wait=False, poll_interval=2, timeout=300, *, parameters=None, "
-    "budget=None, labels=None",
+    "budget=None, labels=None, no_cache=False",
     "deploy_script": "path, args=None",
     "add_jobs": "run, jobs",
     "get_run": "run",
@@ -146,7 +146,7 @@ CLIENT = {
     "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, source=None, "
     "concurrency=None, base_version=None",
     "submit_saved_dag": "name, version=None, parameters=None, wait=False, timeout=300, *, "
-    "agent_run_id=None, budget=None, labels=None",
+    "agent_run_id=None, budget=None, labels=None, no_cache=False",
     "list_saved_dags": "",
     "get_saved_dag": "name, version=None",
     "delete_saved_dag": "name, version=None",

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import io
+import operator
 import runpy
+import string
 import threading
+import uuid
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -32,7 +36,7 @@ def identity_of(task: AsyncTaskContext) -> Identity:
 
 
 class Model:
-    """Counts what it is asked; no data, so it is told apart by its class alone."""
+    """Counts what it is asked. What a step changes in it is not part of later keys."""
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
@@ -78,6 +82,9 @@ async def test_values_come_back_as_they_were_also_large_ones_and_those_of_ones_o
     async def plan(goal: str) -> Plan:
         return Plan(goal, timedelta(hours=1))
 
+    def unsaid():
+        return [Plan("untold", timedelta(1))]
+
     def grown() -> Any:
         return {"n": (1, 2), "more": "x" * OUTPUT_BYTES_MAX}
 
@@ -86,7 +93,7 @@ async def test_values_come_back_as_they_were_also_large_ones_and_those_of_ones_o
         _, first = await begin(cluster, client)
         wanted = [
             await first.step("plan", plan, "win"),
-            await first.step("unsaid", lambda: [Plan("untold", timedelta(1))]),
+            await first.step("unsaid", unsaid),
             await first.step("grown", grown),
             await first.step("nothing", lambda: None),
         ]
@@ -97,24 +104,11 @@ async def test_values_come_back_as_they_were_also_large_ones_and_those_of_ones_o
 
         again = [
             await second.step("plan", plan, "win"),
-            (await second.steps.begin("unsaid", _like_the_first(), (), {})).value,
+            (await second.steps.begin("unsaid", unsaid, (), {})).value,
             await second.step("grown", grown),
         ]
         assert again == wanted[:3]
         assert wanted[3] is None
-
-
-def _like_the_first() -> Any:
-    """A function called as the one that made a step."""
-
-    def other() -> None:
-        raise AssertionError
-
-    other.__qualname__ = (
-        "test_values_come_back_as_they_were_also_large_ones_and_those_of_ones_own_classes"
-        ".<locals>.<lambda>"
-    )
-    return other
 
 
 async def test_steps_inside_of_steps_are_a_tree_with_time_and_cost(make_cluster: Make) -> None:
@@ -222,3 +216,97 @@ async def test_the_function_step_is_awaited_for_async_work_and_is_a_call_outside
         assert sorted(asked) == ["a", "b"]
         *inner, outer = await client.job_steps("a", run)
         assert [one.above for one in inner] == [outer.key] * 2
+
+
+@dataclass
+class Order:
+    id: str
+
+    def charge(self):
+        return self.id
+
+
+class Customer:
+    def __init__(self, name):
+        self._name, self.lock, self.bills = name, threading.Lock(), 0
+
+    def __call__(self):
+        self.bills += 1
+        return self._name
+
+
+class Slotted:
+    __slots__ = ("id",)
+
+    def __init__(self, name):
+        self.id = name
+
+
+class Session(Customer):
+    def __init__(self, name):
+        super().__init__(name)
+        self.token = uuid.uuid4()
+
+    def __titan_key__(self):
+        return self._name
+
+
+CALLS = {
+    "method": lambda x: (Order(x).charge,),
+    "callable object": lambda x: (Customer(x),),
+    "plain class": lambda x: (operator.call, Customer(x)),
+    "slots in a container": lambda x: (lambda found: found[0][0].id, {0: [Slotted(x)]}),
+    "closure": lambda x: (lambda: x,),
+    "default": lambda x: (lambda y=x: y,),
+    "global of a lambda": lambda x: (eval("lambda: order", {"order": x}),),
+    "constant of a lambda": lambda x: (eval(f"lambda: '{x}'"),),
+    "method as an argument": lambda x: (operator.call, Order(x).charge),
+    "partial of a method": lambda x: (functools.partial(Order(x).charge),),
+    "builtin method": lambda x: (x.upper,),
+    "path": lambda x: (Path(x).as_posix,),
+    "array": lambda x: (np.array(x).item,),
+    "buffer": lambda x: (io.StringIO(x).read,),
+    "library object": lambda x: (string.Template(x).substitute,),
+    "own key": lambda x: (Session(x),),
+}
+
+
+async def test_a_step_never_gets_the_result_of_another_object(make_cluster):
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        run, first = await begin(cluster, client)
+        for name, call in CALLS.items():
+            await first.step(name, *call("A"))
+        second = lose(cluster, first)
+        for name, call in CALLS.items():
+            assert [await second.step(name, *call(x)) for x in "BA"] == ["B", "A"], name
+        names = [one.name for one in await client.job_steps("a", run)]
+        assert names == [*CALLS, *CALLS]  # A was not repeated
+
+
+async def test_changes_by_steps_do_not_repeat_later_steps_and_other_changes_count(make_cluster):
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, me = await begin(cluster, client)
+        for names, bills in (("AAB", 3), ("BAAC", 1)):
+            customer = Customer("")
+            for name in names:
+                customer._name = name
+                assert await me.step("bill", customer) == name
+            assert customer.bills == bills
+            me = lose(cluster, me) if me.number == 1 else me
+
+
+async def test_a_result_that_is_reused_without_a_full_comparison_warns(make_cluster, caplog):
+    cluster = await make_cluster()
+    async with AsyncClient(cluster.addresses) as client:
+        _, first = await begin(cluster, client)
+        await first.step("sum", sum, (n for n in [1]))
+        old = first.steps.name("charge", Order("A").charge, (), {})
+        old.key = old.old_key
+        await first.steps.end(old, "before the upgrade")
+        second = lose(cluster, first)
+        await second.step("sum", sum, (n for n in [1]))
+        assert await second.step("charge", Order("A").charge) == "before the upgrade"
+    assert "without fully comparing builtins.generator" in caplog.text
+    assert "older SDK" in caplog.text

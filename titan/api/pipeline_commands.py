@@ -50,6 +50,7 @@ def run_command(
     agent_run_id: str = "",
     owner: str = "",
     source_file: Digest = _NO_FILE,
+    no_cache: bool = False,
 ) -> SubmitRun:
     """The command that runs it. `budget` is instead of the declared one, `labels` go over its labels.
 
@@ -63,6 +64,7 @@ def run_command(
         bundle_times=Digest(bundle_times),
         parameters=_filled(spec, parameters),
         agent_run_id=agent_run_id,
+        no_cache=no_cache,
         owner=owner,
         budget=budget or spec.budget,
         labels=_labels(spec, labels),

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from titan.cli import ask
+from titan.cli import ask, output
 from titan.cli.graph import say_revision
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import Target, about, complete_run, find, job_arguments, read_target
-from titan.errors import UserError
+from titan.errors import AccessDenied, NotFound, UserError
 from titan.ids import RunId
 from titan.spec.values import is_expression
 
@@ -212,6 +213,7 @@ def rerun(*, run: str, job: str, follow: bool, masters: ask.Masters, as_json: bo
 
     async def work(client: AsyncClient) -> int:
         revision = await (client.rerun_from(run, job) if job else client.rerun(run))
+        await _hint_at_parent(client, run)
         if follow:
             from titan.cli.follow import follow_to_the_end
 
@@ -220,3 +222,19 @@ def rerun(*, run: str, job: str, follow: bool, masters: ask.Masters, as_json: bo
         return 0
 
     return ask.run(masters, about(Target(run, job), work))
+
+
+async def _hint_at_parent(client: AsyncClient, run: str) -> None:
+    """Rerunning a sub-run starts nothing in a parent whose job has ended."""
+    view = await client.get_run(run)
+    if not view.parent_run:
+        return
+    with suppress(NotFound, AccessDenied):
+        job = await client.get_job(view.parent_job, view.parent_run)
+        if job.subrun == view.id and job.state in ("FAILED", "CANCELLED", "COMPLETED"):
+            start = f" --from {job.id}" if job.state == "COMPLETED" else ""
+            output.say(
+                f"note: job '{job.id}' of the parent run stays {job.state}. When this sub-run has"
+                f" completed, continue with: titan rerun {job.run}{start}{output.here()}",
+                err=True,
+            )

@@ -83,6 +83,15 @@ def masters_option(*, with_namespace: bool = True) -> Decorator:
     return (lambda command: masters(namespace(command))) if with_namespace else masters
 
 
+def no_cache_option() -> Decorator:
+    """`--no-cache`, for commands that start a run."""
+    return click.option(
+        "--no-cache",
+        is_flag=True,
+        help="Run jobs even if their results are cached, also in sub-runs.",
+    )
+
+
 def json_option() -> Decorator:
     """`--json`: for programs."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")

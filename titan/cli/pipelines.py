@@ -12,7 +12,7 @@ from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.follow import follow_to_the_end
 from titan.cli.groups import Group
-from titan.cli.options import json_option, labels_option, masters_option
+from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.run import read_pairs
 from titan.cli.sync import sync
@@ -166,19 +166,22 @@ def _does(job: JobSpec) -> str:
 @click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE",
               help="Set a parameter; may be repeated.")  # fmt: skip
 @labels_option("Label the run, beside the saved labels; may be repeated.")
+@no_cache_option()
 @click.option("--detach", is_flag=True, help="Print the id of the run and leave it.")
 @_version
 @masters_option()
 @json_option()
 def run(
     *, name: str, pairs: tuple[str, ...], labels: dict[str, str], detach: bool, version: int | None,
-    masters: ask.Masters, as_json: bool,
+    no_cache: bool, masters: ask.Masters, as_json: bool,
 ) -> int:  # fmt: skip
     """Start a run of a saved pipeline, show its progress, and exit with 0 only if it is COMPLETED."""
     parameters = read_pairs(pairs)
 
     async def work(client: AsyncClient) -> int:
-        handle = await client.submit_saved_dag(name, version, parameters, labels=labels)
+        handle = await client.submit_saved_dag(
+            name, version, parameters, labels=labels, no_cache=no_cache
+        )
         if not detach:
             return await follow_to_the_end(client, handle.id, as_json=as_json, outlives_us=True)
         if as_json:

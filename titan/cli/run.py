@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from titan.cli import ask, local_files, output, streams
-from titan.cli.options import json_option, labels_option, masters_option
+from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
 from titan.cli.text import Styled
 from titan.cli.work import (
     Asked,
@@ -45,6 +45,7 @@ _labels = labels_option("Label the run, beside the file's labels; may be repeate
 @words_argument()
 @_params
 @_labels
+@no_cache_option()
 @work_options()
 @masters_option()
 @json_option()
@@ -56,6 +57,7 @@ def deploy(
     file: Words,
     pairs: tuple[str, ...],
     labels: dict[str, str],
+    no_cache: bool,
     masters: ask.Masters,
     as_json: bool,
     **asked: Any,
@@ -67,7 +69,13 @@ def deploy(
     """
     pipeline = checked_pipeline(ctx, file, Asked(**asked))
     submission = _submission(
-        pipeline, file, Asked(**asked), pairs=pairs, labels=labels, is_attached=False
+        pipeline,
+        file,
+        Asked(**asked),
+        pairs=pairs,
+        labels=labels,
+        no_cache=no_cache,
+        is_attached=False,
     )
     if pipeline is None:
         _deploy(submission, masters, as_json=as_json)
@@ -77,6 +85,11 @@ def deploy(
 
     loaded = load_pipeline(pipeline)
     if starts_by_itself(loaded.spec):
+        if no_cache:
+            raise UserError(
+                "--no-cache applies to one run, and this pipeline is saved instead of started",
+                hint="deploy it, then use `titan pipelines run NAME --no-cache`",
+            )
         keep_file(
             loaded, read_parameters(pipeline, pairs), labels, masters=masters, as_json=as_json
         )
@@ -94,6 +107,7 @@ def deploy(
 @words_argument()
 @_params
 @_labels
+@no_cache_option()
 @work_options()
 @click.option(
     "-d", "--detach", is_flag=True, help="Print the id of the run, and come back at once."
@@ -108,6 +122,7 @@ def run(
     file: Words,
     pairs: tuple[str, ...],
     labels: dict[str, str],
+    no_cache: bool,
     detach: bool,
     masters: ask.Masters,
     as_json: bool,
@@ -133,7 +148,13 @@ def run(
     pipeline = checked_pipeline(ctx, file, wanted)
     is_attached = not (detach or as_json)
     submission = _submission(
-        pipeline, file, wanted, pairs=pairs, labels=labels, is_attached=is_attached
+        pipeline,
+        file,
+        wanted,
+        pairs=pairs,
+        labels=labels,
+        no_cache=no_cache,
+        is_attached=is_attached,
     )
     brings_own = masters is None and not asyncio.run(ask.anyone_listens(first_masters(None)))
     if brings_own and (detach or submission.is_service):
@@ -239,6 +260,7 @@ def _submission(
     *,
     pairs: tuple[str, ...],
     labels: dict[str, str],
+    no_cache: bool,
     is_attached: bool,
 ) -> _Submission:
     """What submits it. Raises `UserError` for what does not go with it."""
@@ -247,11 +269,17 @@ def _submission(
             raise UserError(
                 "--param is for pipelines", hint="what follows the script or command goes to it"
             )
+        if no_cache:
+            raise UserError(
+                "--no-cache is for pipelines", hint="a script or command is never cached"
+            )
         return _of_work(words, asked, labels, is_attached=is_attached)
     parameters = read_parameters(file, pairs)
 
     async def submit(client: AsyncClient) -> AsyncRunHandle:
-        return await client.submit_yaml(file, parameters=parameters, labels=labels)
+        return await client.submit_yaml(
+            file, parameters=parameters, labels=labels, no_cache=no_cache
+        )
 
     return _Submission(submit, out=local_files.out_patterns(asked.out))
 

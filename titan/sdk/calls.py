@@ -134,9 +134,12 @@ class CallsApi(RunsApi):
         *,
         labels: Mapping[str, str] | None = None,
         budget: Budget | None = None,
+        no_cache: bool = False,
     ) -> AsyncRunHandle:
         """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels and no budget. `budget` is as in `submit_dag`."""
+        which takes no labels and no budget. `budget` is as in `submit_dag`.
+        `no_cache`: run jobs even if their results are cached.
+        """
         tags = labels_of(labels)
         main_guard.refuse_while_importing()
         for home in graph.roots():
@@ -152,6 +155,11 @@ class CallsApi(RunsApi):
                 "budget: the jobs would join this task's own run, and be paid from its budget",
                 hint="give the run a budget when it is submitted",
             )
+        if no_cache and attempt_id(os.environ):
+            raise UserError(
+                "no_cache applies to a whole run, and these jobs would join this task's run",
+                hint="use task.options(cache=0)",
+            )
         specs = checked(graph.name, graph.specs(), open_world=bool(attempt_id(os.environ)))
         bundle, times = await self._bundle_of(graph)
         await self._store_blobs(graph.blobs())
@@ -159,7 +167,12 @@ class CallsApi(RunsApi):
             return await self._add_children(graph, specs, bundle)
         declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags, budget=budget_of(budget))
         command = run_command(
-            declared, run=new_run_id(), bundle=bundle, bundle_times=times, owner=owner()
+            declared,
+            run=new_run_id(),
+            bundle=bundle,
+            bundle_times=times,
+            no_cache=no_cache,
+            owner=owner(),
         )
         with if_interrupted(f"run {command.run} may have started"):
             started = await self._submit(command)

@@ -25,9 +25,16 @@ def of_content(value: object) -> bytes:
     return _Walk().content(value)
 
 
+def of_whole_content(value: object) -> bytes | None:
+    """The same, or None if a part of the value cannot be pickled."""
+    walk = _Walk()
+    found = walk.content(value)
+    return found if walk.is_whole else None
+
+
 def of_data(value: object) -> bytes:
     """Of the data in a value. An object that `==` compares by identity, such as an API's client, counts
-    by its class alone: its state differs from attempt to attempt."""
+    by its class alone; `task/step_inputs.py` adds its state."""
     return _Walk().data(value)
 
 
@@ -51,6 +58,7 @@ class _Walk:
 
     def __init__(self) -> None:
         self._above: dict[int, int] = {}
+        self.is_whole = True
 
     def data(self, value: Any) -> bytes:
         try:
@@ -78,7 +86,9 @@ class _Walk:
             return digest(b"str", value.encode(errors="surrogatepass"))
         if kind is bytes:
             return digest(b"bytes", value)
-        return self._below(value, map(self.content, _parts_of(value)))
+        parts = _parts_of(value)
+        self.is_whole = self.is_whole and parts is not None
+        return self._below(value, map(self.content, parts or ()))
 
     def _below(self, value: object, parts: Iterable[bytes]) -> bytes:
         if id(value) in self._above:
@@ -89,7 +99,7 @@ class _Walk:
         return digest(name_of(value).encode(), *found)
 
 
-def _parts_of(value: Any) -> Iterable[Any]:
+def _parts_of(value: Any) -> Iterable[Any] | None:
     kind = type(value)
     if kind in (list, tuple, set, frozenset):
         return list(value)
@@ -119,11 +129,11 @@ def is_importable(thing: Any) -> bool:
     return found is thing
 
 
-def _reduced(value: Any) -> list[Any]:
-    """What pickle takes an object apart into; nothing for one that it refuses."""
+def _reduced(value: Any) -> list[Any] | None:
+    """What pickle takes an object apart into; None for one that it refuses."""
     reduce = copyreg.dispatch_table.get(type(value))
     try:
         parts = reduce(value) if reduce else value.__reduce_ex__(_PROTOCOL)
     except Exception:  # each class refuses in its own way
-        return []
+        return None
     return [list(one) if isinstance(one, Iterator) else one for one in parts]

@@ -30,6 +30,7 @@ from titan.sdk.jobs.packing import pack
 from titan.sdk.runs import RunsApi, checked, digest_of
 from titan.spec.inputs import declared, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec, Scalar
+from titan.spec.version_gates import Since
 
 
 class PipelinesApi(RunsApi):
@@ -122,21 +123,26 @@ class PipelinesApi(RunsApi):
         agent_run_id: str | None = None,
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
     ) -> AsyncRunHandle:
         """Start a run of a saved pipeline, the latest version by default; with `wait`, come back when it
         has ended. `labels` go over the saved ones.
 
         Raises `NotFound`; `InvalidSpec` with everything that is wrong with the parameters; `TimedOut` when
         the run has not ended after `timeout` seconds; it goes on.
+        `no_cache`: run jobs even if their results are cached.
         """
         main_guard.refuse_while_importing()
         run = new_run_id()
+        if no_cache:  # older masters would ignore it
+            await self._refuse_old_masters(Since.INPUT_IDENTITY)
         command = SubmitSaved(
             run=run,
             name=name,
             version=version or 0,
             parameters=values(parameters, what="parameters"),
             agent_run_id=agent_run_id or "",
+            no_cache=no_cache,
             owner=owner(),
             budget=budget_of(budget),
             labels=labels_of(labels),

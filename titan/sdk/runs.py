@@ -40,6 +40,7 @@ from titan.spec.gates import gates_among, with_gates
 from titan.spec.globs import needs_of
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.spec.problems import Problems
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -68,6 +69,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         notify: Mapping[str, Any] | None = None,
         project: str | os.PathLike[str] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        no_cache: bool = False,
     ) -> AsyncRunHandle:
         """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
 
@@ -77,6 +79,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
         failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
         `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
+        `no_cache`: run jobs even if their results are cached.
         """
         limit, tags, rules = budget_of(budget), labels_of(labels), notify_of(notify)
         listed = await self._with_uploads(jobs)
@@ -103,6 +106,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 bundle=digest_of(packed.bundle),
                 bundle_times=await self._times_of(packed.bundle),
                 agent_run_id=agent_run_id or "",
+                no_cache=no_cache,
                 owner=owner(),
             )
             await self._upload(packed)
@@ -173,12 +177,14 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         parameters: Mapping[str, Parameter] | None = None,
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
     ) -> AsyncRunHandle:
         """Start a run of a pipeline's YAML file; with `wait`, come back when the run has ended.
 
         `labels` go over those of the file.
         `poll_interval` has no effect: the end is pushed. Raises `InvalidSpec` with every problem of the
         file, and `TimedOut` when the run has not ended after `timeout` seconds; it goes on.
+        `no_cache`: run jobs even if their results are cached.
         """
         from titan.spec.yaml_file import load_pipeline
 
@@ -195,6 +201,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 budget=limit,
                 labels=tags,
                 agent_run_id=agent_run_id or "",
+                no_cache=no_cache,
                 owner=owner(),
             )
         handle = await self._submit(command)
@@ -270,6 +277,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     async def _submit(self, command: SubmitRun) -> AsyncRunHandle:
         """Send it, in parts when it is large. The run's id must be new."""
         main_guard.refuse_while_importing()
+        if command.no_cache:  # older masters would ignore it
+            await self._refuse_old_masters(Since.INPUT_IDENTITY)
         submission = split(command)
         await self._stage(submission.stages)
         try:

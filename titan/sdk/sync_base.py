@@ -148,7 +148,7 @@ class TaskBase(TaskFacts):
         attempt is superseded.
         """  # by hand because the work belongs to this thread
         steps = self._there().steps
-        doing = self._call(steps.begin(name, work, args, kwargs))
+        doing = self._call(steps.recall(steps.name(name, work, args, kwargs)))
         if doing.is_known:
             return cast("T", doing.value)
         with doing:

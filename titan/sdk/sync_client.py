@@ -342,10 +342,15 @@ class TitanClient(ClientBase):
         *,
         labels: Mapping[str, str] | None = None,
         budget: Budget | None = None,
+        no_cache: bool = False,
     ) -> RunHandle:
         """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels and no budget. `budget` is as in `submit_dag`."""
-        made = self._call(self._there().submit_pipeline(graph, labels=labels, budget=budget))
+        which takes no labels and no budget. `budget` is as in `submit_dag`.
+        `no_cache`: run jobs even if their results are cached.
+        """
+        made = self._call(
+            self._there().submit_pipeline(graph, labels=labels, budget=budget, no_cache=no_cache)
+        )
         return RunHandle(self, made.id, made._nodes)
 
     def wait_job(
@@ -509,12 +514,14 @@ class TitanClient(ClientBase):
         agent_run_id: str | None = None,
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
     ) -> RunHandle:
         """Start a run of a saved pipeline, the latest version by default; with `wait`, come back when it
         has ended. `labels` go over the saved ones.
 
         Raises `NotFound`; `InvalidSpec` with everything that is wrong with the parameters; `TimedOut` when
         the run has not ended after `timeout` seconds; it goes on.
+        `no_cache`: run jobs even if their results are cached.
         """
         made = self._call(
             self._there().submit_saved_dag(
@@ -526,6 +533,7 @@ class TitanClient(ClientBase):
                 agent_run_id=agent_run_id,
                 budget=budget,
                 labels=labels,
+                no_cache=no_cache,
             )
         )
         return RunHandle(self, made.id, made._nodes)
@@ -723,6 +731,7 @@ class TitanClient(ClientBase):
         notify: Mapping[str, Any] | None = None,
         project: str | os.PathLike[str] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        no_cache: bool = False,
     ) -> RunHandle:
         """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
 
@@ -732,6 +741,7 @@ class TitanClient(ClientBase):
         `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
         failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
         `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
+        `no_cache`: run jobs even if their results are cached.
         """
         made = self._call(
             self._there().submit_dag(
@@ -744,6 +754,7 @@ class TitanClient(ClientBase):
                 notify=notify,
                 project=project,
                 concurrency=concurrency,
+                no_cache=no_cache,
             )
         )
         return RunHandle(self, made.id, made._nodes)
@@ -781,12 +792,14 @@ class TitanClient(ClientBase):
         parameters: Mapping[str, Parameter] | None = None,
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
     ) -> RunHandle:
         """Start a run of a pipeline's YAML file; with `wait`, come back when the run has ended.
 
         `labels` go over those of the file.
         `poll_interval` has no effect: the end is pushed. Raises `InvalidSpec` with every problem of the
         file, and `TimedOut` when the run has not ended after `timeout` seconds; it goes on.
+        `no_cache`: run jobs even if their results are cached.
         """
         made = self._call(
             self._there().submit_yaml(
@@ -798,6 +811,7 @@ class TitanClient(ClientBase):
                 parameters=parameters,
                 budget=budget,
                 labels=labels,
+                no_cache=no_cache,
             )
         )
         return RunHandle(self, made.id, made._nodes)

@@ -16,7 +16,7 @@ from titan.api.cache import BundleScan, ScanRequest
 from titan.errors import LimitExceeded
 from titan.limits import BUNDLE_FILES_MAX, BUNDLE_UNPACKED_BYTES_MAX, KIB, MIB
 from titan.spec.cache import NAMES_SCHEDULED_TIME
-from titan.spec.globs import first_match, fixed_folder, matches
+from titan.spec.globs import first_match, matches
 
 _CHUNK_BYTES: Final = 256 * KIB
 _OVERLAP_BYTES: Final = 32  # a name can span two chunks
@@ -48,7 +48,8 @@ def scan_bundle(archive: IO[bytes], request: ScanRequest) -> BundleScan:
         if member.link:
             links.append(member)
     patterns, code = request.patterns, request.code
-    if patterns is None or any(_leads_through(one.name, (*patterns, *code)) for one in links):
+    files = digests.keys() - {one.name for one in links}
+    if patterns is None or any(_is_reached(one, (*patterns, *code), files) for one in links):
         return BundleScan(reads_scheduled_time=reads_time)
     chosen = sorted(name for name in digests if name in code or first_match(patterns, name))
     unmatched = (one for one in patterns if not any(matches(one, name) for name in chosen))
@@ -59,9 +60,14 @@ def scan_bundle(archive: IO[bytes], request: ScanRequest) -> BundleScan:
     )
 
 
-def _leads_through(link: str, patterns: tuple[str, ...]) -> bool:
-    """Whether a pattern selects a symbolic link or a path behind one. Then the whole bundle counts."""
-    return any(matches(one, link) or fixed_folder(one).startswith(f"{link}/") for one in patterns)
+def _is_reached(link: _Member, patterns: tuple[str, ...], files: set[str]) -> bool:
+    """Whether a pattern may select a symbolic link or a path behind it. Then the whole bundle counts."""
+    target = posixpath.normpath(posixpath.join(posixpath.dirname(link.name), link.link))
+    if target not in files:  # it may be a folder
+        depth = link.name.count("/") + 1
+        shallow = (re.sub(r"\*\*.*", "*", one) for one in patterns)
+        patterns = tuple("/".join(one.split("/")[:depth]) for one in shallow)
+    return first_match(patterns, link.name) is not None
 
 
 def _read(member: _Member) -> tuple[bytes, bool]:
@@ -94,7 +100,7 @@ def _zip_members(archive: IO[bytes]) -> Iterator[_Member]:
     with zipfile.ZipFile(archive) as packed:
         for info in packed.infolist():
             mode = info.external_attr >> 16
-            link = info.filename if stat.S_ISLNK(mode) else ""
+            link = "/" if stat.S_ISLNK(mode) else ""
             with packed.open(info) as content:
                 yield _Member(
                     posixpath.normpath(info.filename), mode, info.file_size, link, content

@@ -39,6 +39,7 @@ class Submit(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
     labels: dict[str, str] = {}
     agent_run_id: str = ""
     owner: str = ""
+    no_cache: bool = False
 
 
 class Save(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -137,6 +138,7 @@ async def submit(api: Api, call: Call) -> Submitted:
         source_file=await submitting.store(api, ready.loaded.source.blob()),
         parameters=asked.parameters,
         labels=asked.labels,
+        no_cache=asked.no_cache,
         agent_run_id=asked.agent_run_id,
         owner=asked.owner,
     )

@@ -57,6 +57,7 @@ class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     owner: str = ""
     run: str = ""
     labels: dict[str, str] = {}
+    no_cache: bool = False
 
 
 class Started(msgspec.Struct, frozen=True):
@@ -104,6 +105,7 @@ async def start(api: Api, call: Call) -> Started:
         agent_run_id=asked.agent_run_id,
         owner=asked.owner,
         labels=asked.labels,
+        no_cache=asked.no_cache,
     )
     done = await api.write(command, key=call.idempotency_key)
     return Started(done.index, RunId(done.value))

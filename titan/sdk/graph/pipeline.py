@@ -170,14 +170,16 @@ class Pipeline:
         *,
         labels: Mapping[str, str] | None = None,
         budget: Budget | None = None,
+        no_cache: bool = False,
     ) -> RunHandle:
         """Start a run of it; inside of a task, add its jobs to the task's own run, which takes no labels
         and no budget.
 
         Repeated inside through failovers, it takes effect once.
+        `no_cache`: run jobs even if their results are cached.
         """
         chosen = client if client is not None else default_client(os.getpid())
-        return chosen.submit_pipeline(self, labels=labels, budget=budget)
+        return chosen.submit_pipeline(self, labels=labels, budget=budget, no_cache=no_cache)
 
     # --- for the client -------------------------------------------------------------------------
 

@@ -71,6 +71,10 @@ class TaskOptions(TypedDict, total=False):
     timeout: float
     queue_timeout: float
     lost_after: float | str
+    stop_timeout: float
+    cache: float | str | Mapping[str, Any]
+    on_oom: str | Mapping[str, Any]
+    preemptible: bool
     env: Mapping[str, object]
     secrets: Sequence[str]
     python: str

@@ -60,6 +60,7 @@ class TitanJob:
 
     `on_oom="x2"`, or `{"memory_mb": "x2", "max": 64000}`: after it ran out of memory the retry gets more.
     `cache="7d"`: so long its result is used again while its inputs, arguments and code are the same.
+    With `{"for": "7d", "files": ["uv.lock"]}` only these project files and its own code count.
     `lost_after`: how long to wait for a disconnected worker before rerunning, in seconds or as "10m".
     `preemptible`: it gives its place to a job with a higher priority, and runs again later.
     `concurrency={"key": "db", "limit": 4}`, `rate={"openai": "60/m"}`: limits across runs.
@@ -117,7 +118,7 @@ class TitanJob:
         shell: str = "bash",
         on_oom: str | Mapping[str, Any] | None = None,
         preemptible: bool = False,
-        cache: float | str = 0,
+        cache: float | str | Mapping[str, Any] = 0,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         rate: Mapping[str, Any] | None = None,
         lost_after: float | str | None = None,

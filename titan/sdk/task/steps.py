@@ -1,7 +1,8 @@
 """Steps of a task: what an attempt has worked out, the next one gets without working it out again.
 
-A step is known by its name, the step around it and its arguments, so the code may take another way in the
-next attempt: what it asks for again is there, and what it asks for the first time is worked out. Equal
+A step is known by its name, the step around it, its arguments and its other inputs (`step_inputs.py`),
+so the code may take another way in the next attempt:
+what it asks for again is there, and what it asks for the first time is worked out. Equal
 calls count: the second one is a step of its own. Nothing else about the code has to be repeatable.
 """
 
@@ -12,6 +13,7 @@ import contextlib
 import functools
 import hashlib
 import inspect
+import logging
 import textwrap
 import threading
 import time
@@ -40,6 +42,7 @@ from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.context import shared_by
 from titan.sdk.task.own_secrets import OwnSecrets
+from titan.sdk.task.step_inputs import StepInputs
 from titan.spec import call_pickles
 from titan.spec.call_annotations import as_type
 from titan.spec.call_types import hints_of
@@ -55,6 +58,7 @@ if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.task.context import Identity
 
+_log = logging.getLogger(__name__)
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
 _KEY_CHARS: Final = 24
 _INLINE_BYTES_MAX: Final = STEPS_BYTES_PER_JOB_MAX // 2  # the task's waits are recorded beside them
@@ -64,11 +68,21 @@ class Doing:
     """A step that is being worked out, or was: then `is_known`."""
 
     def __init__(
-        self, name: str, key: str, work: Callable[..., Any], *, above: str, attempt: int
+        self,
+        name: str,
+        key: str,
+        work: Callable[..., Any],
+        *,
+        above: str,
+        attempt: int,
+        inputs: StepInputs,
+        old_key: str,
     ) -> None:
         self._under_way = shared_by(attempt).doing
         self.name = name
         self.key = key
+        self.old_key = old_key  # as release 0.1.0 computed it, without `inputs`
+        self.inputs = inputs
         self.work = work
         self.above = above
         self.units: Counter[str] = Counter()
@@ -82,6 +96,7 @@ class Doing:
 
     def __exit__(self, kind: object, *error: object) -> None:
         _DOING.reset(self._token)
+        self.inputs.note_changes()
         if kind is not None:
             self.close()
 
@@ -113,6 +128,8 @@ class Steps:
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
+        self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
+        self._warned: set[str] = set()
         self._secrets: OwnSecrets | None = None
         self._inline_bytes = 0  # of the job's values in the cluster's state
 
@@ -134,21 +151,56 @@ class Steps:
         around = _DOING.get()
         above = "" if around is None else around.key
         named = [key.encode() + b"=" + of_data(kwargs[key]) for key in sorted(kwargs)]
-        place = above.encode(), name.encode(errors="surrogatepass")
-        same = digest(*place, *map(of_data, args), *named).hex()[:_KEY_CHARS]
+        call = name.encode(errors="surrogatepass"), *map(of_data, args), *named
+        inputs = StepInputs(work, args, kwargs, job=f"{self._me.run}/{self._me.job}")
+        same = digest(above.encode(), *call).hex()[:_KEY_CHARS]
+        old = same if around is None else digest(around.old_key.encode(), *call).hex()[:_KEY_CHARS]
+        if inputs.digest:
+            same += f".{inputs.digest.hex()[:_KEY_CHARS]}"
         with self._numbering:
-            number = self._asked[same] = self._asked[same] + 1
-        return Doing(name, f"{same}-{number}", work, above=above, attempt=self._me.attempt)
+            self._asked.update({same, old})
+            key, old_key = f"{same}-{self._asked[same]}", f"{old}-{self._asked[old]}"
+        return Doing(
+            name, key, work, above=above, attempt=self._me.attempt, inputs=inputs, old_key=old_key
+        )
 
     async def recall(self, doing: Doing) -> Doing:
         """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
-        known = (await self._all()).get(doing.key)
+        recorded = await self._all()
+        known = recorded.get(doing.key) or recorded.get(doing.old_key)
         if known is None:
+            self._explain_miss(doing)
             return doing
         _refuse_changed(doing, made_by=known.work)
+        self._unclaimed[known.key[:_KEY_CHARS]].pop(known.key, None)
+        if known.key != doing.key:
+            self._warn(doing, "reuses a result of an older SDK, which did not compare objects")
+        elif doing.inputs.opaque:
+            self._warn(
+                doing,
+                f"reuses its result without fully comparing {', '.join(doing.inputs.opaque)};"
+                " if such an object distinguishes calls, put its id into the step's name",
+            )
         doing.is_known = True
         doing.value = await self._loaded(doing, known.value, known.blob)
         return doing
+
+    def _explain_miss(self, doing: Doing) -> None:
+        """An earlier attempt may have a step of this name and arguments that nothing has claimed."""
+        makers = self._unclaimed.get(doing.key[:_KEY_CHARS], {}).values()
+        if makers and _label(doing.work) not in makers:
+            _refuse_changed(doing, made_by=next(iter(makers)))
+        if makers and doing.inputs.digest:
+            self._warn(
+                doing,
+                "runs, because its objects or captured variables differ from an earlier attempt's;"
+                " a class can say what identifies it with __titan_key__()",
+            )
+
+    def _warn(self, doing: Doing, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            _log.warning("titan: step %r %s", doing.name, text)
 
     async def end(self, doing: Doing, value: Any, *, together: Effect | None = None) -> Any:
         """Commit the value under the attempt's fence; answers it, or what another thread's equal step has
@@ -207,6 +259,8 @@ class Steps:
                 query = msgspec.structs.replace(query, after=page[-1].key)
             if self._known is None:  # another step may have asked meanwhile
                 self._known = found
+                for key, step in found.items():
+                    self._unclaimed.setdefault(key[:_KEY_CHARS], {})[key] = step.work
                 self._inline_bytes = sum(len(step.value) for step in found.values())
         return self._known
 

@@ -1,0 +1,78 @@
+"""Which changes of a project reach a cache key."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+
+import pytest
+
+from titan.api.cache import ScanRequest
+from titan.errors import InvalidSpec
+from titan.master.blobs.scanning import scan_bundle
+from titan.sdk import TitanJob, task
+from titan.spec.bundle import bundle_files, bundle_project
+from titan.spec.yaml_form import job_form
+
+FILES = {"src/a.c": b"1", "build.sh": b"1", "README.md": b"1"}
+
+
+def as_tar(files):
+    with bundle_files(files) as bundle:
+        return io.BytesIO(bundle.rewind().read())
+
+
+def as_zip(files):
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w") as archive:
+        for name, content in files.items():
+            archive.writestr(name, content)
+    return data
+
+
+@pytest.mark.parametrize("pack", [as_tar, as_zip])
+def test_only_selected_files_and_the_jobs_code_count(pack):
+    def key(changes):
+        return scan_bundle(pack(FILES | changes), ScanRequest("", ("src",), ("build.sh",))).files
+
+    assert key({}) == key({"README.md": b"2"})
+    assert key({}) not in [key({name: b"2"}) for name in ("src/a.c", "src/new.c", "build.sh")]
+    assert scan_bundle(pack(FILES), ScanRequest("", ("src", "*.lock"))).unmatched == "*.lock"
+
+
+@pytest.mark.parametrize("pattern", ["link", "link/a", "*/a", "**/a"])
+def test_behind_a_link_everything_counts(tmp_path, pattern):
+    (tmp_path / "deep/real").mkdir(parents=True)
+    (tmp_path / "deep/real/a").write_text("1")
+    (tmp_path / "link").symlink_to("deep/real")
+    with bundle_project(tmp_path) as bundle:
+        scan = scan_bundle(io.BytesIO(bundle.rewind().read()), ScanRequest("", (pattern,)))
+    assert (scan.files, scan.unmatched) == (b"", "")
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "reads"),
+    [
+        ("lib.py", b"environ['TITAN_PARAM_scheduled_time_ms']", True),
+        ("lib.py", b"environ[f'TITAN_PARAM_{name}']", True),
+        ("lib.py", b"environ['TITAN_PARAM_day']", False),
+        ("dbt.yml", b"at: env_var('TITAN_PARAM_scheduled_time_ms')", True),
+        ("pipeline.yaml", b"jobs:\n- command: echo $TITAN_PARAM_scheduled_time_ms", False),
+    ],
+)
+def test_code_that_names_the_scheduled_time_is_found(name, content, reads):
+    assert scan_bundle(as_tar({name: content}), ScanRequest("")).reads_scheduled_time == reads
+
+
+def test_tasks_take_the_cache_and_the_other_job_options():
+    options = {"cache": {"for": 60, "files": ["src"]}, "on_oom": "x2", "stop_timeout": 5}
+    options |= {"preemptible": True, "resources": {"memory_mb": 100}}
+    assert options.items() <= job_form(task(**options)(as_zip).spec("f", None, ())).items()
+
+
+@pytest.mark.parametrize(
+    "cache", [{"files": ["a"]}, {"for": 1, "file": "a"}, {"for": 1, "files": "../a"}]
+)
+def test_a_malformed_cache_is_refused(cache):
+    with pytest.raises(InvalidSpec, match="cache"):
+        TitanJob("a", command="true", cache=cache)

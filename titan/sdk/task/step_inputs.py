@@ -1,0 +1,261 @@
+"""The inputs of a step besides plain arguments: its receiver, captured variables and the state of objects.
+
+A replayed step does not repeat its changes to those, such as counting a request. So a change made during a
+step is not part of later keys: the variable keeps the digest that it had before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import io
+import logging
+import sys
+import threading
+import types
+import weakref
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
+from titan.sdk.graph.projects import is_installed
+from titan.spec.call_code import variables_of
+from titan.spec.call_values import CannotTravel, encode_argument, fields_of
+
+_SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
+_STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))
+_OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskContext")
+_DEPTH_MAX: Final = 40  # of nested objects; well within the recursion limit
+_LIBRARY_DEPTH_MAX: Final = 2
+_ABSENT: Final = b""
+
+_Digests = dict[str, bytes]  # by attribute or variable
+
+
+class _Changes:
+    """What steps have changed in this process, which may run one attempt after another."""
+
+    def __init__(self) -> None:
+        self.by_owner: dict[int, dict[str, tuple[bytes, bytes]]] = {}  # name → digest after, before
+        self._pinned: list[object] = []  # owners without weak references, so that their ids stay
+        self._job = ""
+
+    def note(self, owner: object, name: str, *, after: bytes, before: bytes) -> None:
+        if id(owner) not in self.by_owner:
+            try:
+                weakref.finalize(owner, self.by_owner.pop, id(owner), None).atexit = False
+            except TypeError:
+                self._pinned.append(owner)
+        self.by_owner.setdefault(id(owner), {})[name] = after, before
+
+    def begin(self, job: str) -> None:
+        while job != self._job and self._pinned:
+            self.by_owner.pop(id(self._pinned.pop()), None)
+        self._job = job
+
+
+_changes: Final = functools.cache(_Changes)
+
+
+class StepInputs:
+    """`digest` is empty for a top-level function with plain arguments. `opaque` names the classes of
+    objects that could be compared only in part."""
+
+    def __init__(
+        self, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], *, job: str
+    ) -> None:
+        _changes().begin(job)
+        given = (*args, *(kwargs[name] for name in sorted(kwargs)))
+        self._roots = [one for one in given if not _is_plain(one)]
+        if not _is_plain_function(work):
+            self._roots.append(work)
+        walk = _Walk({})
+        parts = [walk.value(one) for one in self._roots]
+        self.digest = digest(*parts) if parts else b""
+        self.opaque = list(walk.opaque)
+        self._before = walk.owners
+
+    def note_changes(self) -> None:
+        """Call this when the step's function has ended."""
+        walk = _Walk(self._before)
+        for one in self._roots:
+            walk.value(one)
+
+
+def _is_plain(value: object) -> bool:
+    try:
+        encode_argument(value, "")
+    except CannotTravel:
+        return False
+    return True
+
+
+def _is_plain_function(work: Any) -> bool:
+    defaults = getattr(work, "__defaults__", None) or getattr(work, "__kwdefaults__", None)
+    return is_importable(work) and not defaults
+
+
+@functools.cache
+def _is_library(module: str) -> bool:
+    file = getattr(sys.modules.get(module), "__file__", None)
+    if file is None or module.startswith("titan."):
+        return module.partition(".")[0] in (*sys.stdlib_module_names, "titan")
+    return is_installed(Path(file).resolve())
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    kind = type(value)
+    found = dict(getattr(value, "__dict__", ()))
+    for base in kind.__mro__:
+        for name, member in vars(base).items():
+            if isinstance(member, functools.cached_property):
+                found.pop(name, None)
+            elif isinstance(member, types.MemberDescriptorType) and not name.startswith("__"):
+                with contextlib.suppress(AttributeError):
+                    found[name] = member.__get__(value, kind)
+    return found
+
+
+class _Walk:
+    """One pass over the inputs. `before`: the `owners` of the pass before the step, to note changes."""
+
+    def __init__(self, before: Mapping[int, tuple[object, _Digests]]) -> None:
+        self.owners: dict[int, tuple[object, _Digests]] = {}
+        self.opaque: dict[str, None] = {}
+        self._before = before
+        self._seen: dict[int, tuple[object, bytes]] = {}
+        # Per owner, so that the digest of a variable does not depend on where a cycle was entered.
+        self._containers: dict[int, tuple[object, bytes]] = {}
+        self._depth = self._library_depth = self._repeats = 0
+
+    def value(self, value: Any) -> bytes:
+        if type(value) in _SCALARS:
+            return of_content(value)
+        seen = self._containers if isinstance(value, list | tuple | dict) else self._seen
+        if known := self._seen.get(id(value)) or seen.get(id(value)):
+            self._repeats += 1
+            return known[1]
+        seen[id(value)], repeats = (value, b"cycle"), self._repeats
+        found = digest(name_of(type(value)).encode(), *self._guarded_parts(value))
+        (self._seen if repeats == self._repeats else seen)[id(value)] = value, found
+        return found
+
+    def _guarded_parts(self, value: Any) -> list[bytes]:
+        self._depth += 1
+        try:
+            return self._parts(value) if self._depth < _DEPTH_MAX else self._unknown(value)
+        except Exception:  # proxies and lazy objects raise anything when they are inspected
+            if hasattr(type(value), "__titan_key__"):
+                raise
+            return self._unknown(value)
+        finally:
+            self._depth -= 1
+
+    def _parts(self, value: Any) -> list[bytes]:
+        kind = type(value)
+        if hasattr(kind, "__titan_key__"):
+            return [self.value(value.__titan_key__())]
+        if isinstance(value, list | tuple):
+            if all(type(one) in _SCALARS for one in value) and _is_plain(value):
+                return [bytes(encode_argument(value, ""))]
+            return [self.value(one) for one in tuple(value)]
+        if isinstance(value, set | frozenset):
+            return sorted(map(self.value, tuple(value)))
+        if isinstance(value, dict):
+            return sorted(digest(*map(self.value, pair)) for pair in list(value.items()))
+        if isinstance(value, _STATELESS) or (
+            kind.__name__ in _OWN_CLIENTS and kind.__module__.startswith("titan")
+        ):
+            return [name_of(value).encode()]
+        return self._code(value) or self._object(value)
+
+    def _code(self, value: Any) -> list[bytes]:
+        if isinstance(value, types.ModuleType):
+            return [value.__name__.encode()]
+        if isinstance(value, functools.partial):
+            return [self.value((value.func, value.args, value.keywords))]
+        if isinstance(value, types.MethodType | types.BuiltinMethodType | types.MethodWrapperType):
+            receiver = value.__self__
+            if isinstance(receiver, list | dict | set):  # as in `queue.pop`
+                return [name_of(value).encode(), self.variables(receiver, {"": receiver})]
+            return [name_of(value).encode(), self.value(receiver)]
+        if isinstance(value, types.CodeType):
+            return [value.co_code, self.value((value.co_consts, value.co_names))]
+        if isinstance(value, types.FunctionType):
+            return [name_of(value).encode(), *self._captured(value)]
+        if isinstance(value, types.MethodDescriptorType) or (
+            callable(value) and is_importable(value)
+        ):
+            return [name_of(value).encode()]
+        return []
+
+    def _captured(self, function: types.FunctionType) -> Iterable[bytes]:
+        """A lambda at the top level of a script captures its loop variables as globals."""
+        code, is_named = function.__code__, is_importable(function)
+        if is_named and _is_library(function.__module__):
+            return
+        yield self.variables(function, {"": (function.__defaults__, function.__kwdefaults__)})
+        if is_named:
+            return
+        used = variables_of(function)
+        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+            yield self.variables(cell, {"": used.pop(name, None)})
+        if code.co_name == "<lambda>":
+            yield self.value(code)
+            yield self.variables(function.__globals__, used)
+
+    def _object(self, value: Any) -> list[bytes]:
+        kind: Any = type(value)
+        is_own, found = not _is_library(kind.__module__), _attributes(value)
+        is_pure = kind.__new__ is object.__new__  # else it has state that no attribute shows
+        if fields_of(kind) is not None or (is_own and is_pure):
+            return [self.variables(value, found, is_all=True)]
+        if _is_plain(value):
+            return [bytes(encode_argument(value, ""))]
+        if isinstance(value, io.BytesIO | io.StringIO) and not value.closed:
+            return [self.variables(value, {"": value.getvalue()})]
+        if kind.__eq__ is not object.__eq__ and (content := of_whole_content(value)):
+            return [self.variables(value, {"": content})]
+        if is_own:
+            return [*self._unknown(value), self.variables(value, found, is_all=True)]
+        return [*self._unknown(value), self._public_state(value, found)]
+
+    def _public_state(self, value: Any, found: dict[str, Any]) -> bytes:
+        """A library's private attributes and helper objects are connections and caches, as a rule."""
+        if self._library_depth >= _LIBRARY_DEPTH_MAX:
+            return b""
+        public = {
+            name: one
+            for name, one in found.items()
+            if name[:1] != "_" and (type(one).__eq__ is not object.__eq__ or one is None)
+        }
+        if isinstance(value, io.IOBase) and isinstance(path := getattr(value, "name", 0), str):
+            public = {"name": Path(path).name}  # the folder differs between attempts
+        self._library_depth += 1
+        state = self.variables(value, public, is_all=True)
+        self._library_depth -= 1
+        return state
+
+    def _unknown(self, value: object) -> list[bytes]:
+        self.opaque[name_of(type(value))] = None
+        return []
+
+    def variables(self, owner: object, values: Mapping[str, Any], *, is_all: bool = False) -> bytes:
+        """Digest named values without the changes that steps made. `is_all`: the owner has no others."""
+        changed = _changes().by_owner.get(id(owner), {})
+        _, before = self._before.get(id(owner), (None, None))
+        found: _Digests = {}
+        outer, self._containers = self._containers, {}
+        for name in sorted({*values, *changed, *(before or ())} if is_all else values):
+            now = self.value(values[name]) if name in values else _ABSENT
+            after, original = changed.get(name, (now, now))
+            found[name] = original if now == after else now
+            if before is not None and found[name] != before.get(name, _ABSENT):
+                found[name] = before.get(name, _ABSENT)
+                _changes().note(owner, name, after=now, before=found[name])
+        self._containers = outer
+        self.owners.setdefault(id(owner), (owner, {}))[1].update(found)
+        return digest(
+            *(name.encode() + b"=" + one for name, one in found.items() if one != _ABSENT)
+        )
