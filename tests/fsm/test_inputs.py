@@ -330,3 +330,10 @@ def test_the_parent_continues_with_a_repaired_sub_run(machine, edit, is_reused):
     play(machine, run)
     assert machine.job(run, "sub").output == (b'{"x":7}' if is_reused else b"")
     assert (machine.view(run, "sub").subrun == child) == is_reused
+
+
+@pytest.mark.parametrize("index", ["7", "x"])
+def test_a_job_that_only_claims_to_be_an_instance_does_not_break_apply(machine, index):
+    claims = {"instance_of": "z", "foreach_of": "a", "env": {"TITAN_ITEM_INDEX": index}}
+    run = machine.submit([job("a"), cached("b", "a", artifacts_in=("a:x",), **claims)])
+    assert play(machine, run) == ["a", "b"]

@@ -23,6 +23,9 @@ def search(first, last):
     for seed in range(first, last + 1):
         try:
             counts += Scenario(seed).play()
+            counts["passing seeds"] += 1
+        except KeyboardInterrupt:
+            break
         except Exception as error:
             counts["failing seeds"] += 1
             print(f"seed {seed}: {error!r}"[:300], flush=True)

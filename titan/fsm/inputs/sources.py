@@ -114,7 +114,7 @@ def why_blocked(run: Run, job: Job) -> str:
 
 def has_rerun_ancestor(run: Run, job: Job, *, attempt: int) -> bool:
     """Return whether an ancestor was reopened after this attempt was assigned."""
-    reruns = inputs_of(run).reruns
+    reruns = {} if run.inputs is None else run.inputs.reruns
     if next(reversed(reruns.values()), 0) <= attempt:
         return False
     return any(reruns.get(one.id, 0) > attempt for one in ancestors(run, job))

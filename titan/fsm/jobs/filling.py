@@ -100,9 +100,12 @@ def _as_at_source(state: State, run: Run, job: Job | None, value: Any) -> Any:
 
 def source_of(run: Run, spec: JobSpec, name: JobId) -> Job:
     """The job that is meant by a name: for an instance that goes with one of that job, this one."""
-    at = spec
+    at, seen = spec, set()
     while at.instance_of and at.foreach_of:
-        beside = instance_id(at.foreach_of, _index_of(at))
+        beside = JobId(f"{at.foreach_of}.{at.env.get(ITEM_INDEX, '0')}")
+        if beside in seen or beside not in run.jobs:  # a client has declared it an instance
+            break
+        seen.add(beside)
         if at.foreach_of == name:
             return run.jobs[beside]
         at = decode_spec(run.jobs[beside])
