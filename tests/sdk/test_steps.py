@@ -251,7 +251,17 @@ class Session(Customer):
         return self._name
 
 
+class Cart(list):
+    def __init__(self, name):
+        self.id = name
+
+    charge = Order.charge
+
+
+KINDS = {name: dataclass(type(name, (Order,), {"__module__": __name__})) for name in "AB"}
 CALLS = {
+    "class of equal data": lambda x: (lambda one: type(one).__name__, KINDS[x]("1")),
+    "subclass of a container": lambda x: (Cart(x).charge,),
     "method": lambda x: (Order(x).charge,),
     "callable object": lambda x: (Customer(x),),
     "plain class": lambda x: (operator.call, Customer(x)),

@@ -14,7 +14,7 @@ import sys
 import threading
 import types
 import weakref
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -67,7 +67,12 @@ class StepInputs:
     ) -> None:
         _changes().begin(job)
         given = (*args, *(kwargs[name] for name in sorted(kwargs)))
-        self._roots = [one for one in given if not _is_plain(one)]
+        self._roots = []
+        for one in given:
+            if not _is_plain(one):
+                self._roots.append(one)
+            elif classes := list(_data_classes(one)):
+                self._roots.append(classes)
         if not _is_plain_function(work):
             self._roots.append(work)
         walk = _Walk({})
@@ -89,6 +94,21 @@ def _is_plain(value: object) -> bool:
     except CannotTravel:
         return False
     return True
+
+
+def _data_classes(value: Any) -> Iterator[str]:
+    """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`."""
+    if type(value) in _SCALARS:
+        return
+    inside: Iterable[Any] = ()
+    if isinstance(value, list | tuple | dict):
+        inside = value.values() if isinstance(value, dict) else value
+    elif (fields := fields_of(type(value))) is not None:
+        inside = [getattr(value, name) for name, _ in fields]
+    if not _is_library(type(value).__module__):
+        yield name_of(type(value))
+    for one in inside:
+        yield from _data_classes(one)
 
 
 def _is_plain_function(work: Any) -> bool:
@@ -156,19 +176,23 @@ class _Walk:
         kind = type(value)
         if hasattr(kind, "__titan_key__"):
             return [self.value(value.__titan_key__())]
-        if isinstance(value, list | tuple):
-            if all(type(one) in _SCALARS for one in value) and _is_plain(value):
-                return [bytes(encode_argument(value, ""))]
-            return [self.value(one) for one in tuple(value)]
-        if isinstance(value, set | frozenset):
-            return sorted(map(self.value, tuple(value)))
-        if isinstance(value, dict):
-            return sorted(digest(*map(self.value, pair)) for pair in list(value.items()))
+        if isinstance(value, list | tuple | set | frozenset | dict):
+            own = getattr(value, "__dict__", None)  # of a subclass
+            return self._elements(value) + ([self.variables(value, dict(own))] if own else [])
         if isinstance(value, _STATELESS) or (
             kind.__name__ in _OWN_CLIENTS and kind.__module__.startswith("titan")
         ):
             return [name_of(value).encode()]
         return self._code(value) or self._object(value)
+
+    def _elements(self, value: Any) -> list[bytes]:
+        if isinstance(value, set | frozenset):
+            return sorted(map(self.value, tuple(value)))
+        if isinstance(value, dict):
+            return sorted(digest(*map(self.value, pair)) for pair in list(value.items()))
+        if all(type(one) in _SCALARS for one in value) and _is_plain(value):
+            return [bytes(encode_argument(value, ""))]
+        return [self.value(one) for one in tuple(value)]
 
     def _code(self, value: Any) -> list[bytes]:
         if isinstance(value, types.ModuleType):
