@@ -10,6 +10,8 @@ import pytest
 
 from tests.cluster.cluster import Cluster, running, titan, wait_until
 from tests.exec.support import is_alive, until
+from titan.api.coordination import KvPut
+from titan.errors import Unavailable
 from titan.sdk import TitanJob
 
 pytestmark = pytest.mark.cluster
@@ -40,6 +42,9 @@ async def test_jobs_start_once_through_a_restart_and_a_disconnection(tmp_path):
         cluster.pause(worker)
         await becomes("disconnected")
         assert (await client.get_job("short", run)).state == "PENDING"
+        lost = (await client.get_job("short", run)).history[-1].attempt
+        with pytest.raises(Unavailable):  # retryable, and no obstacle to its adoption
+            await client._write(KvPut(key="k", value=b"v"), attempt=lost, timeout_s=0.3)
         why = await client.why("patient", run)
         assert why.code == "disconnected"
         _, listed, _ = await titan("workers", "--masters", cluster.addresses[0])
