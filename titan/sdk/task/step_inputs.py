@@ -124,6 +124,10 @@ def _is_library(module: str) -> bool:
     return is_installed(Path(file).resolve())
 
 
+def _has_equality(kind: Any) -> bool:
+    return kind.__eq__ is not object.__eq__
+
+
 def _attributes(value: Any) -> dict[str, Any]:
     kind = type(value)
     found = dict(getattr(value, "__dict__", ()))
@@ -239,7 +243,7 @@ class _Walk:
             return [bytes(encode_argument(value, ""))]
         if isinstance(value, io.BytesIO | io.StringIO) and not value.closed:
             return [self.variables(value, {"": value.getvalue()})]
-        if kind.__eq__ is not object.__eq__ and (content := of_whole_content(value)):
+        if _has_equality(kind) and (content := of_whole_content(value)):
             return [self.variables(value, {"": content})]
         if is_own:
             return [*self._unknown(value), self.variables(value, found, is_all=True)]
@@ -252,7 +256,7 @@ class _Walk:
         public = {
             name: one
             for name, one in found.items()
-            if name[:1] != "_" and (type(one).__eq__ is not object.__eq__ or one is None)
+            if name[:1] != "_" and (_has_equality(type(one)) or one is None)
         }
         if isinstance(value, io.IOBase) and isinstance(path := getattr(value, "name", 0), str):
             public = {"name": Path(path).name}  # the folder differs between attempts
