@@ -37,7 +37,7 @@ from titan.limits import (
     MANIFEST_FILES_MAX,
 )
 from titan.master.leader.dispatch import run_message
-from titan.spec.manifest import FileEntry, Manifest, manifest_of
+from titan.spec.manifest import FileEntry, FileMetadata, Manifest, manifest_of
 from titan.spec.model import BlobRef, Call
 
 TAIL_BYTES = 256 * 1024
@@ -405,3 +405,50 @@ def test_whoever_asks_for_results_and_whoever_is_given_them_hears_which_are_blob
     told = run_message(machine.state, attempt, epoch=1)
     assert told.results == (lookalike, lookalike)
     assert told.large_results == {1: BlobRef(ONE, 70_000)}
+
+
+@pytest.mark.parametrize("version", [6, 7])
+def test_a_failed_job_keeps_its_artifacts_from_version_7_until_it_is_retried(version: int) -> None:
+    machine = MachineDriver(version=version)
+    machine.join("w1")
+    publish(machine, ONE)
+    run = machine.submit([job("a", retries=0)])
+    attempt = machine.assign(run, "a")
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1, artifacts=files(report=ONE)))
+    assert (run in machine.state.artifacts) is (version == 7)
+    machine.do(RetryJob(run=run, job=JobId("a")))
+    assert not machine.state.artifacts
+
+
+def test_any_success_gets_no_partial_files_of_a_failed_parent(machine: MachineDriver) -> None:
+    publish(machine, ONE)
+    readers = [
+        job(one, "a", "b", trigger=one, artifacts_in=("a:f",))
+        for one in ("any_success", "all_done")
+    ]
+    run = machine.submit([job("a", retries=0), job("b"), *readers])
+    machine.do(FinishAttempt(attempt=machine.assign(run, "a"), exit_code=1, artifacts=files(f=ONE)))
+    machine.run_job(run, "b")
+    for name, sources in (("any_success", []), ("all_done", ["a"])):
+        attempt = machine.assign(run, name)
+        assert (
+            list(run_message(machine.state, machine.state.attempts[attempt], epoch=1).inputs)
+            == sources
+        )
+
+
+def test_links_change_the_cache_key_and_times_do_not(machine: MachineDriver) -> None:
+    publish(machine, ONE, TWO, THREE)
+    jobs = [job("a"), job("b", "a", cache_ms=60_000, artifacts_in=("a:f",))]
+    for mtime, times, links, is_hit in (
+        (1, TWO, "", False),
+        (2, THREE, "", True),
+        (2, THREE, TWO, False),
+    ):
+        run = machine.submit(jobs, bundle_times=times)
+        left = msgspec.structs.replace(files(f=ONE), metadata=FileMetadata((mtime,), links=links))
+        machine.do(FinishAttempt(attempt=machine.assign(run, "a"), exit_code=0, artifacts=left))
+        machine.wait(1)
+        assert machine.state.runs[run].jobs["b"].state.is_over is is_hit
+        if not is_hit:
+            machine.run_job(run, "b")

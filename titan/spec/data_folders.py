@@ -50,7 +50,7 @@ _KINDS: Final = (
         ("worker-id", "lock"),
         (
             *("worker-id*", "lock", "outbox*", "logs", "work", "bundles", "environments"),
-            *("private", "files", "scratch", "containers", "layers", CREDENTIALS),
+            *("private", "files", "scratch", "containers", "layers", "wardens", CREDENTIALS),
         ),
     ),
     _Kind(("ports.json", "master-1"), ("ports.json", "master-[0-9]*", "worker-[0-9]*")),  # titan up
