@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from tests.fsm.driver import START_MS, call, gate, job
@@ -10,7 +12,7 @@ from titan.api.budgets import Spend
 from titan.api.jobs import FinishAttempt
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipelines import SavePipeline
-from titan.api.runs import RetryJob
+from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import BackfillSchedule, FireSchedule, SetSchedule, TriggerSchedule
 from titan.api.waits import ResumeJob, SuspendAttempt, Wait
 from titan.fsm.sharing.claims import is_queued
@@ -125,3 +127,41 @@ def test_a_resumed_task_pays_only_what_it_reports(machine):
     machine.do(FinishAttempt(attempt=attempt, exit_code=1))
     machine.wait(60_000)
     assert refusal(machine, run) == "over_limit"  # a retry is a new start
+
+
+def random_step(machine, rng, keys):
+    runs = list(machine.state.runs.values())
+    if not runs or rng.random() < 0.1:
+        jobs = [call(name, "inner", concurrency=keys()) for name in "ab"]
+        machine.submit(jobs, concurrency=keys())
+        return
+    run = rng.choice(runs)
+    one = rng.choice(list(run.jobs.values()))
+    commands = [
+        CancelRun(run=run.id),
+        RetryJob(run=run.id, job=one.id),
+        PauseStarts(is_paused=rng.random() < 0.4),
+    ]
+    if is_ready(one) and not machine.state.pauses and not is_queued(machine.state, run.id):
+        machine.run_job(run.id, one.id, exit_code=rng.randrange(2))
+    else:
+        machine.apply(rng.choice(commands))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_nested_claims_on_one_key_stay_exclusive_and_always_end(machine, seed):
+    rng = random.Random(seed)
+
+    def keys(chance=0.7):
+        key = {"key": "k", "on_limit": rng.choice(POLICIES)}
+        return read_concurrency(key) if rng.random() < chance else ()
+
+    jobs = tuple(job(name, retries=0, concurrency=keys(1)) for name in "xy")
+    machine.do(SavePipeline(name="inner", jobs=jobs, concurrency=keys()))
+    for _ in range(30):
+        random_step(machine, rng, keys)
+        if rng.random() < 0.7:
+            machine.wait(0)
+    machine.do(PauseStarts(is_paused=False))
+    assert set(waves(machine)) <= {1}
+    assert all(run.ended_ms for run in machine.state.runs.values())

@@ -96,13 +96,15 @@ def release(turn: Turn, run: RunId, job: JobId = WHOLE_RUN) -> None:
     held = [_key(state, claim, one) for one in claim.limits[: claim.held]]
     for key in held:
         _remove(key.holders, claim.number)
+    for name, number in claim.lent.items():
+        _inherit(state, state.key_claims[number], name, lender=claim)
     for key in reversed(held):  # who waits for a later key goes before those who come to it now
         _hand_on(turn, key)
     _forget_unused(state, claim)
     for name, number in claim.borrowed.items():
-        if lender := state.key_claims.get(number):
-            lender.lent.remove(name)
-            _lend_to_next(turn, lender, name)
+        lender = state.key_claims[number]
+        del lender.lent[name]
+        _lend_to_next(turn, lender, name)
 
 
 def pause_ended(turn: Turn) -> None:
@@ -236,16 +238,30 @@ def _lender(state: State, claim: KeyClaim, name: str) -> KeyClaim | None:
 
 def _borrow(state: State, claim: KeyClaim, limit: Concurrency, *, lender: KeyClaim) -> None:
     _remove(_key(state, claim, limit).wanting, claim.number)
-    _forget_unused(state, claim)
     claim.limits = tuple([one for one in claim.limits if one.key != limit.key])
     claim.borrowed[limit.key] = lender.number
-    lender.lent.append(limit.key)
+    lender.lent[limit.key] = claim.number
+
+
+def _inherit(state: State, claim: KeyClaim, name: str, *, lender: KeyClaim) -> None:
+    """The lender has ended first. Its place stays taken, now by the borrower."""
+    if name in lender.borrowed:
+        claim.borrowed[name] = lender.borrowed.pop(name)
+        state.key_claims[claim.borrowed[name]].lent[name] = claim.number
+        return
+    del claim.borrowed[name]
+    limit = next(Concurrency(key=name, limit=one.limit) for one in lender.limits if one.key == name)
+    claim.limits, claim.held = (limit, *claim.limits), claim.held + 1
+    key = _key(state, claim, limit)
+    insort(key.holders, claim.number)
+    if not claim.evicted_ms:
+        insort(key.wanting, claim.number)
 
 
 def _lend_to_next(turn: Turn, lender: KeyClaim, name: str) -> None:
     """Give the lender's place to its oldest descendant that waits for the key."""
     state = turn.state
-    key = state.concurrency_keys.get((lender.namespace, name), ConcurrencyKey())
+    key = state.concurrency_keys[lender.namespace, name]
     for number in heapq.merge(*key.lines.values()):
         claim = state.key_claims[number]
         if _lender(state, claim, name) is lender:

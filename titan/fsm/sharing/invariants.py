@@ -37,14 +37,9 @@ def _validate_keys(state: State) -> None:
     assert state.claimants == fresh.claimants, "claims are filed wrongly"
     assert len(state.claimants) == len(state.key_claims), "somebody has two claims"
     assert state.concurrency_keys == fresh.concurrency_keys, "keys miscount their claims"
-    everyone = state.key_claims
-    lent = [(name, claim.number) for claim in everyone.values() for name in claim.lent]
-    borrowed = [
-        loan
-        for claim in everyone.values()
-        for loan in claim.borrowed.items()
-        if loan[1] in everyone
-    ]
+    everyone = state.key_claims.values()
+    lent = [(key, one.number, to) for one in everyone for key, to in one.lent.items()]
+    borrowed = [(key, of, one.number) for one in everyone for key, of in one.borrowed.items()]
     assert sorted(lent) == sorted(borrowed), "lenders and borrowers of keys disagree"
     for (_, name), key in state.concurrency_keys.items():
         holders = [state.key_claims[number] for number in key.holders]

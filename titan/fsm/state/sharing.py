@@ -43,7 +43,7 @@ class KeyClaim(msgspec.Struct, kw_only=True):
     parked: list[tuple[int, int, str, tuple[str, ...]]] = []  # timers of a run that waits
     # Keys that it uses in an ancestor's place, with that claim's number. They are not in `limits`.
     borrowed: Since7[dict[str, int]] = {}
-    lent: Since7[list[str]] = []  # keys that a descendant uses in its place
+    lent: Since7[dict[str, int]] = {}  # the reverse: keys that a descendant uses in its place
     cancels_on_resume: Since7[bool] = False  # `cancel_oldest` waits for the end of a pause
 
     @property
