@@ -39,6 +39,7 @@ EXPRESSION_CHARS_MAX: Final = 4096  # a condition; whoever needs more writes a j
 EXPRESSION_DEPTH_MAX: Final = 64  # bounds the evaluator's stack
 EXPRESSION_DATA_BYTES_MAX: Final = 1 * MIB  # outputs that one expression may ask about
 COMMAND_NESTING_MAX: Final = 32  # quotes, substitutions and shells: parsing must need little stack
+COMMAND_INTERPRETERS_MAX: Final = 4  # nested `sh -c` and the like: each parses its script again
 COMMAND_OPTIONS_MAX: Final = 128  # words after an interpreter that are searched for its code
 COMMAND_VALUE_CHARS_MAX: Final = 2 * MIB  # all values of one command: Linux's usual ARG_MAX
 COMMAND_CHARS_SHOWN: Final = 4096  # of what a job runs, in its view

@@ -197,12 +197,15 @@ def test_a_value_cannot_end_a_quoted_here_document(tmp_path: Path) -> None:
     ("command", "value", "expected"),
     [
         (["bash", "-c", "echo {1..§}"], 3, "1 2 3"),
+        ("echo {1..§}", 3, "1 2 3"),
         (["sh", "-c", "§"], "echo a | tr a b", "b"),
         (["python3", "-Sc", "print(len(§))"], ["a", "it's"], "2"),
         (["python3", "-Sc", "import §; print(1)"], "os.path", "1"),
     ],
 )
-def test_command_lists_keep_their_useful_meanings(command, value, expected, tmp_path: Path) -> None:
+def test_a_value_may_be_syntax_where_that_is_its_only_meaning(
+    command, value, expected, tmp_path: Path
+) -> None:
     assert run(written(command), value, tmp_path).strip() == expected
 
 

@@ -71,6 +71,10 @@ def _lines(each: str) -> dict[str, bytes]:
         items = numbered_items(
             Path(EXISTING_FILE.convert(each, None, None)).read_bytes(), name=each
         )
+    if padded := next((number for number, item in items.items() if item != item.strip()), 0):
+        output.say(
+            f"warning: item {padded} begins or ends with whitespace, which is kept", err=True
+        )
     return {str(number): item for number, item in items.items()}
 
 

@@ -192,7 +192,7 @@ def _read_options(known: _Options, words: list[Word]) -> tuple[list[str], list[W
     flags: list[str] = []
     code: list[Word] = []
     at = 0
-    while at < len(words) and re.match(r"[-+].", words[at].text):
+    while at < min(len(words), COMMAND_OPTIONS_MAX) and re.match(r"[-+].", words[at].text):
         word, at = words[at], at + 1
         if word.text == "--":
             break

@@ -36,6 +36,8 @@ DECLARATIONS: Final = ("declare", "typeset", "local", "readonly", "export")
 _UNKNOWN: Final = "\x01"  # in the text of a word: the result of an expansion
 _BLANKS: Final = _ascii(r"(?:[ \t]|\\\n)+")
 _ORDINARY: Final = _ascii(r"[\w./,:=+-]+|.")
+_PLAIN_WORD: Final = _ascii(r"[\w./,:=+{}-]++(?=[ \t\n;&|)])")
+_QUOTED_TEXT: Final = _ascii(r"""[^\0\\$`'"}\]]+""")
 _COMMENT: Final = _ascii(r"#[^\n]*")
 _LINE: Final = _ascii(r"([^\n]*)\n?")
 _REDIRECTION: Final = _ascii(r"[0-9]?(<<<|<<-?|&>>?|[<>]&|>[>|]|<>|[<>](?!\())")
@@ -277,6 +279,8 @@ class _Parser:
     # --- words ----------------------------------------------------------------------------------
 
     def _word(self, *, may_assign: bool = False, array: str = "") -> Word:
+        if plain := self._match(_PLAIN_WORD):  # most words, and this runs inside apply
+            return Word(plain[0], source=plain[0])
         word, start = Word(), self._at
         if may_assign and (element := self._match(_ELEMENT)):
             self._subscript(element[1] or array)
@@ -300,7 +304,10 @@ class _Parser:
         """Read past `end` into the word."""
         with self._nested():
             while self._char not in ("", end):
-                self._piece(word, place)
+                if plain := self._match(_QUOTED_TEXT):
+                    word.text += plain[0]
+                else:
+                    self._piece(word, place)
         self._take(end)
 
     def _piece(self, word: Word, place: Place) -> None:
@@ -325,6 +332,8 @@ class _Parser:
         (slot,) = self._slots_since(self._at - 1)
         is_descriptor = place is Place.UNQUOTED and self._char in ("<", ">")
         slot.add(ShellLayer(place, is_glued=is_descriptor or self._name_end == self._at - 1))
+        if place is Place.UNQUOTED and "{" in word.text:
+            slot.is_range_end |= word.text.endswith("..") or self._text.startswith("..", self._at)
         word.text += MARK
         word.slots.append(slot)
 

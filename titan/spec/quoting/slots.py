@@ -97,7 +97,7 @@ class ShellLayer:
             case Place.ANSI:
                 return backslashed(text, "'")
             case Place.COMMENT:
-                return ""
+                return text.replace("\n", " ")  # kept, for directives such as #SBATCH
         inside = text.replace("'", "'\\''")
         return inside if self.place is Place.SINGLE else f"'{inside}'"
 
@@ -116,6 +116,7 @@ class Slot:
     guards: list[Guard] = field(default_factory=list)
     has_environment: bool = True  # whether the program being parsed sees the job's variables
     is_nested: bool = False  # in code that the command passes to another interpreter
+    is_range_end: bool = False  # in {1..N}, which bash expands before variables
     _expanding: ShellLayer | None = None  # the layer that gets the variable
 
     @property
@@ -139,8 +140,8 @@ class Slot:
             if not guard.allows(value):
                 shown = backslashed(value[:50], "'").replace("\n", "\\n")
                 raise CannotQuote(self.number, f"{guard.why}, not '{shown}'")
-        if self.is_nested and _PLAIN.fullmatch(value):
-            export = None  # so it also works where variables do not, as in {1..N}
+        if (self.is_nested or self.is_range_end) and _PLAIN.fullmatch(value):
+            export = None  # so it also works where a variable does not
         for layer in reversed(self.layers):
             if export and layer is self._expanding and isinstance(layer, ShellLayer):
                 value = layer.reference(export(value))

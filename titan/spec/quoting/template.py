@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from titan.limits import COMMAND_VALUE_CHARS_MAX
+from titan.limits import COMMAND_INTERPRETERS_MAX, COMMAND_VALUE_CHARS_MAX
 from titan.spec import portable
 from titan.spec.quoting import languages
 from titan.spec.quoting.interpreters import (
@@ -107,16 +107,22 @@ def _enter(code: Code, word: Word, *, depth: int) -> None:
 def _read(word: Word, *, language: str, depth: int) -> None:
     if not word.slots:
         return
+    if depth > COMMAND_INTERPRETERS_MAX:
+        restrict(word.slots, WORD)
+        return
     if language != SHELL:
         languages.place_values(word, language=language)
         return
     script = parse(word, depth=depth)
     for command in script.commands:
         _check_builtin(script, unwrapped(command.words))
+        has_stdin = command.stdin or command.piped_from
+        if not has_stdin and not any(one.all_slots for one in command.words):
+            continue
         code = code_in(command.words)
         if code and code.word:
             _enter(code, code.word, depth=depth)
-            code = _stdin_reader(code.word) if code.language == SHELL else None
+            code = _stdin_reader(code.word) if code.language == SHELL and has_stdin else None
         if code:
             _follow_stdin(script, command, code, depth=depth)
     for name, assignment in script.assignments:
