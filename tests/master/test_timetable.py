@@ -175,3 +175,11 @@ def test_the_last_of_the_missed_times_is_one_run_also_when_one_is_on_time() -> N
     assert choose([*late, now - 10_000], catchup="last", now_ms=now) == ([now - 10_000], 3)
     assert choose(late, catchup="last", now_ms=now) == (late[-1:], 2)
     assert choose([now - 50_000, now - 5], catchup="last", now_ms=now)[1] == 0
+
+
+async def test_a_backfill_beyond_the_calendar_stops_no_schedule(leader: Leader) -> None:
+    declare(leader)
+    leader.machine.do(BackfillSchedule(name="s", from_ms=2**61, until_ms=2**61 + 1))
+    await leader.pass_time(MINUTE)
+    assert leader.state.schedules["s"].backfill is None
+    assert len(leader.state.runs) == 1

@@ -122,14 +122,24 @@ def print_json(value: Any) -> None:
     """One indented JSON document on stdout."""
     import msgspec
 
-    click.echo(escaped(msgspec.json.format(msgspec.json.encode(value), indent=2).decode()))
+    click.echo(escaped(msgspec.json.format(_json(value), indent=2).decode()))
 
 
 def print_json_line(value: Any) -> None:
     """One JSON document on a line of its own, at once: for those who follow."""
+    click.echo(escaped(_json(value).decode()))
+
+
+def _json(value: Any) -> bytes:
+    """A job's output may hold a lone surrogate or a `TypedFloat`; neither may fail the document."""
     import msgspec
 
-    click.echo(escaped(msgspec.json.encode(value).decode()))
+    from titan.spec.file_names import all_readable
+
+    try:
+        return msgspec.json.encode(value, enc_hook=float)
+    except UnicodeEncodeError:
+        return msgspec.json.encode(all_readable(value), enc_hook=float)
 
 
 def namespace() -> str:

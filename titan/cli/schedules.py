@@ -58,7 +58,10 @@ def list_schedules(*, masters: ask.Masters, as_json: bool) -> None:
 
 
 def _row(one: ScheduleView) -> tuple[str, ...]:
-    following = upcoming(one.spec, after_ms=_from_ms(one), count=1)
+    try:
+        following = upcoming(one.spec, after_ms=_from_ms(one), count=1)
+    except UserError as why:
+        following = [f"unknown: {why}"]
     at = "paused" if one.is_paused else following[0] if following else "never"
     return (
         one.name,
@@ -81,9 +84,17 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def _calendar(spec: ScheduleSpec) -> Calendar:
+    """Raises `UserError` if this machine cannot read it, such as for a newer time zone."""
+    try:
+        return Calendar(spec.cron, timezone=spec.timezone)
+    except ValueError as why:
+        raise UserError(str(why)) from None
+
+
 def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
     """The next nominal times, in the schedule's own zone."""
-    calendar = Calendar(spec.cron, timezone=spec.timezone)
+    calendar = _calendar(spec)
     return [calendar.local(at_ms) for at_ms in islice(calendar.firings(after_ms), count)]
 
 
@@ -108,7 +119,7 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
         output.say("paused")
     if one.backfill_until_ms:
         output.say(f"making up for times until {output.ago(one.backfill_until_ms)}")
-    calendar = Calendar(one.spec.cron, timezone=one.spec.timezone)
+    calendar = _calendar(one.spec)
     output.print_table(
         ("nominal time", "outcome", "kind", "run", "missed before", "why"),
         [
@@ -131,7 +142,7 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
 def explained(spec: ScheduleSpec) -> str:
     """A schedule in one line."""
     jitter = f", up to {spec.jitter_ms / 1000:g} s later" if spec.jitter_ms else ""
-    words = Calendar(spec.cron, timezone=spec.timezone).words()
+    words = _calendar(spec).words()
     return (
         f"cron {spec.cron!r} in {spec.timezone} ({words}){jitter}; "
         f"overlap {spec.overlap}, catchup {spec.catchup}"

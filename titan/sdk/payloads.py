@@ -26,7 +26,7 @@ def plain_value(data: bytes) -> Any:
         return data
     try:
         value = json.loads(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         return text
     typed = text.strip()
     if not isinstance(value, float) or repr(value) == typed or not typed[-1].isdigit():

@@ -245,7 +245,7 @@ def decode_result(data: bytes) -> Any:
         return _Unpacking(()).unpack(data[len(_PACKED) :])
     try:
         return msgspec.json.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         pass
     try:
         return data.decode()

@@ -98,11 +98,11 @@ class Calendar:
             yield from (minute_ms + second * 1000 for second in listed)
 
     def _moments(self, fields: str, after_ms: int) -> Iterator[int]:
-        start = datetime.fromtimestamp(after_ms // 1000, UTC).astimezone(self._zone)
         try:
+            start = datetime.fromtimestamp(after_ms // 1000, UTC).astimezone(self._zone)
             for moment in CronSim(fields, start):
                 yield round(moment.timestamp()) * 1000
-        except OverflowError:  # the calendar ends in the year 9999
+        except (OverflowError, ValueError):  # the calendar ends in the year 9999
             return
 
     def words(self) -> str:

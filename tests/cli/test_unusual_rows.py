@@ -1,0 +1,41 @@
+"""One unusual item does not fail the list that it is in."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.fsm.driver import MachineDriver, job
+from titan.api.pipelines import SavePipeline
+from titan.api.schedules import ListSchedules, SetSchedule
+from titan.cli import ask
+from titan.cli import main as cli_main
+from titan.fsm.views import read
+from titan.ids import new_run_id
+from titan.sdk.payloads import plain_value
+from titan.spec.model import ScheduleSpec
+
+
+def test_a_schedule_in_an_unknown_time_zone(monkeypatch, capsys):
+    machine = MachineDriver()
+    machine.do(SavePipeline(name="p", jobs=(job("a"),)))
+    for name, zone in (("far", "Mars/Base"), ("near", "UTC")):
+        machine.do(
+            SetSchedule(name=name, pipeline="p", spec=ScheduleSpec(cron="@daily", timezone=zone))
+        )
+    monkeypatch.setattr(ask, "run", lambda *_: read(machine.state, ListSchedules()))
+    assert cli_main.run(["schedules", "list"]) == 0
+    _, far, near = capsys.readouterr().out.splitlines()
+    assert "no time zone" in far
+    assert "00:00:00 UTC" in near
+
+
+@pytest.mark.parametrize(
+    "data", [b"[" * 30_000, b'["\\ud800"]', b"3.10"], ids=["deep", "odd", "3.10"]
+)
+def test_an_unusual_output(data, monkeypatch, capsys):
+    rows = [{"job": "a", "output": plain_value(one), "files": []} for one in (data, b"7")]
+    monkeypatch.setattr(ask, "run", lambda *_: rows)
+    assert cli_main.run(["output", new_run_id(), "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)[1]["output"] == 7
