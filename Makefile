@@ -25,7 +25,8 @@ help:
 	@echo "make check   lint, formatting, types and the layers"
 	@echo "make format  put the code in the form that 'make check' asks for"
 	@echo "make web     check and build the dashboard from web/ into titan/dashboard (needs Node)"
-	@echo "make screenshots  look at every page of the dashboard (needs Chromium)"
+	@echo "make docs    build the documentation site into build/site (make docs-serve to browse it)"
+	@echo "make screenshots  capture every dashboard page into build/screenshots (needs Chromium)"
 	@echo "make bench   Titan and its peers in turns (ONLY=B1,B4; REPEAT=5; BENCH_ARGS=--quick)"
 	@echo "make wheel   install Titan's wheel on each Python there is, and run a pipeline with it"
 	@echo "make lowest  test with the lowest dependency versions that pyproject.toml allows"
@@ -85,6 +86,19 @@ web: $(STAMP)
 	$(BIN)/python -m titan.master.http.openapi > web/openapi.json
 	cd web && npm ci --no-audit --no-fund && npm run --silent types && npm run --silent check && npm run --silent build
 
+DOCS := $(VENV)/.docs
+MKDOCS = PATH="$(abspath $(BIN)):$$PATH" NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs
+$(DOCS): $(TITAN)
+	@$(INSTALL) -e '.[docs]'
+	@touch $@
+
+.PHONY: docs docs-serve
+docs: $(DOCS)
+	$(MKDOCS) build
+
+docs-serve: $(DOCS)
+	$(MKDOCS) serve
+
 wheel: $(TITAN)
 	@$(BIN)/python -m tools.try_wheel
 
@@ -102,7 +116,8 @@ deb: $(TITAN)
 	@$(BIN)/python -m tools.build_deb
 
 screenshots: $(STAMP)
-	$(BIN)/python -m tests.browser.screenshots docs/screenshots
+	$(BIN)/python -m tests.browser.screenshots build/screenshots
+	for used in docs/screenshots/*.png; do cp "build/screenshots/$${used##*/}" "$$used" || exit; done
 
 bench: $(STAMP)
 	$(BIN)/python -m bench --only '$(ONLY)' --repeat $(REPEAT) $(BENCH_ARGS)

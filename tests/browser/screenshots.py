@@ -356,4 +356,4 @@ async def main(folder: Path) -> None:
 if __name__ == "__main__":
     if reason := why_not():
         sys.exit(f"error: {reason}")
-    asyncio.run(main(Path(sys.argv[1] if len(sys.argv) > 1 else "docs/screenshots")))
+    asyncio.run(main(Path(sys.argv[1] if len(sys.argv) > 1 else "build/screenshots")))

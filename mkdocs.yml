@@ -1,0 +1,131 @@
+site_name: Titan
+site_description: A highly available workflow orchestrator and job scheduler
+site_dir: build/site
+strict: true
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false  # the site loads nothing from other hosts
+  features: [navigation.tabs, navigation.footer, content.code.copy, toc.follow]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
+extra_css: [assets/site.css]
+
+hooks: [tools/docs/hooks.py]
+plugins:
+  - search:
+      separator: '[\s\-,:;!?=\[\]()"`/]+|\.(?!\d)'
+      pipeline: [stemmer, stopWordFilter, trimmer]
+  - mkdocstrings:
+      handlers:
+        python:
+          options:
+            docstring_style: null
+            inherited_members: true
+            line_length: 88
+            merge_init_into_class: true
+            separate_signature: true
+            show_bases: false
+            show_root_full_path: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+markdown_extensions:
+  - admonition
+  - attr_list
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: {permalink: true, toc_depth: 3}
+
+nav:
+  - Get started:
+      - Overview: index.md
+      - get-started/installation.md
+      - get-started/quickstart.md
+      - get-started/tutorial-etl.md
+      - get-started/tutorial-agent.md
+      - get-started/comparison.md
+  - Concepts:
+      - concepts/pipelines-runs-jobs.md
+      - concepts/high-availability.md
+      - concepts/scheduling.md
+      - concepts/glossary.md
+  - Write workflows:
+      - workflows/commands.md
+      - workflows/pipeline-files.md
+      - workflows/dags.md
+      - workflows/expressions.md
+      - workflows/retries-timeouts.md
+      - workflows/artifacts.md
+      - workflows/caching.md
+      - workflows/python-sdk.md
+      - workflows/functions.md
+      - workflows/python-environments.md
+      - workflows/resources.md
+      - workflows/containers.md
+      - workflows/secrets.md
+      - workflows/services.md
+      - workflows/concurrency.md
+      - workflows/coordination.md
+      - workflows/testing.md
+  - Run workflows:
+      - run/saved-pipelines.md
+      - run/schedules.md
+      - run/triggers.md
+      - run/approvals.md
+      - run/pause-edit-rerun.md
+      - run/dashboard.md
+      - run/visual-editor.md
+  - AI agents:
+      - agents/durable-execution.md
+      - agents/waiting.md
+      - agents/budgets.md
+      - agents/mcp.md
+  - Operate:
+      - operate/deployment.md
+      - operate/masters.md
+      - operate/workers.md
+      - operate/autoscaling.md
+      - operate/namespaces.md
+      - operate/storage.md
+      - operate/scaling.md
+      - operate/monitoring.md
+      - operate/tracing.md
+      - operate/notifications.md
+      - operate/backups.md
+      - operate/upgrades.md
+      - operate/reverse-proxy.md
+      - operate/troubleshooting.md
+  - Security:
+      - security/model.md
+      - security/tls.md
+      - security/authentication.md
+      - security/users.md
+      - security/rbac.md
+      - security/audit.md
+  - Reference:
+      - reference/cli.md
+      - reference/yaml.md
+      - reference/python-api.md
+      - reference/rest-api.md
+      - reference/http.md
+      - reference/environment-variables.md
+      - reference/metrics.md
+      - reference/error-codes.md
+      - reference/limits.md
+      - reference/benchmarks.md
+      - reference/migrating-from-v1.md
+  - Contribute:
+      - contribute/architecture.md
+      - contribute/state-machine.md
+      - contribute/chaos-testing.md

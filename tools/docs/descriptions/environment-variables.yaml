@@ -1,0 +1,59 @@
+CLI and SDK:
+  TITAN_MASTERS: Comma-separated `host:port` addresses. One live master is enough. Defaults to `127.0.0.1:9090`.
+  TITAN_HOST: Master host, if `TITAN_MASTERS` is unset.
+  TITAN_PORT: Master port, if `TITAN_MASTERS` is unset.
+  TITAN_NAMESPACE: Namespace to work in. Defaults to `default`. Has no effect on a worker.
+  TITAN_CREDENTIALS: Directory of credentials to use instead of those from `titan login`.
+  TITAN_DEBUG: Set to `1` to print tracebacks with CLI errors.
+  TITAN_MCP_KEY: Bearer token that `titan mcp` requires from HTTP clients.
+  TITAN_WEBHOOK_SECRET: Signing secret of a webhook pool, for `titan pools set`.
+  NO_COLOR: Disables colored output.
+  FORCE_COLOR: Enables colored output outside a terminal.
+  XDG_CONFIG_HOME: Base directory for logins and user services. Defaults to `~/.config`.
+  XDG_DATA_HOME: Base directory for the data of `titan install --user`. Defaults to `~/.local/share`.
+Masters and workers:
+  TITAN_TOKEN: Join token. Unlike `--token`, it does not appear in the process list.
+  TITAN_LOG: Log level, one of `debug`, `info` (default), `warning` and `error`.
+  TITAN_LOG_FORMAT: Log format, `lines` (default) or `json`.
+  TITAN_RTT_BUDGET_MS: Default of `--rtt-budget-ms`, which sets the [election timeout](../operate/scaling.md#election-timeout).
+OpenTelemetry export on masters:
+  OTEL_EXPORTER_OTLP_: The standard settings `ENDPOINT`, `HEADERS`, `CERTIFICATE`, `CLIENT_CERTIFICATE`, `CLIENT_KEY`, `COMPRESSION` (`gzip`) and `PROTOCOL` (only `http/protobuf`). Their `TRACES_` variants take precedence. `ENDPOINT` enables tracing and gets `/v1/traces` appended; `TRACES_ENDPOINT` is used as is.
+  OTEL_SERVICE_NAME: Service name. Defaults to `titan`.
+  OTEL_RESOURCE_ATTRIBUTES: Resource attributes, as `a=1,b=2`.
+  OTEL_TRACES_SAMPLER: Sampler for traces that Titan starts, such as `traceidratio`. Defaults to `always_on`.
+  OTEL_TRACES_SAMPLER_ARG: Sampling ratio, from 0 to 1.
+  OTEL_TRACES_EXPORTER: A list that includes `otlp` (default), or `none` to disable tracing.
+  OTEL_SDK_DISABLED: Set to `true` to disable tracing.
+Set for jobs:
+  TITAN_RUN_ID: ID of the run.
+  TITAN_JOB_ID: ID of the job.
+  TITAN_ATTEMPT: ID of the attempt, unique in the cluster.
+  TITAN_ATTEMPT_NUMBER: Starts at 1. Lost and retracted attempts count, so this is not a retry count.
+  TITAN_FENCE: Fencing token that increases with each attempt, so external systems can reject older ones.
+  TITAN_PARAM_: Run parameters. Characters that a shell cannot read become `_`, so `run-date` is `TITAN_PARAM_run_date`.
+  TITAN_OUTPUT: File to write the job's output to.
+  TITAN_CHECKPOINT_DIR: Directory that is restored for the job's next attempt.
+  TITAN_ITEM: The `foreach` element, as JSON.
+  TITAN_ITEM_TEXT: The `foreach` element, with strings unquoted.
+  TITAN_ITEM_INDEX: Position of the element, from 0.
+  TITAN_PORT: Port that a service must listen on.
+  TITAN_SERVICE_: The `host:port` of each service dependency, by its upper-case ID.
+  TITAN_MASTERS: Master addresses, so the CLI and SDK work inside a job.
+  TITAN_NAMESPACE: Namespace of the run, unless it is `default`.
+  TITAN_WORKER_ID: ID of the worker.
+  TITAN_WORKER_DIR: Data directory of the worker.
+  TITAN_CAPABILITIES: Comma-separated capabilities of the worker.
+  TITAN_SHARED: Shared directory, if the worker has one.
+  TITAN_BASE_PYTHON: Interpreter underneath the job's private Python environment.
+  TITAN_LEND: Set to `0` in a job's `env` to keep its slot while it waits.
+  TITAN_JOB_TOKEN: Token that authenticates the job in a secure cluster.
+  TITAN_ROOTS: CA certificates of the cluster, in PEM format.
+  TRACEPARENT: W3C trace context of the attempt, if the run is traced.
+Internal:
+  TITAN_VALUE_: Expression values passed to a shell command.
+  TITAN_EACH_: Job array values passed to a shell command.
+  TITAN_CALL_BUNDLE: Digest of a function process's project.
+  TITAN_CALL_FOLDER: Directory of that project.
+  TITAN_CALL_LOGS: Log location of a function process.
+  TITAN_IMPORTING: Prevents submissions while a function's module is imported.
+  TITAN_PADDING: Reserves space for a job's environment in a warm interpreter.

@@ -1,0 +1,520 @@
+Pipelines:
+  JOBS_PER_RUN_MAX: Jobs per run
+  JOB_SPEC_BYTES_MAX: Job definition, with arguments and environment
+  PARENTS_PER_JOB_MAX: Dependencies per job
+  NAME_CHARS_MAX: Name length
+  RETRIES_MAX: Retries per job
+  DURATION_MS_MAX: Any duration
+  JOB_LIMIT_MAX: Any value in a job's `limits`
+  FOREACH_INSTANCES_MAX: Instances per `foreach`
+  FOREACH_EDGES_MAX: Instances times dependencies per `foreach`
+  EXPRESSION_CHARS_MAX: Expression length
+  EXPRESSION_DEPTH_MAX: Expression nesting
+  EXPRESSION_DATA_BYTES_MAX: Outputs read by one expression
+  COMMAND_NESTING_MAX: Nested quotes, substitutions and shells
+  COMMAND_VALUE_CHARS_MAX: Characters substituted into a command
+  LABELS_PER_RUN_MAX: Labels per run
+  LABEL_KEY_CHARS_MAX: Label key length
+  LABEL_VALUE_CHARS_MAX: Label value length
+  REQUIREMENTS_MAX: Inline Python requirements
+  REQUIREMENT_CHARS_MAX: Requirement length
+  CACHE_PATTERNS_BYTES_MAX: Patterns in `cache.files`
+  YAML_BYTES_MAX: Pipeline file size
+  YAML_DEPTH_MAX: YAML nesting
+  YAML_NODES_MAX: YAML nodes after expanding aliases
+  INPUTS_MAX: Pipeline parameters or form fields
+  APPROVERS_MAX: Required approvals per gate
+  PIPELINES_MAX: Saved pipelines per namespace
+  PIPELINES_BYTES_MAX: All saved versions in a namespace
+  PIPELINE_VERSION_MAX: Highest version number
+  PIPELINE_JOBS_MAX: Jobs per saved pipeline
+  PIPELINE_BATCH_BYTES_MAX: Size of staged pipeline changes
+  PIPELINE_BATCH_STEPS_MAX: Changes in one sync
+  SUBMODULE_DEPTH_MAX: Git submodule nesting
+  SOURCE_NAME_BYTES_MAX: Git source reference of a version
+Runs:
+  SUBRUN_DEPTH_MAX: Sub-run nesting
+  SUBRUNS_PER_RUN_MAX: Sub-runs per run, at any depth
+  EDITS_PER_MUTATION_MAX: Edits per graph change
+  PAUSES_MAX: Paused runs and pipelines
+  RUN_NOTES_MAX: Notes per run
+  RUN_NOTE_CHARS_MAX: Note length
+  STEPS_PER_JOB_MAX: Durable steps per job
+  STEPS_BYTES_PER_JOB_MAX: Inline step results per job
+  STEP_TEXT_BYTES_MAX: Step name, key and function
+  WAITS_MAX: Simultaneous waits reported per task
+  SUSPENDED_MS_MAX: Suspension before a job resumes and waits again
+  PROGRESS_NOTE_BYTES_MAX: Progress message
+  PROGRESS_INTERVAL_S: Interval between progress updates
+  LOSSES_IN_A_ROW_MAX: Consecutive worker losses per job
+  LOSSES_APART_MS: Gap that resets the count of worker losses
+  LOST_AFTER_RUN_MS_MIN: Run time after which a job waits for a disconnected worker by default
+  LOST_AFTER_DEFAULT_MS_MAX: Longest default `lost_after`
+  GIVEN_BACK_MAX: Times workers can return a job that they cannot start
+Files and outputs:
+  BUNDLE_BYTES_MAX: Packed project
+  BUNDLE_UNPACKED_BYTES_MAX: Unpacked project
+  BUNDLE_FILES_MAX: Files per project
+  OUTPUT_BLOB_BYTES_MAX: Job output
+  OUTPUT_BYTES_MAX: Job output stored inline
+  ARTIFACT_PATTERNS_MAX: Input or output patterns per job
+  ARTIFACT_FILES_MAX: Artifact files and directories per job
+  ARTIFACT_LINK_COPIES_MAX: Entries duplicated through symlinks
+  ARTIFACTS_TOLD_BYTES_MAX: Artifact names passed from `foreach` instances
+  ARTIFACT_KEYS_MAX: Published artifacts
+  ARTIFACT_KEY_BYTES_MAX: Published artifact key
+  METADATA_BYTES_MAX: Listing of files, times or links
+  LEFT_BEHIND_BYTES_MAX: Size of undeclared files kept by `titan run`
+  LEFT_BEHIND_FILES_MAX: Undeclared files kept by `titan run`
+  CHECKPOINT_FILES_MAX: Files per checkpoint
+  CHECKPOINT_PERIOD_S: Checkpoint polling interval
+  CALL_BLOB_BYTES_MAX: Function argument
+  CALL_BLOBS_MAX: Large arguments per call
+  CALL_BLOBS_BYTES_MAX: All arguments of a call
+Keys, locks and signals:
+  KV_KEYS_MAX: Keys in the store
+  KV_KEY_BYTES_MAX: Key size
+  KV_VALUE_BYTES_MAX: Value size
+  KV_SET_MEMBERS_MAX: Members per set
+  KV_MEMBER_BYTES_MAX: Set member size
+  EFFECTS_PER_COMMIT_MAX: Operations per atomic commit
+  LOCKS_MAX: Locks held
+  LOCK_SLOTS_MAX: Holders per semaphore
+  LOCK_WAITERS_MAX: Waiters per lock
+  CLAIMS_MAX: Holders and waiters of all locks
+  LOCK_DATA_BYTES_MAX: Data per lock holder
+  LOCK_WAIT_MS: Lease on a place in a lock queue
+  SIGNAL_BYTES_MAX: Signal payload
+  SIGNALS_PER_MAILBOX_MAX: Unread signals per job or run
+  MAILBOX_BYTES_MAX: Unread payloads per job or run
+  MAIL_BYTES_MAX: Unread payloads in the cluster
+Schedules and triggers:
+  SCHEDULES_MAX: Number of schedules
+  CRON_CHARS_MAX: Cron expression length
+  SCHEDULE_QUEUE_MAX: Queued firings per schedule
+  SCHEDULE_LATE_MS: Delay after which a firing counts as missed
+  SCHEDULE_AHEAD_MS: Backward clock jump that repeats no firing
+  CATCHUP_FIRINGS_MAX: Missed firings caught up
+  BACKFILL_SPAN_MS_MAX: Backfill range
+  BACKFILLS_RUNNING_MAX: Concurrent runs per backfill
+  TRIGGERS_MAX: Number of triggers
+  TRIGGERS_PER_PIPELINE_MAX: Triggers per pipeline
+  TRIGGER_REMEMBERED_MAX: Events deduplicated per trigger
+  TRIGGER_WAITING_MAX: Pending events per trigger
+  TRIGGER_HOPS_MAX: Length of a trigger chain
+  TRIGGER_FILES_MAX: Files watched per trigger
+  TRIGGER_FILES_PER_LOOK: Runs started per file poll
+  TRIGGER_LOOK_MS: Default polling interval
+  TRIGGER_LOOK_MS_MIN: Shortest polling interval
+  STORE_TIMEOUT_S: Timeout of a listing or SFTP response
+  EVENT_BYTES_MAX: Webhook body
+  EVENT_ID_CHARS_MAX: Event ID length
+  EVENT_LATE_S: Tolerance of signed webhook timestamps
+  EVENT_ANSWER_S: Webhook response deadline
+Sharing:
+  NAMESPACES_MAX: Namespaces besides `default`
+  TEAMS_MAX: Teams with a share or quota
+  SHARE_MAX: Fair-share weight
+  QUOTAS_PER_TEAM_MAX: Quotas per team
+  TURNS_INSIDE_MAX: Users per team, or pipelines per user, with their own turn
+  LIMITS_EACH_MAX: Concurrency keys or rates per run or job
+  LIMIT_KEY_CHARS_MAX: Concurrency key length
+  LIMIT_MAX: Value of a concurrency or rate limit
+  KEY_CLAIMS_MAX: Holders and waiters of concurrency keys
+  RATES_MAX: Active rate limits
+  RATE_PERIOD_MS_MIN: Shortest rate period
+  RATE_PERIOD_MS_MAX: Longest rate period
+  BUDGETS_MAX: Number of budgets
+  BUDGETS_PER_RUN_MAX: Budgets per run
+  BUDGET_AMOUNT_MAX: Budget amount
+  BUDGET_UNITS_MAX: Custom units per budget or run
+Workers, pools and services:
+  WORKERS_MAX: Workers per cluster
+  SLOTS_PER_WORKER_MAX: Slots per worker
+  LENDERS_PER_SLOT_MAX: Waiting processes per slot
+  RESTART_TIMEOUT_S: Default wait for a restarting worker
+  RESTART_TIMEOUT_S_MAX: Longest wait for a restarting worker
+  DISK_FREE_TARGET_BYTES: Free disk below which a worker evicts caches
+  DISK_FREE_MIN_BYTES: Free disk below which a worker takes no jobs
+  ENVIRONMENTS_MAX: Virtual environments cached per worker
+  CALLS_PER_PROCESS_MAX: Calls before a function process is replaced
+  CALL_GROWTH_BYTES_MAX: Memory growth before a function process is replaced
+  CALL_PROCESS_IDLE_S: Idle timeout of a function process
+  CALL_PROCESSES_IDLE_MAX: Idle function processes
+  POOLS_MAX: Number of pools
+  POOL_WORKERS_MAX: Workers per pool
+  LAUNCHES_MAX: Launches across all pools
+  LAUNCHES_PER_COMMAND_MAX: Launches per request
+  LAUNCHED_AT_ONCE_MAX: Local pool workers per master
+  LAUNCH_BACKOFF_MS: First backoff after a failed launch
+  LAUNCH_BACKOFF_CAP_MS: Longest launch backoff
+  SATURATED_MS: Queue age before scaling up
+  EPHEMERAL_IDLE_MS: Default idle timeout of ephemeral workers
+  URL_CHARS_MAX: URL length
+  HOST_CHARS_MAX: Host name length
+  SECRET_CHARS_MAX: Pool webhook secret length
+  WEBHOOK_TRY_TIMEOUT_S: Timeout of a pool webhook request
+  WEBHOOK_DEADLINE_S: Pool webhook deadline, with retries
+  SERVICES_DEPLOYED_MAX: Deployed service names
+  SERVICE_PORTS_FIRST: First automatic service port
+  SERVICE_PORTS_LAST: Last automatic service port
+  SERVICE_STABLE_MS: Uptime that resets restart backoff
+  CRASH_LOOP_FAILURES: Quick failures that count as a crash loop
+  ROLLOUT_MS_MAX: Rollout timeout
+  PROBE_INTERVAL_MS_MIN: Shortest health check interval
+  PROBES_IN_A_ROW_MAX: Health check threshold
+Retention and storage:
+  FINISHED_KEEP_MS: Default retention of finished runs
+  FINISHED_RUNS_MAX: Finished runs kept by default
+  FINISHED_RUNS_CAP: Highest setting for finished runs
+  FINISHED_JOBS_MAX: Jobs kept across finished runs
+  DOWNTIME_MS_MIN: Retention delay that counts as downtime
+  DOWNTIME_GRACE_MS_MAX: Extra retention after downtime
+  ATTEMPT_HISTORY_MAX: Attempts kept per job
+  ERROR_TEXT_BYTES_MAX: Stored failure reason
+  RESULTS_KNOWN_MAX: Cached results
+  REVISIONS_PER_RUN_MAX: Graph revisions per run
+  REVISION_BYTES_PER_RUN_MAX: Revision data per run
+  REVISION_BYTES_MAX: Revision data in the cluster
+  GATE_HISTORY_MAX: Earlier decisions per gate
+  PIPELINE_VERSIONS_MAX: Versions kept per pipeline
+  SCHEDULE_FIRINGS_KEPT: History entries per schedule
+  TRIGGER_EVENTS_KEPT: History entries per trigger
+  TRIGGER_REJECTIONS_KEPT: Rejection reasons per trigger
+  AUDIT_KEPT_PER_KIND: Audit entries per object type
+  AUDIT_CHARS_MAX: Audit field length
+  WORKER_FORGET_MS: Time a lost worker stays listed
+  LOGS_KEPT: Logs kept per worker by default
+  CHECKPOINT_KEEP_MS: Checkpoint retention after a job ends
+  BLOB_LEASE_MS: Default retention of unreferenced uploads
+  BLOB_LEASE_MS_MIN: Shortest retention of unreferenced uploads
+  DISK_RESERVE_BYTES: Free disk below which a master rejects new data
+  DISK_LOW_SHARE: A disk is low with less than 1/N free
+  DISK_LOW_BYTES_MAX: Free space that never counts as low
+  STORAGE_MEMORY_SHARE: The default memory budget is 1/N of a master's memory
+  STORAGE_NAMESPACE_PERCENT: Default namespace share of the storage budget
+  STORAGE_GRACE_PERCENT: Allowance above a budget for running work
+  STORAGE_SMALL_PERCENT: Usage below which a namespace may use that allowance
+  STORAGE_WARNING_PERCENT: Storage warning threshold
+  STORAGE_BYTES_MIN: Smallest storage budget
+  STORAGE_BYTES_MAX: Largest storage budget
+Security:
+  USERS_MAX: Users per cluster
+  WHO_CHARS_MAX: Length of a self-reported user name
+  SCOPES_MAX: Scoped permissions per user or token
+  GRANTS_MAX: SSO role mappings
+  ACCESS_TOKENS_MAX: API and browser tokens
+  JOIN_TOKENS_MAX: Unused join tokens
+  BARRED_MAX: Revoked machines
+  ROOTS_MAX: Trusted CAs
+  AUTHORITY_DAYS: CA lifetime
+  WORKER_CERTIFICATE_DAYS: Worker certificate lifetime
+  PERSON_CERTIFICATE_DAYS: User certificate lifetime
+  CERTIFICATE_SOON_DAYS: Warning before a certificate expires
+  SIGN_IN_WINDOW_S: Window for counting failed logins
+  SIGN_IN_TRIES_MAX: Failed logins per user and address
+  SIGN_IN_TRIES_NAME_MAX: Failed logins per user
+  SIGN_IN_TRIES_ADDRESS_MAX: Failed logins per address
+  SECRETS_MAX: Number of secrets
+  SECRETS_PER_JOB_MAX: Secrets per job
+  SECRET_NAME_CHARS_MAX: Secret name length
+  SECRET_BYTES_MAX: Largest secret
+  SECRET_BYTES_MIN: Smallest secret
+  SECRET_LINE_BYTES_MIN: Shortest masked line of a multiline secret
+  SECRET_ESCAPED_BYTES_MAX: Largest secret masked in all escaped forms
+  SECRET_PATTERNS_MAX: Pipeline patterns per secret
+Operations:
+  PEERS_MAX: Masters besides the leader
+  CHANNELS_MAX: Notification channels
+  NOTIFY_CHANNELS_MAX: Channels per alert type of a pipeline
+  NOTICES_MAX: Notifications kept
+  TROUBLES_MAX: Active alerts tracked
+  FAILING_QUIET_MS: Interval between alerts for a failing schedule
+  NOTICE_CHARS_MAX: Error excerpt in a notification
+  NOTICE_PARTS_MAX: Parts of a split notification
+  NOTICE_TRY_TIMEOUT_S: Notification delivery timeout
+  APPRISE_TIMEOUT_S: Delivery timeout through Apprise
+  NOTICE_KEEP_TRYING_MS: How long a delivery is retried
+  NOTICE_BLOCKING_TRIES: Failures before later notifications can overtake one
+  DIGEST_SHOWN_MAX: Notifications listed per digest
+  METRIC_NAMES_MAX: Distinct pipeline or requirement labels in metrics
+  SPANS_WAITING_MAX: Buffered trace spans
+  BACKUP_PLACES_MAX: Scheduled backup destinations
+  BACKUP_OPTIONS_MAX: Options per destination
+  BACKUP_EVERY_MS_MIN: Shortest backup interval
+  BACKUP_STILL_S: Timeout of a stalled backup
+  BACKUP_RETRY_MS_FIRST: First backoff after a failed backup
+  BACKUP_RETRY_MS_LAST: Longest backup backoff
+  BACKUP_LATE_MS: Delay before a backup is overdue
+Clients and HTTP:
+  CLIENT_DEADLINE_S: Default call deadline, with retries
+  CLIENT_ATTEMPT_TIMEOUT_S: Timeout before trying another master
+  CLIENT_BACKOFF_MS: First retry backoff
+  CLIENT_BACKOFF_CAP_MS: Longest retry backoff
+  CLIENT_DISK_FULL_PATIENCE_S: How long a full disk is retried
+  CLIENT_FAIL_FAST_S: Shorter deadlines also apply while a job's worker is disconnected
+  UPLOAD_BYTES_PER_S_MIN: Slowest upload, per second
+  SESSIONS_MAX: Client sessions kept for deduplication
+  SESSION_RESULTS_MAX: Writes in flight per client
+  SESSION_IDLE_MS: Deduplication window of an idle client
+  CONNECTIONS_MAX: Worker and client connections per master
+  WATCHERS_PER_MASTER_MAX: Watches per master
+  STREAMS_PER_MASTER_MAX: HTTP streams per master
+  HTTP_CONNECTIONS_MAX: HTTP connections per master
+  HTTP_BODY_BYTES_MAX: Request body
+  HTTP_BODY_S: Time to send a request body
+  HTTP_PAGE_BYTES_MAX: Data per list page
+  LIST_PAGE_MAX: Rows per list page
+  RESULTS_PAGE_BYTES: Outputs per page
+  FACTS_PAGE_MAX: Events per page
+  LOG_TIMES_PAGE_MAX: Log timestamps per page
+  DRAFT_FILES_MAX: Files sent with a pipeline over HTTP
+  DRAFT_NAME_BYTES_MAX: Path component of such a file
+  EDITED_PROJECT_BYTES_MAX: Project edited over HTTP
+  EDITED_PROJECTS_MAX: Concurrent project edits per master
+  SOURCE_BYTES_MAX: Files loaded into the editor
+Display and search:
+  COMMAND_CHARS_SHOWN: Command length shown
+  OUTPUT_SHOWN_BYTES_MAX: Output shown in the dashboard
+  PROBLEMS_MAX: Validation errors listed
+  NOTES_MAX: Validation warnings listed
+  SUGGESTION_NAMES_MAX: Names compared for a spelling suggestion
+  LARGEST_FILES_SHOWN: Files listed for an oversized project
+  REVISION_NAMES_MAX: Rerun jobs named per revision
+  WHY_JOBS_MAX: Queued jobs compared by `titan why`
+  WHY_WORKERS_MAX: Workers listed by `titan why`
+  REHEARSALS_MAX: Remedies simulated by `titan why`
+  REHEARSED_MAX: Jobs and workers in those simulations
+  CIRCLE_STEPS_MAX: Edges searched for a deadlock
+  QUEUES_TOLD_MAX: Queues listed
+  LIMITS_TOLD_MAX: Concurrency keys or rates listed
+  FLEET_WORKERS_MAX: Workers in a load report
+  OVERVIEW_RUNS_MAX: Runs in `titan top`
+  OVERVIEW_WORKERS_MAX: Workers in `titan top`
+  OVERVIEW_JOBS_MAX: Jobs in `titan top`
+  OVERVIEW_BEATS: Five-second samples in `titan top`
+  PULSE_BEATS_KEPT: Five-second samples kept for charts
+  PULSE_SAMPLES_MAX: Latencies per sample
+  ACTIVITY_ROWS_MAX: Rows per home page list
+  SEARCH_PAGE_MAX: Runs per search page
+  SEARCH_WORDS_MAX: Terms per search
+  SEARCH_JOBS_MAX: Jobs returned by a search
+  SEARCH_JOBS_READ_MAX: Jobs scanned by a search
+  SUMMARY_JOBS_READ_MAX: Jobs scanned for a run summary
+  SUMMARY_JOBS_NAMED_MAX: Jobs named in a run summary
+  USUAL_RUNS: Runs used to estimate a duration
+  GRID_RUNS_MAX: Runs in the history grid
+  GRID_JOBS_MAX: Jobs in the history grid
+  TIMELINE_ROWS_MAX: Pipelines in the timeline
+  TIMELINE_STEPS: Bars per timeline row
+  TIMELINE_SCHEDULES_MAX: Schedules in the timeline
+  LOG_HITS_MAX: Log matches per job
+  LOG_HIT_CHARS_MAX: Length of a log match
+  LOG_SEARCH_JOBS_MAX: Jobs per log search page
+  LOG_LINE_BYTES_MAX: Log line searched in one piece
+  COMPARED_JOBS_MAX: Jobs in a run comparison
+  COMPARED_OUTPUT_BYTES_MAX: Each output in a run comparison
+  WAITS_FOR_MAX: Listed certificate holders of an old CA
+  INSPECT_KEYS_SHOWN_MAX: Differences per table in `titan cluster inspect`
+Consensus and protocol internals:
+  ENTRY_BYTES_MAX: Log entry size
+  ENTRY_COMMANDS_MAX: Commands per entry
+  ENTRY_MARGIN_BYTES: Entry space reserved for the envelope
+  APPEND_BATCH_BYTES: Replication batch size
+  APPEND_BATCH_ENTRIES: Entries per replication batch
+  PROPOSALS_WAITING_MAX: Queued proposals
+  PROPOSALS_WAITING_BYTES_MAX: Size of queued proposals
+  READS_WAITING_MAX: Queued linearizable reads
+  PEER_WINDOW_BYTES: Unacknowledged data per peer
+  PEER_UNSENT_BYTES: Unsent data per peer
+  LEARNER_LAG_ENTRIES: Lag at which a new master can vote
+  APPLY_ROUND_S: Time slice for applying entries
+  SEGMENT_BYTES: Journal segment size
+  SEGMENT_PREALLOCATE_BYTES: Journal allocation step
+  SEGMENT_SPARE_SHARE: 1/N of that step stays allocated ahead
+  SNAPSHOT_STEP_BYTES: State encoded per loop iteration
+  SNAPSHOT_BLOCK_BYTES: Checksummed snapshot block
+  SNAPSHOT_CHUNK_BYTES: Snapshot transfer chunk
+  SNAPSHOT_GENERATIONS: Snapshots kept
+  REPLAY_S: Replay time that triggers a snapshot
+  REPLAY_PER_SNAPSHOT: Required ratio of replay time to snapshot time
+  DIGEST_EVERY_ENTRIES: Entries between replica comparisons
+  DIGEST_DISPUTE_S: Wait for a deciding vote on a mismatch
+  DIGEST_REPEAT_S: Interval between requests for that vote
+  DIGESTS_KEPT: Replica digests kept
+  FRAME_BYTES_MAX: Protocol frame
+  FIRST_FRAME_BYTES_MAX: Handshake frame
+  HELLO_TIMEOUT_S: Handshake timeout
+  CHUNK_BYTES: File transfer chunk
+  CHANNEL_WINDOW_BYTES: Unacknowledged data per stream
+  CHANNELS_PER_CONNECTION_MAX: Streams per connection
+  CALLS_PER_CONNECTION_MAX: Concurrent calls per connection
+  SEND_BUFFER_BYTES_MAX: Send buffer per connection
+  DESCRIPTORS_RESERVED: File descriptors withheld from connections
+  REPLY_BYTES_MAX: Single-frame response
+  LARGE_REPLIES_MAX: Concurrent chunked responses
+  LARGE_REPLY_TIMEOUT_S: Timeout of a chunked response
+State machine internals:
+  JOBS_PER_COMMAND_MAX: Jobs declared per command
+  STAGED_BYTES_MAX: Incomplete submissions
+  STAGE_TTL_MS: Lifetime of an incomplete submission
+  STAGE_JOBS_MAX: Jobs per submission part
+  STAGE_PARTS_AHEAD_MAX: Parts buffered out of order
+  STAGES_IN_FLIGHT_MAX: Parts in flight per submission
+  SETTLE_STEPS_PER_ENTRY: Propagation steps per entry
+  SETTLE_STEPS_EACH: Propagation steps guaranteed per command
+  HELD_BACK_AT_ONCE: Deferred proposals released together
+  EXPRESSION_BYTES_PER_ENTRY: Data read by conditions per entry
+  FOREACH_PER_ENTRY: Instances created per entry
+  SUBRUN_JOBS_PER_ENTRY: Sub-run jobs created per entry
+  PAID_PER_ENTRY: Jobs released by budgets per entry
+  FORGET_JOBS_PER_ENTRY: Jobs expired per entry
+  TIMERS_PER_ENTRY_MAX: Timers fired per entry
+  EVENTS_PER_ADVANCE_MAX: Timer events per entry
+  ANCESTRY_STEPS_MAX: Edges searched to validate conditions
+  GRAPH_SEARCH_STEPS_MAX: Steps of a cycle search
+  CALLERS_MAX: Parent runs searched for a caller
+  ANCESTORS_SEARCHED_MAX: Ancestors searched for a key's holder
+  WAITERS_SEARCHED_MAX: Waiters searched for a holder's descendant
+  COMMAND_OPTIONS_MAX: Interpreter arguments searched for code
+  COMMAND_INTERPRETERS_MAX: Interpreters examined per command
+  WAIT_JOBS_MAX: Jobs named per wait
+  WAITS_CHARS_MAX: Length of all names in a task's waits
+  PAUSED_GATE_WAIT_MS_MIN: Shortest timer of a paused gate
+  RATE_ROWS_MAX: Buckets per rate window
+  RATES_FULL_WAIT_MS: Retry interval when the rate table is full
+  SERVICE_LOSS_QUICK_MS: Uptime within which a worker loss counts against a service
+  JOB_MEMORY_BYTES: Memory overhead charged per job
+  RUN_MEMORY_BYTES: Memory overhead charged per run
+  SESSIONS_BYTES_MAX: Responses stored for deduplication
+  SESSION_RESULTS_MIN: Responses per session above that size
+  MANIFEST_FILES_MAX: Files in an inline manifest
+  MANIFEST_BYTES_MAX: Inline manifest size
+  CALL_VALUE_BYTES_MAX: Inline function arguments
+  CERTIFICATES_MAX: Issued certificates tracked
+  SESSIONS_ENDED_MAX: Revoked browser sessions tracked
+Scheduler internals:
+  INTAKE_PER_PLAN_MAX: Jobs examined per planning pass
+  FREED_AT_ONCE: Queue entries freed per step after losing leadership
+  PREFILL_PER_SLOT_MAX: Prefetched attempts per slot
+  PREFILL_COVER_US: Prefetched work per slot
+  PREFILL_PLENTY: Prefetch depth at which results are batched
+  DEEP_PREFILL_PER_SLOT_MAX: Attempts per slot with deep prefetch
+  DEEP_PREFILL_COVER_US: Work per slot with deep prefetch
+  DEEP_PREFILL_JOB_US_MAX: Longest job eligible for deep prefetch
+  DEEP_PREFILL_ALONE_MS: Time without competing runs before deep prefetch
+  DURATIONS_REMEMBERED_MAX: Pipelines with a duration estimate
+  POOLS_IDLE_MAX: Unused placement indexes kept
+  FORESEEN_MAX: Speculative assignments per command
+  FORESEEN_AMONG_MAX: Candidates for speculative assignment
+  REFUSED_REST_MS: Backoff after a rejected assignment
+  RETRACTION_TIMEOUT_MS: Timeout for retracting an attempt
+  RETRACTIONS_MAX: Pending retractions
+  PREEMPTION_LANES_MAX: Job classes preempting at once
+  PREEMPTION_VICTIMS_MAX: Attempts considered for preemption
+  PREEMPTION_RETRY_MS: Preemption retry interval
+  LINEAGE_DEPTH_MAX: Parent tasks that affect queue order
+  TURNS_TICK_MS: Fair-share accounting interval
+  TURNS_KEPT_MS: Shortest accounting period after contention
+  TURNS_HORIZON_MS_MIN: Least time charged in advance for a slot
+  TURNS_HORIZON_MS_MAX: Most time charged in advance for a slot
+  TURNS_RERANKED_MAX: Queues reranked per job
+Master internals:
+  KEY_CHANGES_KEPT: Key changes buffered for watchers
+  KEY_CHANGES_BYTES_MAX: Size of buffered key changes
+  FEED_ENTRIES_KEPT: Entries buffered for event streams
+  FEED_BYTES_KEPT: Size of the event stream buffer
+  FACTS_PER_PUSH_MAX: Events per stream batch
+  RESULTS_WATCHED_MAX: Results sent with run updates
+  ROWS_PER_TURN_MAX: Rows searched per loop iteration
+  PROVIDER_CALLS_MAX: Concurrent pool provider calls
+  WEBHOOK_ANSWER_BYTES_MAX: Webhook response read
+  LAUNCHED_KEPT_MAX: Directories kept from stopped pool workers
+  TRIGGER_LOOKS_AT_ONCE: Concurrent file polls
+  TRIGGER_LOOK_SLOT_S: Time before a slow poll stops blocking others
+  TRIGGER_REJECTION_PAUSE_S: Interval between recorded webhook rejections
+  TRIGGER_REJECTIONS_PER_PAUSE: Rejections recorded per interval
+  EVENT_BUFFER_BYTES_MAX: Large webhook bodies in memory
+  EVENT_INLINE_BYTES_MAX: Webhook body parsed without a subprocess
+  EVENT_PARSE_S: Timeout for parsing a larger body
+  STORAGE_GROWTH_RATIO: Estimated memory per command byte
+  STORAGE_COMMAND_BYTES: Overhead charged per command
+  STORAGE_WAITING_BYTES_MAX: Writes waiting for a storage measurement
+  ESSENTIAL_BYTES_MAX: Delete or cancel request exempt from budgets
+  BLOBS_FETCHED_AT_ONCE: Concurrent file copies between masters
+  BLOB_BLOCK_BYTES: File I/O block
+  BLOB_UNSYNCED_BYTES: Upload data between disk syncs
+  BLOB_UPLOADERS_MAX: Uploaders tracked per file
+  BLOB_ACCESS_CACHE_MAX: Entries per file access cache
+  BLOB_ACCESS_SLICE_S: Time slice of a file access check
+  BLOB_STALL_S: Timeout of a stalled transfer
+  BLOB_SWEEP_PERIOD_S: File garbage collection interval
+  PARTIALS_MAX: Resumable uploads
+  PARTIALS_IDLE_BYTES_MAX: Size of idle resumable uploads
+  PARTIAL_AGE_S: Lifetime of an idle upload
+  QUARANTINE_FILES_MAX: Corrupt files kept for inspection
+  LOG_TAIL_BYTES_MAX: Inline logs awaiting packing
+  LOG_TAIL_PACK_BYTES: Inline log size that triggers packing
+  LOG_TAIL_ENTRY_BYTES: Overhead per inline log
+  LOG_PACK_ATTEMPTS_MAX: Logs per pack
+  LOG_INDICES_KEPT: Cached pack indexes
+  LOG_LINES_WAITING_MAX: Buffered lines of a process's own log
+  SCAN_REQUEST_BYTES_MAX: Request to scan a project for cache inputs
+  SCANS_PENDING_MAX: Pending project scans
+  SCANS_AT_ONCE: Concurrent project scans
+  SCAN_TIMEOUT_S: Project scan timeout
+  SPANS_SENT_AT_ONCE: Spans per export request
+  NOTICES_SENT_AT_ONCE: Concurrent notification deliveries
+  DROPPED_KEYS_MAX: Deleted keys tracked
+  SIGN_IN_KNOWN_MAX: Users and addresses tracked for login throttling
+  SIGN_IN_HASHES_MAX: Concurrent password hashes
+  PROVIDER_ANSWER_BYTES_MAX: Identity provider response
+  PROVIDER_QUESTIONS_MAX: Concurrent identity provider requests
+Worker and SDK internals:
+  STANDBY_PER_SLOT: Prepared attempts per slot
+  STANDBY_MAX: Prepared attempts per worker
+  RESULTS_WAIT_S: Result batching delay
+  RESULTS_TOGETHER_MAX: Results per batch
+  LEND_AFTER_JOBS_S: Wait for jobs before lending a slot
+  LEND_AFTER_S: Wait for a signal, key or timer before lending a slot
+  LEND_AFTER_LOCK_S: Wait for a lock before lending a slot
+  LEND_AGAIN_S: First backoff for lending or suspending
+  LEND_AGAIN_LAST_S: Longest backoff for lending or suspending
+  RESUMED_LOOK_S: Shortest timeout of a resumed wait
+  UNFIT_REST_FIRST_MS: First backoff of a worker that cannot start jobs
+  UNFIT_REST_LAST_MS: Longest backoff of such a worker
+  HEARTBEAT_REST_MS: Backoff of a worker with a full disk
+  DISK_FULL_BYTES: Free disk below which output counts as truncated
+  WORKSPACES_FREE_MAX: Reusable workspaces
+  WORKSPACES_FREE_BYTES_MAX: Size of all reusable workspaces
+  WORKSPACE_KEPT_BYTES_MAX: Size of one reusable workspace
+  WORKSPACE_WATCHED_MAX: Files per reusable workspace
+  LAYERS_FREE_MAX: Reusable Python layers
+  IMAGES_REMEMBERED_MAX: Container image names cached
+  BUILD_LOG_BYTES_MAX: Build output copied to a job's log
+  TOOL_OUTPUT_BYTES_MAX: Helper program output read
+  SCRIPT_LOOKED_AT_BYTES: Script prefix checked for line endings
+  PROBE_ANSWER_BYTES_MAX: Health check response read
+  PORT_PATIENCE_S: Wait for a service port to be released
+  LOGS_UNEVICTED_BYTES: Recent logs exempt from eviction
+  LOG_BLANKS_MAX: Reusable empty log files
+  LOG_FOLDERS_KNOWN_MAX: Log directories tracked
+  LOG_SILENT_KNOWN_MAX: Attempts without output tracked
+  LOG_READ_BYTES: Log read size
+  LOG_INLINE_BYTES_MAX: Log sent with a result
+  LOG_INLINE_SAMPLES_MAX: Log timestamps sent with a result
+  LOG_SHIP_BYTES: Log upload batch
+  LOG_SHIP_TRIES_MAX: Log upload attempts
+  LOGS_UNSHIPPED_MAX: Logs awaiting upload
+  CALL_BLOB_BYTES_MIN: Smallest argument uploaded separately
+  CALL_UPLOADS_AT_ONCE: Concurrent argument uploads
+  CALL_INPUTS_BYTES_MAX: Upstream results sent with an attempt
+  CALL_FRAME_BYTES_MAX: Message to or from a function process
+  FILES_AT_ONCE: Small files written per batch
+  PACK_SPAN_BYTES: Small-file data buffered by a client
+  LARGE_FILE_BYTES: File size above which deletion leaves the event loop
+  FETCH_SPAN_BYTES: Download range per master
+  MASTER_REST_S: Backoff after a failed transfer
+  OUTPUTS_TIMEOUT_S: Base timeout for artifact uploads
+  UPLOAD_RECONNECTS_MAX: Outages that an artifact upload survives
+  FINISHING_AT_ONCE: Attempts uploading at once

@@ -1,0 +1,48 @@
+Query parameters:
+  action: Filter by action.
+  after: Cursor from `next` of the previous page.
+  after_ms: Start of the time range.
+  agent_run_id: Filter by agent run.
+  at: Graph revision to return.
+  attempt: Attempt to read. Defaults to the latest.
+  back_ms: Length of the time range.
+  base: Run to compare with. Defaults to the last successful one.
+  before: Cursor from `next` of the previous page.
+  channel: Filter by notification channel.
+  cluster: Include cluster changes.
+  consistent: Make the read linearizable.
+  count: Number of upcoming times.
+  cron: Cron expression.
+  facts: Include events.
+  follow: Keep streaming new output.
+  grep: Return only matching lines.
+  keys: Include key-value changes.
+  kind: Filter by object type.
+  label: Filter by `key` or `key=value`. Repeat to require several.
+  limit: Maximum number of items.
+  marks: Keep the marks that distinguish stderr from stdout.
+  name: Filter by pipeline name.
+  number: Filter by notification number.
+  object: Filter by object name.
+  offset: Position to start from.
+  owner: Filter by owner.
+  path: Path of the artifact.
+  pipeline: Filter by pipeline.
+  prefix: Filter by key prefix.
+  reason: Filter by failure reason.
+  run: ID of the run to report on.
+  runs: Include run changes.
+  schedules: Include schedule and trigger changes.
+  since: Log index to resume from.
+  since_ms: Start of the time range.
+  state: Filter by state.
+  tail_bytes: Return only this many bytes from the end.
+  text: Text to search for.
+  timezone: IANA time zone.
+  to: Destination of the backups, or of the redirect after sign-in.
+  until_ms: End of the time range.
+  version: Version of the saved pipeline.
+  who: Filter by user.
+  whole: Include an overview of active runs, workers and the last minute.
+  word: Search term.
+  workers: Include worker changes.

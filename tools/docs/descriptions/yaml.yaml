@@ -1,0 +1,68 @@
+Nested keys without a description in the JSON Schema:
+  parameters.NAME.type: Type that the value is converted to.
+  parameters.NAME.default: Value used when none is given.
+  parameters.NAME.required: Whether a value must be given.
+  parameters.NAME.choices: Allowed values.
+  parameters.NAME.help: Help text shown in forms.
+  form.NAME.type: Type that the value is converted to.
+  form.NAME.default: Value used when none is given.
+  form.NAME.required: Whether a value must be given.
+  form.NAME.choices: Allowed values.
+  form.NAME.help: Help text shown in forms.
+  schedule.timezone: IANA time zone, such as `Europe/Berlin`.
+  schedule.catchup: Which missed times still fire.
+  schedule.overlap: Action when the previous run is still active.
+  schedule.jitter: Maximum delay added to each firing.
+  schedule.paused: Create the schedule paused.
+  budget.jobs: Maximum number of jobs. Retries are free.
+  budget.depth: Maximum nesting depth of runs.
+  budget.wall_s: Duration after which all runs under the budget are cancelled.
+  budget.cpu_s: Total CPU time, charged when each attempt ends.
+  budget.units: Limits for custom units, such as tokens.
+  budget.on_limit: Fail, wait or request approval when the budget runs out.
+  notify.failed: Notify when a run fails.
+  notify.failed.channel: Channels to notify.
+  notify.failed.after: Delay before notifying.
+  notify.late: Notify when a run has not ended in time.
+  notify.late.channel: Channels to notify.
+  notify.late.after: Time allowed after the run was due. Defaults to one hour.
+  notify.waiting: Notify when a gate needs approval.
+  notify.waiting.channel: Channels to notify.
+  notify.waiting.after: Delay before notifying.
+  concurrency.key: Name shared by the runs or jobs that are limited together.
+  concurrency.limit: How many may hold the key at once.
+  concurrency.on_limit: Action when the key is full. Defaults to `queue`.
+  resources.gpus: Number of GPUs, or a fraction of one.
+  resources.gpus.memory_mb: Memory to reserve on one GPU. Affects scheduling only.
+  rate.NAME.limit: Units per period, such as `60/m`.
+  rate.NAME.units: Units charged when an attempt starts. Defaults to 1.
+  cache.for: How long a result is reused, such as `7d`.
+  cache.files: Patterns of the project files that the result depends on.
+  on_oom.memory_mb: Memory multiplier for each retry, such as `x2`.
+  on_oom.max: Maximum memory to request, in MB.
+  limits.open_files: Maximum number of open files.
+  limits.output_mb: Maximum log output, in MB.
+  limits.processes: Maximum number of processes.
+  artifacts.out: Files to store when the job ends.
+  artifacts.out.path: Glob pattern in the working directory.
+  artifacts.out.optional: Allow the pattern to match nothing.
+  artifacts.in: Artifacts to download before the job starts.
+  artifacts.in.path: Source, as `job:pattern`.
+  artifacts.in.optional: Allow the pattern to match nothing.
+  artifacts.optional: Default of `optional` for all patterns.
+  approvers.count: Number of distinct approvers. Defaults to 1.
+  approvers.users: Users who may decide.
+  approvers.roles: Roles that may decide.
+  health.tcp: Pass if the port accepts a connection. This is the default check.
+  health.http: Path that must return a status below 400.
+  health.command: Command that must exit with 0. Runs in the service's directory and environment.
+  health.interval: Time between checks, shorter during startup. Defaults to 2 s.
+  health.timeout: Timeout of one check. Defaults to 2 s.
+  health.start_period: Startup time in which failures are ignored, until the first success. Defaults to 30 s.
+  health.healthy_after: Consecutive successes to become healthy. Defaults to 1.
+  health.unhealthy_after: Consecutive failures to become unhealthy. Defaults to 3.
+  health.min_healthy: How long a new version must stay healthy. Defaults to 5 s.
+  restart.limit: Consecutive restarts before the service fails. Unlimited by default.
+  restart.backoff: Delay before a restart, doubled after each quick failure. Defaults to 0.5 s.
+  restart.backoff_cap: Maximum delay. Defaults to 30 s.
+  restart.unhealthy: Restart after being unhealthy this long, or never if 0. Defaults to 30 s.

@@ -1,0 +1,43 @@
+"""The Python API reference: one mkdocstrings directive for each public name of `titan.sdk`."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+
+from titan import sdk
+from titan.sdk.sync_client import Lock
+from tools.docs.common import required
+
+
+def render() -> Iterator[str]:
+    """Yields the client first and the asyncio classes last."""
+    public = {name: getattr(sdk, name) for name in sdk.__all__} | {"Lock": Lock}
+    for name in sorted(
+        public, key=lambda n: (n != "TitanClient", n.startswith("Async"), n.lower())
+    ):
+        value = public[name]
+        docstring = required(value.__doc__, of=f"titan.sdk.{name}")
+        if not callable(value):
+            yield f"## {name}\n\n{inspect.cleandoc(docstring)}"
+            continue
+        members = _members(value)
+        if twin := name.startswith("Async") and public.get(name[5:], sdk.TitanClient):
+            members = [member for member in members if not hasattr(twin, member)]
+        options = f"{{members: {members or 'false'}}}"
+        yield f"::: {value.__module__}.{name}\n    options: {options}"
+        if twin:
+            link = f"[`{twin.__name__}`](#{twin.__module__}.{twin.__name__})"
+            yield f"For the methods that `{name}` shares with the synchronous API, see {link}."
+
+
+def _members(value: object) -> list[str]:
+    """Returns the public methods and properties, all of which must have a docstring."""
+    found = set()
+    for base in getattr(value, "__mro__", ()):
+        for name, member in vars(base).items():
+            is_public = base.__module__.startswith("titan.") and not name.startswith("_")
+            if is_public and (inspect.isroutine(member) or isinstance(member, property)):
+                required(inspect.getdoc(getattr(value, name)), of=f"{base.__name__}.{name}")
+                found.add(name)
+    return sorted(found)
