@@ -23,6 +23,7 @@ from tests.cluster.receiver import Receiver, receiving
 from tests.fsm.driver import MachineDriver
 from titan.api.backups import NoteBackup, PlanBackups
 from titan.api.channels import ListChannels, NoteTrouble, NoticeView, SetChannel
+from titan.extras import install_hint
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.master.notices import outbox
@@ -118,7 +119,7 @@ def test_slack_gets_the_text_alone() -> None:
 async def test_a_kind_that_needs_a_library_says_which(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "apprise", None)
     error = await refused(Others(), "tgram://token/chat")
-    assert "pip install 'titan-cluster[notify]'" in str(error)
+    assert install_hint("notify") in str(error)
     assert error.is_final
 
 

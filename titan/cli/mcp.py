@@ -12,6 +12,7 @@ from titan.cli import ask, output
 from titan.cli.options import masters_option
 from titan.config import split_address
 from titan.errors import UserError
+from titan.extras import install_hint
 from titan.sdk import caller
 
 if TYPE_CHECKING:
@@ -55,9 +56,7 @@ def mcp(
     except ModuleNotFoundError as error:
         if error.name != "mcp":
             raise
-        raise UserError(
-            "the package mcp is not installed", hint="pip install 'titan-cluster[mcp]'"
-        ) from None
+        raise UserError("the package mcp is not installed", hint=install_hint("mcp")) from None
     budget = {name: value for name, value in (("jobs", jobs), ("cpu_s", cpu)) if value}
     limits = Limits(is_read_only=read_only, may_approve=not no_approvals, budget=budget or None)
     asyncio.run(_serve(masters, agent, limits, http=http, key=key or secrets.token_urlsafe(24)))

@@ -25,6 +25,7 @@ from titan.consensus.codec import Message
 from titan.consensus.config import RaftConfig
 from titan.consensus.journal import Journal
 from titan.errors import Fatal
+from titan.extras import pip_command
 
 PINNED_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 NO_OP: Final = b"\x01"
@@ -133,7 +134,7 @@ def check_pin() -> None:
     if found != PINNED_SHA256:
         raise Fatal(
             f"{spec.origin} is not the audited pysyncobj 0.3.17 (sha256 {found})",
-            hint="pip install --force-reinstall pysyncobj==0.3.17",
+            hint=pip_command("--force-reinstall", "pysyncobj==0.3.17"),
         )
 
 

@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypedDict
 
 
 class AnyValue(enum.Enum):
-    """The type of `ANY`."""
+    """Pass `ANY` as the expected value to wait until a key exists, whatever its value."""
 
     ANY = "any value"
 

@@ -10,6 +10,7 @@ import time
 from importlib.util import find_spec
 
 from titan.errors import Unavailable
+from titan.extras import install_hint
 from titan.limits import APPRISE_TIMEOUT_S
 from titan.master.notices import apprise_process
 from titan.master.notices.apprise_process import Request, Result
@@ -17,8 +18,6 @@ from titan.master.notices.carrier import Fill
 from titan.master.notices.message import Message
 from titan.master.outbound import RETRYABLE, DeliveryError, in_process, retry_after_s
 from titan.spec.channels import scheme_of
-
-MISSING = "needs the library apprise on every master: pip install 'titan-cluster[notify]'"
 
 
 class Others:
@@ -28,7 +27,10 @@ class Others:
         """Try once. Raises `DeliveryError`."""
         scheme = scheme_of(address)
         if find_spec("apprise") is None:
-            raise DeliveryError(f"{scheme}: {MISSING}", is_final=True)
+            raise DeliveryError(
+                f"{scheme}: requires Apprise on every master: {install_hint('notify')}",
+                is_final=True,
+            )
         request = Request(fill(address), message.title, message.body, message.next)
         try:
             async with asyncio.timeout(APPRISE_TIMEOUT_S):

@@ -8,6 +8,7 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from titan.errors import Unavailable, UserError
+from titan.extras import install_hint
 from titan.spec.stores import redacted, scrubbed
 
 SFTP: Final = ("sftp://", "ssh://")
@@ -42,4 +43,4 @@ def reached(where: str) -> Iterator[None]:
         text = scrubbed(f"{where} cannot be used: {cause}".replace(where, redacted(where)), ())
         extra = _EXTRAS.get(where.partition(":")[0]) if isinstance(error, ImportError) else None
         kind = UserError if isinstance(error, ImportError | ValueError) else Unavailable
-        raise kind(text, hint=f"pip install 'titan-cluster[{extra}]'" if extra else "") from None
+        raise kind(text, hint=install_hint(extra) if extra else "") from None

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from titan.errors import UserError
+from titan.extras import install_hint
 from titan.master.outbound import post
 from titan.master.traces.settings import Settings
 from titan.master.traces.spans import Span
@@ -27,7 +28,7 @@ def needed() -> Any:
     except ImportError:
         raise UserError(
             "traces need the library opentelemetry-proto",
-            hint="pip install 'titan-cluster[otel]' on every master",
+            hint=f"on every master, run: {install_hint('otel')}",
         ) from None
     return trace_service_pb2
 
