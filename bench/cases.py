@@ -127,13 +127,13 @@ _LOAD: Mapping[str, Any] = {
     "quick": {"clients": _CLIENTS, "processes": 4, "seconds": 0.5},
 }
 _FIRST_MINUTE = (
-    Figure(key="install_s", title="a new environment and `pip install`", unit="s", digits=0),
+    Figure(key="install_s", title="`pip install` into a new environment", unit="s", digits=0),
     Figure(key="embedded_s", title="`titan run -- echo hello` without a cluster", unit="s"),
-    Figure(key="up_s", title="`titan up`, then that command, until it has ended", unit="s"),
-    Figure(key="status_cpu_s", title="`titan status`", unit="s of processor"),
-    Figure(key="runs_cpu_s", title="`titan runs`", unit="s of processor"),
-    Figure(key="logs_cpu_s", title="`titan logs`", unit="s of processor"),
-    Figure(key="table_cpu_s", title="`titan jobs` with 10,000 rows", unit="s of processor"),
+    Figure(key="up_s", title="`titan up` followed by that command", unit="s"),
+    Figure(key="status_cpu_s", title="`titan status`", unit="s of CPU time"),
+    Figure(key="runs_cpu_s", title="`titan runs`", unit="s of CPU time"),
+    Figure(key="logs_cpu_s", title="`titan logs`", unit="s of CPU time"),
+    Figure(key="table_cpu_s", title="`titan jobs` with 10,000 rows", unit="s of CPU time"),
 )
 
 

@@ -45,43 +45,43 @@ PEERS = {
             name="ray",
             title="Ray",
             requirements=("ray==2.*",),
-            durability="memory of one head process; lost with it",
+            durability="Memory of one head process",
         ),
         Peer(
             name="dask",
             title="Dask",
             requirements=("distributed",),
-            durability="memory of one scheduler; lost with it",
+            durability="Memory of one scheduler",
         ),
         Peer(
             name="celery",
             title="Celery",
             requirements=("celery[redis]==5.*",),
             programs=(("redis-server", "redis-server"),),
-            durability="memory of one Redis, written to disk now and then (its built-in default)",
+            durability="Memory of one Redis server, with periodic snapshots by default",
         ),
         Peer(
             name="hyperqueue",
             title="HyperQueue",
             requirements=("hyperqueue",),
-            durability="memory of one server; lost with it (its journal is off by default)",
+            durability="Memory of one server (its journal is off by default)",
         ),
         Peer(
             name="prefect",
             title="Prefect",
             requirements=("prefect==3.*", "fastapi<0.120"),
-            durability="one SQLite file of one server",
+            durability="A SQLite file on one server",
         ),
         Peer(
             name="etcd",
             title="etcd",
             requirements=("uvloop",),
             programs=(("etcd", "etcd-server"),),
-            durability="fsync on a majority of three members before the answer",
+            durability="Synced to disk on a majority of three members",
         ),
     )
 }
-TITAN_DURABILITY = "fdatasync on a majority of three masters before anything is acted on"
+TITAN_DURABILITY = "Synced to disk on a majority of three masters"
 
 
 def python_of(name: str, base: Python) -> Path:

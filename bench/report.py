@@ -1,4 +1,4 @@
-"""`bench/results.json` keeps the last run of each case; `results.md` and the plots are made from it."""
+"""`bench/out/results.json` keeps the last run of each case; `results.md` and the plots are made from it."""
 
 from __future__ import annotations
 
@@ -6,14 +6,12 @@ import dataclasses
 import json
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 
 from bench.cases import CASES, Case, Figure
-from bench.preparing import PEERS, TITAN, TITAN_DURABILITY
+from bench.preparing import OUT, PEERS, TITAN, TITAN_DURABILITY
 from bench.runner import CaseResult, SideResult
 
-HERE = Path(__file__).parent
-JSON, MARKDOWN, PLOTS = HERE / "results.json", HERE / "results.md", HERE / "plots"
+JSON, MARKDOWN, PLOTS = OUT / "results.json", OUT / "results.md", OUT / "plots"
 
 INTRODUCTION = """# Benchmarks
 
@@ -38,6 +36,7 @@ def load() -> dict[str, CaseResult]:
 def save(results: Mapping[str, CaseResult]) -> None:
     """Write everything."""
     kept = {name: dataclasses.asdict(result) for name, result in sorted(results.items())}
+    OUT.mkdir(parents=True, exist_ok=True)
     JSON.write_text(json.dumps(kept, indent=1, ensure_ascii=False) + "\n")
     ordered = [(case, results[case.name]) for case in CASES if case.name in results]
     MARKDOWN.write_text("\n".join([INTRODUCTION, *durability(), "", *_sections(ordered)]))
@@ -56,7 +55,7 @@ def _result(found: Mapping[str, object]) -> CaseResult:
 
 def durability() -> Iterator[str]:
     """The table of what each side promises."""
-    yield "| system | what has happened before work counts as taken |\n|---|---|"
+    yield "| System | Where accepted work is stored |\n|---|---|"
     yield f"| Titan | {TITAN_DURABILITY} |"
     for peer in PEERS.values():
         yield f"| {peer.title} | {peer.durability} |"
@@ -131,7 +130,7 @@ def plot(case: Case, result: CaseResult) -> None:
     matplotlib.rcParams["svg.hashsalt"] = case.name  # the same figures give the same file
     from matplotlib import pyplot
 
-    PLOTS.mkdir(exist_ok=True)
+    PLOTS.mkdir(parents=True, exist_ok=True)
     shown = [one for one in case.figures if any(s.median(one.key) for s in result.sides.values())]
     if not shown:
         return

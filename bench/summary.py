@@ -1,4 +1,4 @@
-"""The tables of `docs/performance.md`, made from `results.json`: no figure there is written by hand."""
+"""Writes benchmark results into the marked tables of `docs/reference/benchmarks.md`."""
 
 from __future__ import annotations
 
@@ -10,41 +10,53 @@ from bench.preparing import PEERS, ROOT, TITAN
 from bench.report import durability, how_much_better
 from bench.runner import CaseResult
 
-PAGE = ROOT / "docs" / "performance.md"
+PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
 Results = Mapping[str, CaseResult]
 _BLOCK = re.compile(r"(<!-- make bench: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _FIGURES = {(case.name, figure.key): figure for case in CASES for figure in case.figures}
 _BESIDE_PEERS = (
-    ("processes that do nothing", "B1", "per_s"),
-    ("one-line `.py` files, a process each", "B2", "per_s"),
-    ("functions that do nothing", "B3", "per_s"),
-    ("a chain of functions, each hop", "B4-functions", "ms_per_hop"),
-    ("a chain of processes, each hop", "B4-true", "ms_per_hop"),
-    ("one function, until its result is there", "B5-function", "p50_ms"),
-    ("one process, until its end is known", "B5-true", "p50_ms"),
-    ("a durable write of 256 bytes, one client", "B6", "leader_1_p50_ms"),
-    ("the same, 256 clients", "B6", "leader_256_per_s"),
-    ("writes pause after a SIGKILL of the leader", "B7", "gap_ms"),
+    ("No-op processes", "B1", "per_s"),
+    ("One-line `.py` files, one process each", "B2", "per_s"),
+    ("No-op functions", "B3", "per_s"),
+    ("Chain of functions, per hop", "B4-functions", "ms_per_hop"),
+    ("Chain of processes, per hop", "B4-true", "ms_per_hop"),
+    ("Round trip of one function", "B5-function", "p50_ms"),
+    ("Round trip of one process", "B5-true", "p50_ms"),
+    ("Durable 256-byte write, one client", "B6", "leader_1_p50_ms"),
+    ("Durable 256-byte writes, 256 clients", "B6", "leader_256_per_s"),
+    ("Write outage after SIGKILL of the leader", "B7", "gap_ms"),
 )
+_TLS = [
+    (work, f"TLS-{case}", key)
+    for work, case, key in _BESIDE_PEERS
+    if (f"TLS-{case}", key) in _FIGURES
+]
 
 
 def rewritten(page: str, results: Results) -> str:
-    """The page with its marked blocks made anew."""
+    """Returns the page with updated tables. A table stays as it is unless all its cases have results."""
     blocks = {
-        "peers": _beside_peers(results),
-        "durability": durability(),
-        "commands": _commands(results),
-        "tls": _tls(results),
+        "peers": (_beside_peers(results), [case for _, case, _ in _BESIDE_PEERS]),
+        "durability": (durability(), []),
+        "commands": (_commands(results), ["B10"]),
+        "tls": (_tls(results), [case for _, case, _ in _TLS]),
     }
-    return _BLOCK.sub(lambda at: at[1] + "\n".join(blocks[at[2]]) + "\n" + at[3], page)
+
+    def replace(block: re.Match[str]) -> str:
+        lines, cases = blocks[block[2]]
+        if not all(case in results for case in cases):
+            return block[0]
+        return "\n".join((block[1], *lines, *_method(results, *cases), "", block[3]))
+
+    return _BLOCK.sub(replace, page)
 
 
-def _value(results: Results, case: str, key: str, *, side: str = TITAN) -> str:
-    median = results[case].sides[side].median(key) if case in results else None
+def _value(results: Results, case: str, key: str) -> str:
+    median = results[case].sides[TITAN].median(key)
     if median is None:
         return "not measured"
     figure = _FIGURES[case, key]
-    return f"{median:,.{figure.digits}f} {'a second' if figure.unit == '/s' else figure.unit}"
+    return f"{median:,.{figure.digits}f} {'per second' if figure.unit == '/s' else figure.unit}"
 
 
 def _ratios(results: Results, case: str, key: str) -> str:
@@ -59,35 +71,37 @@ def _ratios(results: Results, case: str, key: str) -> str:
 
 
 def _method(results: Results, *cases: str) -> Iterator[str]:
-    """One sentence for each different way in which these were measured."""
-    yield from dict.fromkeys(
-        f"\nMedians of {one.repetitions} repetitions, {one.date[:7]}; {one.machine}."
-        for case in cases
-        if (one := results.get(case)) is not None
-    )
+    """Yields one paragraph for each distinct setup, with the versions that were measured."""
+    setups: dict[str, list[str]] = {}
+    for one in (results[case] for case in cases):
+        setup = f"Medians of {one.repetitions} repetitions, {one.date[:7]}; {one.machine}."
+        setups.setdefault(setup, []).extend(
+            f"{name} {version}"
+            for side in one.sides.values()
+            for name, version in side.versions.items()
+            if name != "python"
+        )
+    for setup, versions in setups.items():
+        yield f"\n{setup}\nVersions: {', '.join(dict.fromkeys(versions))}."
 
 
 def _beside_peers(results: Results) -> Iterator[str]:
-    yield "| work | Titan | compared with |\n|---|---|---|"
+    yield "| Workload | Titan | Compared with |\n|---|---|---|"
     for work, case, key in _BESIDE_PEERS:
-        if case in results:
-            yield f"| {work} | {_value(results, case, key)} | {_ratios(results, case, key)} |"
-    yield from _method(results, *(case for _, case, _ in _BESIDE_PEERS))
+        yield f"| {work} | {_value(results, case, key)} | {_ratios(results, case, key)} |"
 
 
 def _commands(results: Results) -> Iterator[str]:
-    yield "| what | takes |\n|---|---|"
+    yield "| Operation | Time |\n|---|---|"
     for (case, key), figure in _FIGURES.items():
         if case == "B10":
             yield f"| {figure.title} | {_value(results, case, key)} |"
-    yield from _method(results, "B10")
 
 
 def _tls(results: Results) -> Iterator[str]:
-    yield "| work | without TLS | with TLS |\n|---|---|---|"
-    rows = [(work, f"TLS-{case}", key) for work, case, key in _BESIDE_PEERS]
-    for work, case, key in rows:
-        if case in results:
-            safe = _value(results, case, key, side="with TLS")
-            yield f"| {work} | {_value(results, case, key)} | {safe} |"
-    yield from _method(results, *(case for _, case, _ in rows))
+    """Only ratios: the first table already has absolute values for these workloads."""
+    yield "| Workload | Speed with TLS, relative to plaintext |\n|---|---|"
+    for work, case, key in _TLS:
+        sides = results[case].sides
+        ratio = how_much_better(_FIGURES[case, key], sides["with TLS"], sides[TITAN])
+        yield f"| {work} | {f'{ratio:.2f}×' if ratio else 'not measured'} |"

@@ -11,9 +11,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from bench.preparing import OUT
 from bench.titan.cluster import versions
 
-FOLDER: Final = Path(__file__).parent.parent
+FOLDER: Final = OUT
 WARM_MINUTES: Final = 20  # by then everything has been trimmed and forgotten at least once
 _MIB: Final = 1024 * 1024
 _DRAWN: Final = (

@@ -6,16 +6,35 @@ import sys
 
 import pytest
 
-from bench import pythons, report, summary
+from bench import pythons, summary
 from bench.cases import chosen
+from bench.runner import CaseResult, SideResult
 
 
-def test_the_figures_of_the_manual_are_those_of_the_results() -> None:
-    page, results = summary.PAGE.read_text(), report.load()
-    assert summary.rewritten(page, results) == page, "make bench writes its tables"
-    results["B1"].sides["titan"].figures["per_s"] = [90_000.0]
-    results["B1"].sides["ray"].figures["per_s"] = [60_000.0]
-    assert "| 90,000 a second | 1.50× Ray, " in summary.rewritten(page, results)
+def _results(names: str) -> dict[str, CaseResult]:
+    """Every figure is 90,000 for Titan and 60,000 for the other sides."""
+    results = {}
+    for case in chosen(names):
+        sides = {side.name: SideResult() for side in case.sides}
+        for name, side in sides.items():
+            figures = {one.key: 90_000 if name == "titan" else 60_000 for one in case.figures}
+            side.add({"versions": {name: "9.9"}, "figures": figures})
+        results[case.name] = CaseResult(
+            date="2030-01-01", machine="test", load=(), repetitions=1, sizes={}, sides=sides
+        )
+    return results
+
+
+def test_results_are_written_into_the_manual_with_their_version() -> None:
+    page = summary.rewritten(summary.PAGE.read_text(), _results("B1,B2,B3,B4,B5,B6,B7,B10,TLS"))
+    assert "| No-op processes | 90,000 per second | 1.50× Celery, " in page
+    assert "| No-op functions | 0.67× |" in page
+    assert page.count("Versions: titan 9.9") == 3
+
+
+def test_a_partial_run_keeps_the_published_tables() -> None:
+    page = summary.PAGE.read_text()
+    assert summary.rewritten(page, _results("B1")) == page
 
 
 def test_a_slow_peer_gets_less_work_and_never_more() -> None:

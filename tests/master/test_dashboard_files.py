@@ -17,11 +17,20 @@ from titan.master.http.routes import ENDPOINTS
 ROOT = Path(__file__).parents[2]
 WEB, BUILT = ROOT / "web", ROOT / "titan" / "dashboard"
 FIRST_LOAD_BYTES_MAX = 160_000
+needs_node = pytest.mark.skipif(
+    shutil.which("node") is None or not (WEB / "node_modules").is_dir(),
+    reason="needs Node and web/node_modules: run `make web` once",
+)
 
 
-def test_the_pages_types_are_made_from_the_api_as_it_is() -> None:
-    written = json.loads((WEB / "openapi.json").read_text())
-    assert written == json.loads(json.dumps(document(ENDPOINTS))), "run `make web`"
+@needs_node
+@pytest.mark.timeout(240)
+def test_the_dashboard_type_checks_against_the_current_api(tmp_path: Path) -> None:
+    web = shutil.copytree(WEB, tmp_path / "web", ignore=shutil.ignore_patterns("node_modules"))
+    (web / "node_modules").symlink_to(WEB / "node_modules")
+    (web / "openapi.json").write_text(json.dumps(document(ENDPOINTS)))
+    subprocess.run(["npm", "run", "--silent", "types"], cwd=web, check=True, timeout=60)
+    subprocess.run(["npx", "tsc", "--noEmit"], cwd=web, check=True, timeout=170)
 
 
 def test_generated_clients_can_tell_schemas_apart() -> None:
@@ -39,10 +48,7 @@ def test_the_first_load_is_small_and_asks_nobody_else() -> None:
     assert packed < FIRST_LOAD_BYTES_MAX, f"{packed} bytes of {names}"
 
 
-@pytest.mark.skipif(
-    shutil.which("node") is None or not (WEB / "node_modules").is_dir(),
-    reason="needs Node and web/node_modules: run `make web` once",
-)
+@needs_node
 @pytest.mark.timeout(180)
 def test_the_built_files_are_those_of_the_sources(tmp_path: Path) -> None:
     command = ["npx", "vite", "build", "--outDir", str(tmp_path / "built"), "--logLevel", "error"]

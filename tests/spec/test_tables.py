@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import inspect
 import json
-import re
-from pathlib import Path
 
 import pytest
-import yaml
 
 from titan.ids import JobId
 from titan.sdk import TitanJob
@@ -17,6 +14,7 @@ from titan.spec import unavailable
 from titan.spec.fields import DEFAULT_FIELD, JOB_FIELD, JOB_FIELDS, ROOT_FIELD
 from titan.spec.json_schema import json_schema
 from titan.spec.model import JobSpec
+from tools.docs.pipeline_yaml import job_defaults
 
 UNDECLARED = {
     "bundle",
@@ -84,20 +82,14 @@ def test_the_sdk_says_the_models_defaults() -> None:
 
 
 def test_the_manual_says_the_models_defaults() -> None:
-    text = (Path(__file__).parent.parent.parent / "docs/yaml.md").read_text()
-    rows = re.findall(r"^\| `(\w+)` \|(.*?)\| .+ \|$", text.partition("## A job")[2], re.MULTILINE)
-    assert len(rows) > 30
-    in_words = {"resources", "network"}  # of what is there when nothing is said: a slot, no network
-    for name, default_cell in rows:
-        said = default_cell.strip()
-        field = JOB_FIELD[name]
-        if not field.attr or name in in_words | {"id"}:
-            continue
-        default = getattr(DEFAULTS, field.attr)
-        if said.startswith("`"):
-            assert field.read(yaml.safe_load(said.strip("`"))) == default, name
-        elif name != "approvers":  # "one, anybody"
-            assert not default, f"{name} has a default that the manual does not say"
+    shown = job_defaults()
+    for field in JOB_FIELDS:
+        if field.name in shown:
+            assert field.read(shown[field.name]) == getattr(DEFAULTS, field.attr), field.name
+        elif field.attr and field.name not in ("id", "approvers"):  # see `approvers.count`
+            assert not getattr(DEFAULTS, field.attr), (
+                f"the manual omits the default of {field.name}"
+            )
 
 
 def test_a_file_with_all_freedoms_fits_the_schema() -> None:

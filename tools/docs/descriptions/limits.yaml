@@ -377,7 +377,7 @@ State machine internals:
   ANCESTORS_SEARCHED_MAX: Ancestors searched for a key's holder
   WAITERS_SEARCHED_MAX: Waiters searched for a holder's descendant
   COMMAND_OPTIONS_MAX: Interpreter arguments searched for code
-  COMMAND_INTERPRETERS_MAX: Interpreters examined per command
+  COMMAND_INTERPRETERS_MAX: Nested interpreters, such as `sh -c`, per command
   WAIT_JOBS_MAX: Jobs named per wait
   WAITS_CHARS_MAX: Length of all names in a task's waits
   PAUSED_GATE_WAIT_MS_MIN: Shortest timer of a paused gate
