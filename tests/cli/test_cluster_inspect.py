@@ -15,8 +15,10 @@ from click.testing import CliRunner
 
 from tests.fsm.driver import MachineDriver, job
 from tests.golden.replay import FOLDER, entries_of, member_node
+from titan import limits
 from titan.api.coordination import KvPut
 from titan.cli.cluster_inspect import inspect
+from titan.consensus.digests import Digests, Diverged
 from titan.errors import UserError
 from titan.master.state.replica import Replica
 
@@ -30,14 +32,16 @@ def inspected(*words: object, code: int = 0) -> Any:
 
 
 async def write(home: Path, log: list[bytes], *, snapshot_at: int = 0, lose: str = "") -> Path:
-    replica = Replica()
-    node = member_node(home / "raft", replica, fatal=[])
+    replica, fatal = Replica(), []
+    node = member_node(home / "raft", replica, fatal=fatal)
     await node.open()
     async with asyncio.timeout(10):
         while not node.status.is_ready:
             await asyncio.sleep(0.01)
     for number, payload in enumerate(log, start=1):
-        await node.propose(payload)
+        applied = asyncio.ensure_future(node.propose(payload))
+        while not (applied.done() or fatal):  # a member that stops does not reply
+            await asyncio.wait([applied], timeout=0.05)
         if number == snapshot_at:
             replica.state.kv.pop(lose, None)
             await node.backup(timeout_s=10)
@@ -72,6 +76,27 @@ async def test_the_table_and_key_that_differ_are_named(tmp_path: Path, log: list
     found = inspected(good, "--diff", bad, code=1)
     assert found["different_tables"] == {"kv": {"count": 1, "keys": ["größe"]}}
     assert found["left"]["commands"]["kv.put"] == 3
+
+
+async def test_a_diverged_master_leaves_its_state_for_inspection(
+    tmp_path: Path, log: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    good = await write(tmp_path / "good", log)
+
+    def lose_a_key(replica: Replica) -> bytes:
+        del replica.state.kv["b"]
+        return b"?"
+
+    def outvote(*_: object) -> None:
+        raise Diverged
+
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "DIGEST_EVERY_ENTRIES", inspected(good)["index"])
+        patch.setattr(Replica, "digest", property(lose_a_key))
+        patch.setattr(Digests, "ours", outvote)
+        bad = await write(tmp_path / "bad", log)
+    found = inspected(good, "--diff", bad, code=1)
+    assert found["different_tables"] == {"kv": {"count": 1, "keys": ["b"]}}
 
 
 async def test_lag_and_snapshot_position_are_not_differences(tmp_path: Path) -> None:

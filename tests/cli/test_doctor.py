@@ -11,15 +11,18 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from tests.fsm.driver import MachineDriver
 from tests.master.one_master import one_master
+from titan import __version__
 from titan.api.channels import ChannelView
-from titan.api.workers import WorkerView
+from titan.api.workers import ListWorkers, WorkerView
 from titan.cli.checkup import integrations, machine, masters, services
 from titan.cli.checkup.findings import Finding
 from titan.cli.checkup.masters import Seen
 from titan.cli.checkup.processes import MASTER, WORKER, Process
 from titan.cli.doctor import doctor
 from titan.errors import TimedOut
+from titan.fsm.views import read
 from titan.ids import WorkerId
 from titan.sdk import AsyncClient
 from titan.security import certificates
@@ -260,3 +263,13 @@ def test_a_container_engine_is_contacted_only_when_it_is_used(tmp_path, monkeypa
     assert is_contacted()
     assert not is_contacted(by_worker="none")
     assert not is_contacted(by_doctor="none")
+
+
+def test_only_workers_older_than_the_masters_are_named() -> None:
+    machine = MachineDriver()
+    for name, version in {"old": "0.1.0", "same": __version__, "new": "10.0.0", "x": ""}.items():
+        machine.join(name, version=version)
+    seen = masters.Seen(None, 0, 0, workers=tuple(read(machine.state, ListWorkers())))
+    assert wrong(list(masters._outdated_workers({"m": seen}))) == {
+        "worker versions": "note: older than the masters: old (0.1.0)"
+    }

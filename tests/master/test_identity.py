@@ -32,6 +32,7 @@ def test_the_data_directory_of_another_member_is_refused(tmp_path: Path) -> None
     with pytest.raises(UserError, match=r"belongs to the master 127.0.0.1:1") as caught:
         load_identity(tmp_path, address="127.0.0.1:2")
     assert "of its own" in caught.value.hint
+    assert "titan cluster remove 127.0.0.1:1" in caught.value.hint
 
 
 def test_a_damaged_identity_stops_the_master_instead_of_making_a_new_one(tmp_path: Path) -> None:

@@ -138,10 +138,11 @@ def _handed_over(cmd: RemoveUser | HandOver) -> list[str]:
 class InviteUser(ClientCommand, frozen=True, kw_only=True, tag="security.invite"):
     """Add or update a user, and store a single-use token that logs in as that user only."""
 
+    message_at = 0
     _audit = Audit(
         "user",
         "{cmd.name}",
-        "as {result}, token {cmd.id}",
+        "as {result[0]}, token {cmd.id}",
         action=lambda cmd, _: "security.recover" if cmd.is_recovery else "",
     )
     growth = Growth.NONE

@@ -143,7 +143,7 @@ def invite_user(state: State, cmd: InviteUser, at: Stamp) -> Outcome:
     )
     user = trust.users[cmd.name]
     where = f" in {', '.join(written_roles(user.namespaces))}" if user.namespaces else ""
-    return Applied(user.role + where, events=outcome.events)
+    return Applied([user.role + where], events=outcome.events)
 
 
 def _other_tokens(state: State, cmd: InviteUser, at: Stamp) -> dict[str, JoinToken]:

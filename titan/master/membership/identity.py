@@ -55,7 +55,8 @@ def load_identity(data_dir: Path, *, address: str) -> Identity:
     if identity.address != address:
         raise UserError(
             f"{data_dir} belongs to the master {identity.address}, not to {address}",
-            hint=f"start it with --listen {identity.address}. If its address has changed: `titan cluster "
+            hint=f"start it with --listen {identity.address}, or give each master a directory of its own. "
+            "If its address has changed: `titan cluster "
             f"remove {identity.address}`, then start it with an empty directory and --join. If it is the "
             f"only master, or most masters moved: `titan cluster restore {shlex.quote(str(data_dir))} "
             f"--data NEW_DIR --listen {address}`",
