@@ -911,6 +911,7 @@ def _save(state: State, dice: Dice) -> Command:
     return SavePipeline(
         name=dice.choice(PIPELINES),
         concurrency=_concurrency(dice),
+        notify=_rules(state, dice) if state.version >= 7 else {},
         jobs=jobs,
         inputs=inputs,
         source_file=dice.choice(DIGESTS) if state.version >= 7 else "",

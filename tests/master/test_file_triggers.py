@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from titan.errors import Unavailable, UserError
+from titan.fsm.state.triggers import Trigger
+from titan.master.leader import file_triggers, services
 from titan.master.leader.file_listing import look
+from titan.spec.model import TriggerSpec
 
 
 def test_a_look_lists_whole_files_alone(tmp_path: Path) -> None:
@@ -58,3 +64,19 @@ def test_links_count_and_hidden_folders_do_not(tmp_path: Path) -> None:
         (root / name).symlink_to(target)
     assert list(look(f"{root}/**/*.csv").files) == [f"{root}/a/1.csv", f"{root}/link.csv"]
     assert list(look(f"{root}/*/.git/*").files) == [f"{root}/a/.git/3.csv"]
+
+
+async def test_listings_that_hang_are_reported_and_delay_no_other_trigger(monkeypatch) -> None:
+    mounted, notes = threading.Event(), asyncio.Queue()
+    monkeypatch.setattr(file_triggers, "look", lambda _: mounted.wait())
+    monkeypatch.setattr(file_triggers, "TRIGGER_LOOK_SLOT_S", 0)
+    monkeypatch.setattr(file_triggers, "STORE_TIMEOUT_S", 0)
+    spec = TriggerSpec(on="files", what="/nfs/*")
+    triggers = {name: Trigger(name=name, pipeline="p", spec=spec) for name in "abcdefgh"}
+    term = SimpleNamespace(
+        is_on=True, state=SimpleNamespace(triggers=triggers, version=7), propose=notes.put
+    )
+    async with services.running([file_triggers.FileTriggers(term, None)]):
+        reported = [await notes.get() for _ in triggers]
+    mounted.set()
+    assert {one.name for one in reported if "takes more than" in one.problem} == set(triggers)

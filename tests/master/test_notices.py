@@ -253,6 +253,7 @@ async def test_backups_that_fail_are_told_until_one_is_made() -> None:
         await monitor.tick()
     told = [(one.is_over, one.subject.what) for one in machine.state.notices.values()]
     assert told == [(False, "/b: no such folder"), (True, "/b")]
+    assert (plan.problem, plan.last_error) == ("", "no such folder")
 
 
 # --- mail -------------------------------------------------------------------------------------------

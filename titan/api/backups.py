@@ -105,3 +105,4 @@ class BackupPlanView(msgspec.Struct, frozen=True, kw_only=True):
     problem: str
     failed_ms: int  # when it last went wrong
     failures: int  # since it last went well
+    last_error: str = ""  # at `failed_ms`; kept after a backup has succeeded

@@ -94,7 +94,9 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
                 f"{output.ago(one.done_ms)} ago" if one.done_ms else "never",
                 str(one.files),
                 f"{one.new_bytes / MIB:.1f}",
-                one.problem or left_out(one),
+                output.last_error(
+                    one.problem or left_out(one), error=one.last_error, at_ms=one.failed_ms
+                ),
             )
             for one in found
         ],

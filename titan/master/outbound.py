@@ -21,6 +21,7 @@ import msgspec
 from titan.config import is_loopback
 from titan.errors import Unavailable
 from titan.limits import WEBHOOK_ANSWER_BYTES_MAX, WEBHOOK_TRY_TIMEOUT_S
+from titan.spec.stores import scrubbed
 
 T = TypeVar("T")
 RETRYABLE: Final = frozenset((408, 409, 425, 429, *range(500, 600)))
@@ -65,7 +66,7 @@ async def post(
         if isinstance(error, ValueError) and not isinstance(error, OSError):
             raise DeliveryError("invalid URL or header", is_final=True) from None
         raise DeliveryError(f"{host} cannot be reached: {why_of(error)}") from None
-    status = f"{response.status} {response.reason or ''}".strip()
+    status = scrubbed(f"{response.status} {response.reason or ''}".strip(), ())
     if 200 <= response.status < 300:
         return status, content
     raise DeliveryError(

@@ -12,7 +12,7 @@ from titan.spec import secrets
 
 MASK: Final = "***"
 _FLAGS: Final = re.ASCII | re.IGNORECASE
-_PASSWORD: Final = re.compile(r"(://[^/:]*:)([^/]+)@")
+_PASSWORD: Final = re.compile(r"(://[^/:\[]*:)([^/]+|(?![0-9]*/)[^@]+)@")
 # Apply rejects options by these two patterns: changing them needs a version gate.
 _CREDENTIAL: Final = re.compile(
     "secret|passw|passphrase|token|credential|connection_string|authorization"

@@ -129,6 +129,8 @@ def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Findin
             found = f"{found}; the next was due {output.ago(one.next_ms)} ago"
         elif one.left_out_count:
             found = f"{found}, without {one.left_out_count} files that no master has any more"
+        elif one.last_error:
+            found += "; " + output.last_error("", error=one.last_error, at_ms=one.failed_ms)
         yield judged(
             f"backups to {one.to}",
             found,

@@ -51,7 +51,7 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
 
 _OF_THE_LAST = (
     *("done_ms", "name", "files", "new_files", "new_bytes", "left_out", "left_out_count"),
-    *("problem", "failed_ms", "failures"),
+    *("problem", "failed_ms", "failures", "last_error"),
 )
 
 
@@ -74,6 +74,8 @@ def note_backup(state: State, cmd: NoteBackup, at: Stamp) -> Outcome:
     if cmd.problem:
         plan.problem, plan.failed_ms = cmd.problem[:NOTICE_CHARS_MAX], at.now_ms
         plan.failures += 1
+        if state.version >= Since.LAST_ERRORS:
+            plan.last_error = plan.problem
         return turn.done()
     plan.done_ms, plan.problem, plan.failures = at.now_ms, "", 0
     plan.name, plan.files = cmd.name, cmd.files

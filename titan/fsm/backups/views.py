@@ -24,6 +24,7 @@ def plan_view(plan: BackupPlan) -> BackupPlanView:
     fields = {name: getattr(plan, name) for name in BackupPlanView.__struct_fields__}
     hidden = [one for option in plan.options.items() for one in plain_credentials(*option)]
     fields["options"] = {name: scrubbed(value, hidden) for name, value in plan.options.items()}
-    fields["problem"] = _DIGEST.sub(r"\1…", scrubbed(plan.problem, hidden))
+    for name in ("problem", "last_error"):
+        fields[name] = _DIGEST.sub(r"\1…", scrubbed(fields[name], hidden))
     fields["left_out"] = tuple(_DIGEST.sub(r"\1", digest) for digest in plan.left_out)
     return BackupPlanView(**fields)

@@ -6,6 +6,8 @@ from typing import ClassVar
 
 import msgspec
 
+from titan.spec.versions import Since7
+
 
 class BackupPlan(msgspec.Struct, kw_only=True):
     """When the next one is due, and how the last ones went. See `titan/api/backups.py` for the fields."""
@@ -29,3 +31,4 @@ class BackupPlan(msgspec.Struct, kw_only=True):
     problem: str = ""
     failed_ms: int = 0
     failures: int = 0
+    last_error: Since7[str] = ""  # at `failed_ms`

@@ -31,7 +31,7 @@ export function Backups() {
               </td>
               <td data-label="last backup">{plan.done_ms === 0 ? "never" : <RelativeTime ms={plan.done_ms} />}</td>
               <td data-label="last error">
-                <LastError of={{ problem: plan.problem || leftOut(plan) }} />
+                <LastError of={{ ...plan, problem: plan.problem || leftOut(plan), last_error_ms: plan.failed_ms }} />
               </td>
             </tr>
           ))}
