@@ -223,6 +223,7 @@ TRIGGER_LOOK_MS_MIN: Final = 1000  # between two looks for files: each lists a w
 TRIGGER_LOOK_MS: Final = 10_000  # the same unless it says otherwise
 TRIGGER_LOOKS_AT_ONCE: Final = 4  # listings, each in a thread
 TRIGGER_LOOK_SLOT_S: Final = 2.0  # a slower listing no longer counts, so it delays no other trigger
+TRIGGER_LISTING_BYTES_MAX: Final = 128 * MIB  # as JSON: the most files, with the longest paths
 TRIGGER_REJECTIONS_KEPT: Final = 10  # distinct reasons for rejected webhook deliveries
 TRIGGER_REJECTION_PAUSE_S: Final = 2.0  # between log entries for one reason: anyone can cause them
 TRIGGER_REJECTIONS_PER_PAUSE: Final = 32  # from one master, over all triggers

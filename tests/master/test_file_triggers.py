@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import threading
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from titan.errors import Unavailable, UserError
@@ -66,17 +67,25 @@ def test_links_count_and_hidden_folders_do_not(tmp_path: Path) -> None:
     assert list(look(f"{root}/*/.git/*").files) == [f"{root}/a/.git/3.csv"]
 
 
-async def test_listings_that_hang_are_reported_and_delay_no_other_trigger(monkeypatch) -> None:
-    mounted, notes = threading.Event(), asyncio.Queue()
-    monkeypatch.setattr(file_triggers, "look", lambda _: mounted.wait())
+async def test_listings_that_hang_are_reported_and_delay_no_other_trigger(
+    tmp_path, monkeypatch
+) -> None:
     monkeypatch.setattr(file_triggers, "TRIGGER_LOOK_SLOT_S", 0)
     monkeypatch.setattr(file_triggers, "STORE_TIMEOUT_S", 0)
-    spec = TriggerSpec(on="files", what="/nfs/*")
-    triggers = {name: Trigger(name=name, pipeline="p", spec=spec) for name in "abcdefgh"}
-    term = SimpleNamespace(
-        is_on=True, state=SimpleNamespace(triggers=triggers, version=7), propose=notes.put
-    )
-    async with services.running([file_triggers.FileTriggers(term, None)]):
-        reported = [await notes.get() for _ in triggers]
-    mounted.set()
-    assert {one.name for one in reported if "takes more than" in one.problem} == set(triggers)
+    monkeypatch.setattr(services, "STOP_TIMEOUT_S", 30)
+    notes, problems, before = asyncio.Queue(), {}, set(psutil.Process().children())
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        places = dict.fromkeys("abcde", f"ftp://127.0.0.1:{silent.getsockname()[1]}/*")
+        triggers = {
+            name: Trigger(name=name, pipeline="p", spec=TriggerSpec(on="files", what=place))
+            for name, place in (places | {"last": f"{tmp_path}/none/*"}).items()
+        }
+        state = SimpleNamespace(triggers=triggers, version=7)
+        term = SimpleNamespace(is_on=True, state=state, propose=notes.put)
+        async with services.running([file_triggers.FileTriggers(term, None)]):
+            while "there is no folder" not in problems.get("last", ""):
+                note = await notes.get()
+                problems[note.name] = note.problem
+            (lister,) = set(psutil.Process().children()) - before
+    assert all("takes more than" in problems[name] for name in places)
+    assert not lister.is_running()

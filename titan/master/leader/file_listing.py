@@ -100,14 +100,15 @@ def _matches(store: Any, pattern: str, *, is_bucket: bool) -> dict[str, Mapping[
 
 def _check_readable(store: Any, base: str, *, is_bucket: bool) -> None:
     """`glob` hides errors: a missing or forbidden folder would look empty."""
+    bucket = base.partition("/")[0]
+    if is_bucket and store.exists(bucket):
+        return  # an empty prefix is normal
     try:
         store.ls(base)
     except FileNotFoundError:
-        if not is_bucket:
-            where = " on the machine of the leading master" if "file" in store.protocol else ""
-            raise FileNotFoundError(f"there is no folder {base}{where}") from None
-        if not store.exists(bucket := base.partition("/")[0]):  # an empty prefix is normal
-            raise FileNotFoundError(f"there is no bucket {bucket}") from None
+        where = " on the machine of the leading master" if "file" in store.protocol else ""
+        missing = f"bucket {bucket}" if is_bucket else f"folder {base}{where}"
+        raise FileNotFoundError(f"there is no {missing}") from None
 
 
 def _file(path: str, info: Mapping[str, Any]) -> File:

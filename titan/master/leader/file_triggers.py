@@ -2,7 +2,7 @@
 
 Only whole files count. An object store shows none before it is whole; elsewhere a file must be the same at
 two looks in a row. The state machine remembers every file that lies there, by its name, size and time, so
-none starts two runs and a new leader goes on with the others. Each listing runs in a thread.
+none starts two runs and a new leader goes on with the others. See also `listing_process.py`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 from urllib.parse import quote
 
 from titan.api.triggers import NoteTrigger, TakeEvent
@@ -28,9 +28,9 @@ from titan.limits import (
     TRIGGER_LOOKS_AT_ONCE,
 )
 from titan.master.leader.event_triggers import evaluate
-from titan.master.leader.file_listing import File, Look, look
+from titan.master.leader.file_listing import File, Look
+from titan.master.leader.listing_process import ListingProcess
 from titan.master.leader.services import LeaderService
-from titan.master.outbound import in_thread
 from titan.master.secrets import Secrets
 from titan.spec import secrets as references
 from titan.spec.namespaces import namespace_of, plain, spelt
@@ -40,6 +40,8 @@ from titan.spec.version_gates import Since
 
 log = logging.getLogger(__name__)
 
+_LISTER: Final = "listing process"  # the key of its task
+
 
 @dataclass
 class FileTriggers(LeaderService):
@@ -48,6 +50,7 @@ class FileTriggers(LeaderService):
     secrets: Secrets
 
     def __post_init__(self) -> None:
+        self._lister = ListingProcess()
         self._room = asyncio.Semaphore(TRIGGER_LOOKS_AT_ONCE)
 
     async def tick(self) -> None:
@@ -57,8 +60,11 @@ class FileTriggers(LeaderService):
             for name, trigger in self.term.state.triggers.items()
             if trigger.spec.on == FILES and not trigger.is_paused
         }
-        for task in [task for key, task in self.tasks.items() if key not in wanted]:
-            task.cancel()
+        for key, task in self.tasks.items():
+            if key not in wanted and not (wanted and key == _LISTER):
+                task.cancel()
+        if wanted and _LISTER not in self.tasks:
+            self.spawn(_LISTER, self._lister.run())
         for key, trigger in wanted.items():
             if key not in self.tasks:
                 self.spawn(key, self._poll(trigger))
@@ -79,7 +85,7 @@ class FileTriggers(LeaderService):
             await asyncio.sleep((trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000)
 
     async def _list(self, trigger: Trigger) -> Look:
-        """List in a thread. One that hangs is reported and awaited, so threads cannot pile up."""
+        """A listing that hangs is reported and awaited, so threads cannot pile up."""
         pipeline, namespace, where = (
             plain(trigger.pipeline),
             namespace_of(trigger.name),
@@ -94,19 +100,17 @@ class FileTriggers(LeaderService):
         quoted = {name: quote(value.rstrip("\r\n"), safe="") for name, value in values.items()}
         url = references.filled_in({"": where}, quoted.__getitem__)[""]
         async with self._room:
-            listing = in_thread(lambda: look(url), name="file trigger")
-            listing.add_done_callback(lambda done: done.cancelled() or done.exception())
+            listing = self._lister.request(url)
             await asyncio.wait([listing], timeout=TRIGGER_LOOK_SLOT_S)
         await asyncio.wait([listing], timeout=STORE_TIMEOUT_S)
         if not listing.done():
             await self._report(
                 trigger, f"listing {redacted(where)} takes more than {STORE_TIMEOUT_S:g} s"
             )
-        try:
-            return await listing
-        except TitanError as error:
-            text = scrubbed(str(error), [*values.values(), *quoted.values()])
-            raise Unavailable(text, hint=error.hint) from None
+        found = await listing
+        if isinstance(found, str):
+            raise Unavailable(scrubbed(found, [*values.values(), *quoted.values()]))
+        return found
 
     async def _report(self, trigger: Trigger, problem: str) -> None:
         predates_upgrade = self.term.state.version >= Since.LAST_ERRORS and not trigger.last_error
@@ -116,10 +120,6 @@ class FileTriggers(LeaderService):
     async def _settle(self, trigger: Trigger, found: Look, before: Mapping[str, File]) -> str:
         """Start runs for complete files that are new. Returns the trigger's error, if any."""
         files = found.files
-        if len(files) > TRIGGER_FILES_MAX:
-            return (
-                f"{len(files)} files lie there, at most {TRIGGER_FILES_MAX}: move away what is done"
-            )
         runs = await asyncio.to_thread(
             lambda: {trigger.run_of(one.id): one for one in files.values()}
         )

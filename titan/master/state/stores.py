@@ -39,7 +39,7 @@ def reached(where: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:  # stores have kinds of their own, as for missing credentials
-        cause = str(error) or type(error).__name__
+        cause = str(error).removeprefix("[Errno None] ") or type(error).__name__
         text = scrubbed(f"{where} cannot be used: {cause}".replace(where, redacted(where)), ())
         extra = _EXTRAS.get(where.partition(":")[0]) if isinstance(error, ImportError) else None
         kind = UserError if isinstance(error, ImportError | ValueError) else Unavailable

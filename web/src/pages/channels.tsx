@@ -124,7 +124,7 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
               </td>
               <td data-label="to">{one.channel}</td>
               <td data-label="when"><RelativeTime ms={one.at_ms} /></td>
-              <td data-label="answer" className={one.problem === "" ? undefined : "problem"}>
+              <td data-label="answer" className={one.problem === "" ? undefined : "last-error is-current"}>
                 {one.settled_ms !== 0 ? one.problem || one.answer : one.problem === "" ? "on its way" : `retrying: ${one.problem}`}
               </td>
             </tr>
