@@ -29,6 +29,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     made = Cluster(tmp_path / "cluster", masters=3, workers=2, slots=8)
     async with running(made) as ready:
+        await ready.wait_http()
         yield ready
 
 

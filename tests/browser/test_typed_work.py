@@ -87,7 +87,7 @@ async def undo_stops_at_the_opened_draft(cluster: Cluster, page: Page) -> None:
         await page.locator(".cm-content").wait_for()  # the editor is there before the draft
         await route.continue_()
 
-    await page.route("**/store/titan*", later)
+    await page.route("**/store/titan*", later, times=1)
     await page.goto(f"{base(cluster)}/dags/new?draft=typed")
     editor = page.locator(".cm-content")
     await expect_text(page, ".cm-content", "id: renamed")
@@ -96,7 +96,6 @@ async def undo_stops_at_the_opened_draft(cluster: Cluster, page: Page) -> None:
     await page.keyboard.type("# mine")
     for _ in range(5):
         await page.keyboard.press("Control+z")
-    await page.unroute("**/store/titan*")
     text = await editor.inner_text()
     assert "# mine" not in text
     assert "id: renamed" in text

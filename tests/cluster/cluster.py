@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -63,6 +64,12 @@ class Cluster:
 
         await self.wait_until(
             look, lambda states: states.count("online") == len(self.workers), timeout_s=timeout_s
+        )
+
+    async def wait_http(self) -> None:
+        """Until every master serves HTTP. Workers can be online before the slowest master does."""
+        await self.wait_until(
+            self.client.cluster_info, lambda _: all(map(_serves_http, self.masters)), timeout_s=20
         )
 
     async def stop(self) -> None:
@@ -212,3 +219,9 @@ async def titan(
         ) from None
     assert process.returncode is not None
     return process.returncode, out.decode(), err.decode()
+
+
+def _serves_http(master: Member) -> bool:
+    host, _, port = master.http.rpartition(":")
+    with socket.socket() as probe:
+        return probe.connect_ex((host, int(port))) == 0

@@ -25,6 +25,7 @@ async def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterat
     """Three masters and two workers of four slots each, ready."""
     made = Cluster(tmp_path / "cluster", masters=3, workers=2, slots=4)
     async with running(made, has_failed=lambda: request.node.stash.get(FAILED, False)) as ready:
+        await ready.wait_http()
         yield ready
 
 
