@@ -18,7 +18,9 @@ JOBS = "jobs: [{id: a, command: 'echo ${{ params.scheduled_time_ms }}'}]\n"
 def test_a_scheduled_file_can_use_its_nominal_time() -> None:
     loaded = parse_pipeline(f"schedule: '@daily'\n{JOBS}".encode(), path=Path("p.yaml"))
     assert loaded.spec.inputs == {}
-    assert run_command(loaded.spec, run="r", bundle="").parameters["scheduled_time_ms"] > 0
+    assert run_command(loaded.spec, run="r", bundle="", now_ms=5).parameters == {
+        "scheduled_time_ms": 5
+    }
     machine = MachineDriver()
     machine.do(save_command(loaded.spec, name="p", bundle=""))
     run = machine.run(machine.do(SubmitSaved(run="r", name="p")))

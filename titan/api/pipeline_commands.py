@@ -7,7 +7,6 @@ Everything is checked before anything is sent. What is too large for one entry i
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Final
 
@@ -51,18 +50,22 @@ def run_command(
     owner: str = "",
     source_file: Digest = _NO_FILE,
     no_cache: bool = False,
+    now_ms: int = 0,
 ) -> SubmitRun:
     """The command that runs it. `budget` is instead of the declared one, `labels` go over its labels.
 
     Raises `InvalidSpec` with everything that is wrong with the parameters or the labels.
     """
+    values = _filled(spec, parameters)
+    if now_ms and spec.schedule and USES_SCHEDULED_TIME in msgspec.msgpack.encode(spec):
+        values.setdefault(SCHEDULED_TIME, now_ms)
     return SubmitRun(
         run=run,
         name=spec.name,
         jobs=spec.jobs,
         bundle=bundle,
         bundle_times=Digest(bundle_times),
-        parameters=_filled(spec, parameters),
+        parameters=values,
         agent_run_id=agent_run_id,
         no_cache=no_cache,
         owner=owner,
@@ -174,8 +177,6 @@ def _filled(spec: PipelineSpec, given: Mapping[str, Scalar] | None) -> dict[str,
     values, wrong = fill_typed(spec.inputs, given or {}, undeclared=spec.undeclared)
     if wrong:
         raise InvalidSpec(problems=tuple(f"{spec.name}: parameter {one}" for one in wrong))
-    if spec.schedule is not None and USES_SCHEDULED_TIME in msgspec.msgpack.encode(spec):
-        values.setdefault(SCHEDULED_TIME, time.time_ns() // 1_000_000)
     return {**spec.parameters, **values}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
@@ -196,6 +197,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 run=new_run_id(),
                 bundle=bundle,
                 source_file=loaded.source.digest,
+                now_ms=time.time_ns() // 1_000_000,
                 bundle_times=times,
                 parameters=parameters,
                 budget=limit,

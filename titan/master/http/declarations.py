@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -137,6 +138,7 @@ async def submit(api: Api, call: Call) -> Submitted:
         bundle_times=await sources.edited_times(api, asked),
         source_file=await submitting.store(api, ready.loaded.source.blob()),
         parameters=asked.parameters,
+        now_ms=time.time_ns() // 1_000_000,
         labels=asked.labels,
         no_cache=asked.no_cache,
         agent_run_id=asked.agent_run_id,
