@@ -65,9 +65,9 @@ ALL = (master(A), master(B), master(C))
         ),
         (
             {A: seen(master(A), master(B, impostor="x"), master(C))},
-            {f"data of {B}": "wrong: lost or swapped: it is not the member that it was"},
+            {f"data of {B}": "wrong: lost or swapped: its member ID has changed"},
         ),
-        ({A: seen(*ALL, took_s=0.4)}, {f"master {A}": "note: answers in 400 ms"}),
+        ({A: seen(*ALL, took_s=0.4)}, {f"master {A}": "note: responds in 400 ms"}),
         ({A: seen(*ALL, ahead_ms=31_000)}, {"its clock": "wrong: 31.0 s ahead of ours"}),
         ({A: seen(*ALL, ahead_ms=-3_000)}, {"its clock": "note: 3.0 s behind ours"}),
         ({A: seen(*ALL, leader="")}, {"leader": "wrong: none"}),
@@ -78,7 +78,7 @@ ALL = (master(A), master(B), master(C))
         ),
         (
             {A: seen(master(A, version=3), master(B, version=4), master(C, version=4))},
-            {"versions": f"note: {A} cannot do what the others can"},
+            {"versions": f"note: older than the other masters: {A}"},
         ),
         (
             {
@@ -88,7 +88,7 @@ ALL = (master(A), master(B), master(C))
                     master(C, version=5),
                 )
             },
-            {"versions": f"note: version 2 is held by {A}: older masters can come back"},
+            {"versions": f"note: version 2 is held by {A} to allow a rollback"},
         ),
         (
             {A: seen(master(A, untraced="x says 401"), master(B), master(C))},

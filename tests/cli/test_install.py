@@ -50,7 +50,7 @@ def test_a_master_becomes_a_service_that_is_ready_when_it_serves(
     calls: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ((port, http),) = quiet_ports(1)
-    assert "titan-node runs" in asked(
+    assert "titan-node is running" in asked(
         "--user", "node", "--listen", f"127.0.0.1:{port}", "--http", f"127.0.0.1:{http}"
     )
     assert calls.read_text().splitlines() == [
@@ -108,7 +108,7 @@ def test_nothing_is_written_for_a_service_that_could_not_start(
 ) -> None:
     assert "No such option" in asked("--user", "node", "--foo")
     monkeypatch.setattr(module, "_BOOTED", calls / "nowhere")
-    with pytest.raises(UserError, match="systemd does not run this machine"):
+    with pytest.raises(UserError, match="systemd is not running on this machine"):
         asked("--user", "node")
     assert not calls.exists()
 

@@ -95,12 +95,12 @@ def test_a_killed_member_is_gone(tmp_path: Path) -> None:
 def test_ports_that_are_asked_for_are_taken_or_refused(tmp_path: Path) -> None:
     (port, http), *_ = quiet_ports(1)
     assert remembered_ports(tmp_path, 1, port=port, http_port=http) == [(port, http)]
-    with pytest.raises(UserError, match=f"was made with port {port}"):
+    with pytest.raises(UserError, match=f"was created with port {port}"):
         remembered_ports(tmp_path, 1, port=port + 1)
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", port))
         taken.listen()
-        with pytest.raises(UserError, match=f"port {port} is taken"):
+        with pytest.raises(UserError, match=f"port {port} is in use"):
             remembered_ports(tmp_path / "other", 1, port=port, http_port=http)
 
 

@@ -69,7 +69,7 @@ def test_commands_that_only_look_load_nothing_that_submits_or_draws() -> None:
         (["runs", "--masters", "http://127.0.0.1:9080"], 2, "is a web address"),
         (["run", "absent.yaml"], 2, "absent.yaml"),
         (["store", "set", "key"], 2, "either VALUE or --file"),
-        (["up", "--masters", "2"], 2, "survive no more losses"),
+        (["up", "--masters", "2"], 2, "tolerate no more failures"),
         (["node", "--data", "d", "--tls", "--join", "127.0.0.1:1"], 2, "joining needs a token"),
         (["node", "--data", "d", "--peers", "127.0.0.1:1"], 2, "own address"),
     ],
@@ -103,7 +103,7 @@ def test_no_cluster_is_said_at_once(capsys: pytest.CaptureFixture[str]) -> None:
     (port, _), *_ = quiet_ports(1)
     assert cli_main.run(["runs", "--masters", f"127.0.0.1:{port}"]) == Unavailable.exit_code
     err = capsys.readouterr().err
-    assert "no master answers" in err
+    assert "cannot reach a master" in err
     assert "hint: " in err
 
 
@@ -184,7 +184,7 @@ def test_a_negative_number_is_a_value(capsys: pytest.CaptureFixture[str]) -> Non
         assert cli_main.run([*words, *masters]) == Unavailable.exit_code  # it was understood
     assert cli_main.run(["store", "set", "offset", "-5", "--tll", "3", *masters]) == 2
     assert cli_main.run(["runs", "-x"]) == 2
-    assert "comes behind --" in capsys.readouterr().err
+    assert "starts with '-' after --" in capsys.readouterr().err
 
 
 def test_a_script_is_no_pipeline(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

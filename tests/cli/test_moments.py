@@ -38,7 +38,7 @@ def test_days_and_clock_times_are_those_of_this_machine() -> None:
 
 @pytest.mark.parametrize("text", ["18.12.2026", "5", "soon", "25:99", "5x", "0001-01-01"])
 def test_what_is_no_moment_is_refused_with_examples(text: str) -> None:
-    with pytest.raises(UserError, match=r"--since .* is not a time") as refused:
+    with pytest.raises(UserError, match=r"--since: invalid time") as refused:
         moment(text, option="since")
     assert "1h30m" in refused.value.hint
 

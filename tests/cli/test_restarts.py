@@ -32,16 +32,16 @@ def test_what_dies_is_started_again_after_a_wait_that_grows() -> None:
         assert restarts.look(member, now_s=now_s) == ""
         assert member.exit_code is None
     assert member.starts == 7
-    assert said[0] == "died (signal 9) and is started again in 1 s"
+    assert said[0] == "died (signal 9); restarting in 1 s"
     assert [line.split()[-2] for line in said] == ["1", "2", "4", "8", "16", "30", "30"]
     member.exit_code = 70
-    assert "(exit code 70) and is started again in 1 s" in restarts.look(member, now_s=now_s + 60)
+    assert "(exit code 70); restarting in 1 s" in restarts.look(member, now_s=now_s + 60)
 
 
 def test_what_was_told_to_leave_stays_away() -> None:
     member, restarts = Member(), Restarts(now_s=0)
     member.exit_code = 0
-    assert restarts.look(member, now_s=1) == "has left"
+    assert restarts.look(member, now_s=1) == "exited"
     assert restarts.look(member, now_s=100) == ""
     assert restarts.has_left(member)
     assert not member.starts
@@ -58,7 +58,7 @@ def test_what_cannot_be_started_now_is_tried_again() -> None:
 
     member, restarts = Hungry(), Restarts(now_s=0)
     member.exit_code = -9
-    assert "is started again in 1 s" in restarts.look(member, now_s=1)
+    assert "restarting in 1 s" in restarts.look(member, now_s=1)
     assert "Cannot allocate memory" in restarts.look(member, now_s=2)
     member.has_memory = True
     assert restarts.look(member, now_s=3) == ""

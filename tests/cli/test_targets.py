@@ -61,7 +61,7 @@ def test_a_job_is_named_in_one_grammar(words: tuple[str, ...], in_run: str, mean
 
 @pytest.mark.parametrize("words", [(), ("", ""), ("a", RUN), (RUN,), ("a", "b", "c")])
 def test_what_does_not_name_one_job_is_refused(words: tuple[str, ...]) -> None:
-    with pytest.raises(UserError, match=r"does not name one job|a job is missing"):
+    with pytest.raises(UserError, match=r"does not name one job|missing job argument"):
         read_target(words)
 
 
@@ -85,8 +85,8 @@ def test_what_has_ended_is_not_called_cancelled(
     with TitanClient(addresses[0]) as client:
         run = client.submit_job(TitanJob("a", command="true"))
         assert titan("cancel", run.id) == (0, f"cancelled {run.id}\n", "")
-        assert titan("cancel", run.id).out == f"{run.id} has ended already (CANCELLED)\n"
-        assert titan("cancel", run.id, "a").out == f"{run.id}/a has ended already (CANCELLED)\n"
+        assert titan("cancel", run.id).out == f"{run.id} has already finished (CANCELLED)\n"
+        assert titan("cancel", run.id, "a").out == f"{run.id}/a has already finished (CANCELLED)\n"
 
 
 def test_a_silent_retry_shows_the_last_words_of_the_attempt_before(
@@ -102,7 +102,7 @@ def test_a_silent_retry_shows_the_last_words_of_the_attempt_before(
             cluster.attempt_logs[AttemptId(job.history[-1].attempt)] = written
         said = titan("logs", "a")
         assert (said.code, said.out) == (0, "two\n")
-        assert "this is attempt 2" in said.err
+        assert "showing attempt 2" in said.err
         assert titan("logs", run.id, "a", "--previous").out == "two\n"
         assert list(client.log_bytes("a", attempt=1)) == [b"one\xff\n"]
         assert titan("logs", f"{run.id}/a", "--attempt", "3") == (0, "", "")

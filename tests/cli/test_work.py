@@ -67,7 +67,7 @@ def test_options_before_a_script_are_titans(
 @pytest.mark.parametrize(
     ("typed", "told"),
     [
-        ("", "say what to run"),
+        ("", "specify what to run"),
         ("tain.py", "did you mean 'train.py'"),
         ("q.yaml", "did you mean 'p.yaml'"),
         ("plot.R", "titan run -- Rscript plot.R"),
@@ -78,7 +78,7 @@ def test_options_before_a_script_are_titans(
         ("--env HOMME train.py", "did you mean HOME"),
         ("--array 5-x -- true", "1-100"),
         ("--each nothing.txt -- true", "does not exist"),
-        ("--array 1-3 --each p.yaml -- true", "exclude one another"),
+        ("--array 1-3 --each p.yaml -- true", "mutually exclusive"),
     ],
 )
 @pytest.mark.usefixtures("here")
@@ -124,7 +124,7 @@ def test_lines_keep_their_numbers_and_their_bytes(
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(buffer=io.BytesIO(b"a\nb\0c\0")))
     assert items_of("-", "") == {"1": b"a\nb", "2": b"c"}
     assert list(items_of("*.py", "").values()) == [b"train.py"]
-    with pytest.raises(UserError, match="nothing"):
+    with pytest.raises(UserError, match="no items in"):
         items_of("*.png", "")
 
 

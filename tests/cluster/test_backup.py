@@ -58,7 +58,7 @@ async def drill(place: Path, tmp_path: Path) -> None:
                     code, out, err = await titan(command, *words, env=env)
                     assert code == 0, out + err
                     printed += out + err
-            assert "not in it" not in printed, "files are missing"
+            assert "logs) are missing" not in printed, "files are missing"
             seen = printed[printed.index("start it: ") :]
             assert all(name in seen for name in ("nightly", "ask"))
             assert "this cluster was restored" in (await client.list_backup_plans())[0].problem
@@ -116,7 +116,7 @@ async def test_a_lost_cluster_comes_back_with_its_files_schedules_and_gates(tmp_
         assert (place / "files" / extra[:2] / extra).exists()
         await does("artifacts", "delete", "extra")
         last = await does("cluster", "snapshot", "--to", str(place), "--keep", "1")
-        assert "forgot 2 older ones" in last
+        assert "older backups deleted: 2" in last
         listed = json.loads(await does("cluster", "snapshots", str(place), "--json"))
         assert len(listed) == 1
 
@@ -128,7 +128,7 @@ async def test_a_lost_cluster_comes_back_with_its_files_schedules_and_gates(tmp_
             "cluster", "restore", str(place), "--data", str(home), "--listen", address
         )
         assert "files" in told
-        assert "not in it" not in told
+        assert "logs) are missing" not in told
         master = Member(
             "again", ["node", "--listen", address, "--http", "", "--data", str(home)],
             log=tmp_path / "again.log", address=address,

@@ -222,7 +222,7 @@ async def test_why_names_what_is_in_the_way_and_a_drain_moves_work(
         TITAN_WEBHOOK_SECRET=SECRET,
     )  # fmt: skip
     assert "http://" in refused
-    assert "there is no pool" in await call(cluster, "workers", "launch", code=4)
+    assert "no pools are configured" in await call(cluster, "workers", "launch", code=4)
 
     other = next(one for one in await cluster.list_workers() if one.id != job.worker)
     await call(cluster, "workers", "cordon", other.name)

@@ -130,7 +130,7 @@ async def test_a_script_as_for_v1_waits_at_the_gate_after_a_job(
         assert "waits for approval: Deploy it?" in await call(single, "jobs", run)
         said = await call(single, "approve", "build", "--comment", "good", "--by", "ann")
         assert said.startswith(f"hitl-gate-build of run {run} is COMPLETED\n")
-        assert "are claims" in said
+        assert "are unverified" in said
         out, _ = await asyncio.wait_for(process.communicate(b"\n"), 40)
         assert out.decode().split() == ["COMPLETED"]
         assert process.returncode == 0
@@ -186,7 +186,7 @@ async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
     assert answers == {"region": "eu", "copies": 3}
     assert "answer {'region': 'eu', 'copies': 3}" in await client.fetch_logs("use", run)
     assert await client.pending_gates() == []
-    assert "no gate waits" in await call(single, "gates")
+    assert "no pending approvals" in await call(single, "gates")
     await client.retry("slow", run)
     await until_waiting(single, run, "slow")
     await decide_over_http(single, run)

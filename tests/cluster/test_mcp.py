@@ -66,7 +66,9 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
     )
     async with Client(served(single)) as client:
         assert json.loads(await say(client, "ping_master"))["status"] == "ok"
-        assert "goes on" in await say(client, "wait_for_run", run=await _run(client), timeout_s=0.5)
+        assert "in progress" in await say(
+            client, "wait_for_run", run=await _run(client), timeout_s=0.5
+        )
 
         async def load() -> str:
             return (await single.client.get_job("load")).state
@@ -87,7 +89,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert {job.id for job in await single.client.list_jobs(run)} == {"load", "report", "watch"}
         name = re.search(r"plan='(\w+)'", plan)[1]
         assert "done" in await say(client, "apply_change", plan=name)
-        assert "there is no plan" in await refused(client, "apply_change", plan=name)
+        assert f"plan {name!r} not found" in await refused(client, "apply_change", plan=name)
         assert (await single.client.get_job("load2", run)).id == "load2"
         assert await single.client.wait_job("report", run, timeout=30) == "COMPLETED"
 
@@ -98,7 +100,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert "never" not in await single.jobs(run)
         for wrong, said in (
             ({"add_yaml": "jobs: [{id: a, comand: b}]"}, "did you mean 'command'"),
-            ({"cancel_run": False}, "stands alone"),
+            ({"cancel_run": False}, "cannot be combined"),
             ({"reroute": "load", "to": "GPU"}, "takes requirement"),
         ):
             assert said in await refused(client, "plan_change", run=run, changes=[wrong])
@@ -106,7 +108,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         stale = await say(client, "plan_change", run=run, changes=[{"cancel_run": True}])
         await single.client.add_jobs(run, [TitanJob("more", command="true")])
         name = re.search(r"plan='(\w+)'", stale)[1]
-        assert "plan it anew" in await refused(client, "apply_change", plan=name)
+        assert "call plan_change again" in await refused(client, "apply_change", plan=name)
 
 
 async def _run(client: Client, **wanted: Any) -> str:
@@ -174,7 +176,7 @@ async def saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
         assert tool.input_schema["required"] == ["day"]
         assert tool.input_schema["properties"]["copies"] == {"type": "integer", "default": 2}
         for _ in range(2):
-            assert "has begun" in await say(client, tool.name, day="01")
+            assert "has started" in await say(client, tool.name, day="01")
         assert "budget" in await refused(client, tool.name, day="03")
         more = [{"add_yaml": "jobs: [{id: free, command: 'true'}]"}]
         assert "budget" in await refused(
@@ -218,7 +220,7 @@ async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
             assert V1_TOOLS - names == DECIDING
             assert "ok" in await say(client, "ping_master")
             around = {"run": await _run(client), "changes": [{"skip": "watch"}]}
-            assert "left to people" in await refused(client, "plan_change", **around)
+            assert "approvals are disabled" in await refused(client, "plan_change", **around)
     finally:
         process.terminate()
         await process.wait()

@@ -37,7 +37,7 @@ async def test_people_hear_of_each_thing_once_though_the_leader_dies_as_it_tells
         code, _, said = await titan("channels", "set", "ops", address, "--on", "failed", *at)
         assert code == 0, said
         code, printed, said = await titan("channels", "test", "ops", *at)
-        assert (code, printed) == (0, "ops has it: 200 OK\n"), said
+        assert (code, printed) == (0, "delivered to ops: 200 OK\n"), said
 
         dead = await _leader_dies_as_it_tells(cluster, hook)
         seen = json.loads((await titan("channels", "list", "--json", *at))[1])

@@ -42,5 +42,5 @@ async def test_a_pause_outlives_the_leader_and_says_who_and_why(
     _, listed, _ = await titan("pause", "--json", *at)
     assert [one["run"] for one in json.loads(listed)] == [run.id]
     code, said, _ = await titan("resume", run.id, *at)
-    assert (code, said) == (0, f"run {run.id} goes on\n")
+    assert (code, said) == (0, f"run {run.id} is resumed\n")
     assert (await cluster.wait_over(run.id, timeout_s=30)).state == "COMPLETED"

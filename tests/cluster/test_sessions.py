@@ -133,7 +133,7 @@ async def known_at_any_address(three: Three) -> None:
     notes = next((three.machines.folder / "bob").rglob("masters"))
     assert set(notes.read_text().split()) == set(three.addresses)
     assert "signed out" in await bob("logout", second)
-    assert "nobody has signed in" in await bob("logout", first)
+    assert "you are not signed in" in await bob("logout", first)
 
 
 async def test_a_session_counts_at_every_master_until_it_has_to_end(

@@ -154,7 +154,7 @@ async def at_a_terminal(signing: Signing) -> None:
     assert command is not None
     wrong = await signing.machines.titan(*command[1].split()[:-1], "0" * 64, person="bob")
     assert wrong[0]
-    assert "whoever answers there may not be who you expect" in wrong[1]
+    assert "the server may not be the cluster you expect" in wrong[1]
     process = await signing.machines.begin(*command[1].split(), person="bob")
     shown = b""
     async with asyncio.timeout(30):

@@ -11,6 +11,7 @@ import click
 import msgspec
 
 from titan.cli import ask, offboarding, output
+from titan.cli.groups import Group
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.errors import Conflict, UserError
 from titan.sdk.transport.discovery import first_masters
@@ -37,9 +38,7 @@ def _days(_ctx: click.Context, _param: click.Parameter, text: str | None) -> flo
     number = scalars.wanted_number(text)
     seconds = seconds_in(text) if number is None else float(number) * _DAY_S
     if seconds is None or seconds <= 0:
-        raise click.BadParameter(
-            f"{text!r} is no length of time: write 90d, 12h or a number of days"
-        )
+        raise click.BadParameter(f"invalid duration {text!r}: use 90d, 12h or a number of days")
     return seconds
 
 
@@ -55,12 +54,19 @@ async def _trust(client: AsyncClient) -> TrustView:
     return await client.trust()
 
 
-@click.group(invoke_without_command=True)
+@click.group(cls=Group, invoke_without_command=True)
 @masters_option(with_namespace=False)
 @json_option()
 @click.pass_context
 def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
-    """People, and what they may do."""
+    """Manage users, roles and permissions (RBAC).
+
+    Without a subcommand, lists the users.
+
+    \b
+    Examples:
+      titan users invite ann --role submitter --in research
+    """
     if ctx.invoked_subcommand is not None:
         return
     found = ask.run(masters, _trust).users
@@ -68,7 +74,7 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(found)
         return
     output.print_table(
-        ("name", "role", "decides as", "signs in by", "since", "may", "in"),
+        ("name", "role", "approver roles", "sign-in method", "since", "scopes", "namespaces"),
         [
             (
                 one.name,
@@ -85,24 +91,30 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="nobody has signed in yet",
+        empty="no users have signed in yet",
     )
 
 
 @users.command("set")
 @click.argument("name")
-@click.option("--role", type=click.Choice(ROLES), help="What they may do.")
-@click.option("--decides-as", "groups", multiple=True, metavar="ROLE",
-              help="A role that gates ask for, such as lead; may be repeated.")  # fmt: skip
-@_may_option(
-    "Narrow a submitter to it, as submit:etl-* or submit:team=data; may be repeated. '' lifts that."
+@click.option(
+    "--role", type=click.Choice(ROLES), help="The user's role, which determines their permissions."
 )
-@_in_option("Where they have rights, instead of before; may be repeated. * is all, '' is default.")
+@click.option("--decides-as", "groups", multiple=True, metavar="ROLE",
+              help="An approver role that gates can require, such as lead; may be repeated.")  # fmt: skip
+@_may_option(
+    "Restrict a submitter to a scope, such as submit:etl-* or submit:team=data; may be "
+    "repeated. '' removes the restriction."
+)
+@_in_option(
+    "Replace the namespaces that the user can access; may be repeated. * means all; '' "
+    "means default."
+)
 @click.option("--sso/--no-sso", default=None,
-              help="Whether whom the provider of sign-ins calls so is this person.")  # fmt: skip
-@click.option("--password", "wants_password", is_flag=True, help="Ask for a new password.")
+              help="Allow the SSO identity with this name to sign in as this user.")  # fmt: skip
+@click.option("--password", "wants_password", is_flag=True, help="Prompt for a new password.")
 @click.option("--password-file", type=click.File("rb"), metavar="FILE",
-              help="Take the new password from a file; - for what is piped in.")  # fmt: skip
+              help="Read the new password from a file; - for stdin.")  # fmt: skip
 @masters_option(with_namespace=False)
 def set_user(
     *,
@@ -116,7 +128,14 @@ def set_user(
     password_file: BinaryIO | None,
     masters: ask.Masters,
 ) -> None:
-    """Add a person, or change one. A new password ends all sessions of theirs."""
+    """Create or update a user.
+
+    Changing the password ends all of the user's sessions.
+
+    \b
+    Examples:
+      titan users set ann --role viewer --password
+    """
     password = None
     if password_file is not None:
         password = read_stream(password_file).rstrip("\r\n")
@@ -155,7 +174,9 @@ def sign_out(*, name: str, masters: ask.Masters) -> None:
 @users.command()
 @click.argument("name")
 @click.option(
-    "--role", type=click.Choice(ROLES), help="[default: unchanged; viewer for a new user]"
+    "--role",
+    type=click.Choice(ROLES),
+    help="The user's role.  [default: unchanged; viewer for a new user]",
 )
 @_in_option(
     "Where the role applies; may be repeated.  [default: unchanged; default for a new user]"
@@ -171,10 +192,11 @@ def invite(
     valid_s: float,
     masters: ask.Masters,
 ) -> None:
-    """Add or update a user, and print a token that logs in once as that user.
+    """Create or update a user and print a one-time login token.
 
     \b
-    titan users invite ann --role submitter --in research
+    Examples:
+      titan users invite ann --role submitter --in research
     """
 
     async def work(client: AsyncClient) -> str:
@@ -237,7 +259,10 @@ def _use_master_certificate(data: Path) -> str:
 @click.argument("name")
 @masters_option(with_namespace=False)
 def revoke_logins(*, name: str, masters: ask.Masters) -> None:
-    """End a user's certificates and sessions, as for a lost laptop. The user stays."""
+    """Revoke a user's certificates and sessions.
+
+    Use this for a lost laptop, for example. The user is not deleted.
+    """
 
     async def work(client: AsyncClient) -> None:
         if (await client.who_am_i()).name == name:
@@ -259,12 +284,20 @@ users.add_command(offboarding.hand_over)
 users.add_command(offboarding.remove)
 
 
-@click.group(invoke_without_command=True)
+@click.group(cls=Group, invoke_without_command=True)
 @masters_option(with_namespace=False)
 @json_option()
 @click.pass_context
 def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
-    """Tokens by which machines join and programs sign in. Each is shown once, when it is made."""
+    """Manage join tokens and API access tokens.
+
+    A token is shown only once, when you create it. Without a subcommand, lists the active
+    tokens.
+
+    \b
+    Examples:
+      titan tokens create worker
+    """
     if ctx.invoked_subcommand is not None:
         return
     found = ask.run(masters, _trust)
@@ -277,7 +310,7 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
             f"{one.user} logs in"
             if one.user
             else f"a {one.role} joins" + (f", for {one.policy}" if one.policy else ""),
-            "as often as wanted" if one.is_unlimited else f"{one.uses_left} more times",
+            "unlimited" if one.is_unlimited else f"{one.uses_left} more times",
             output.left(one.expires_ms),
             one.issuer or "-",
         )
@@ -298,25 +331,29 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
         )
         for one in found.access
     ]
-    output.print_table(
-        ("id", "for", "", "left", "issued by"), rows, empty="no token counts at the moment"
-    )
+    output.print_table(("id", "for", "", "left", "issued by"), rows, empty="no active tokens")
 
 
 @tokens.command("create")
 @click.argument("what", metavar="master|worker|admin|USER")
 @click.option("--uses", type=click.IntRange(min=0), default=1, show_default=True,
-              help="How many machines may join with it; 0: any number.")  # fmt: skip
+              help="Number of machines that can join with the token; 0 for unlimited.")  # fmt: skip
 @click.option(
     "--for",
     "valid_s",
     callback=_days,
     metavar="TIME",
-    help="How long it counts: 90d, 12h, or a number of days.  [default: 1d to join, else 90d]",
+    help="Token lifetime: 90d, 12h or a number of days.  [default: 1d for join tokens, "
+    "otherwise 90d]",
 )
-@click.option("--role", type=click.Choice(ROLES), help="Less than the user may do.")
-@click.option("--about", default="", help="Which program it is for.")
-@_may_option("Only that, as submit:etl-*, submit:team=data or keys:etl/*; may be repeated.")
+@click.option(
+    "--role", type=click.Choice(ROLES), help="Give the token a lower role than its user has."
+)
+@click.option("--about", default="", help="A description, such as the program that uses the token.")
+@_may_option(
+    "Restrict the token to a scope, such as submit:etl-*, submit:team=data or "
+    "keys:etl/*; may be repeated."
+)
 @_in_option("Limit a program or worker to this namespace; may be repeated.")
 @click.option("--require-isolation", is_flag=True,
               help="The worker accepts only sandboxed and container jobs.")  # fmt: skip
@@ -333,9 +370,15 @@ def create(
     namespaces: tuple[str, ...],
     masters: ask.Masters,
 ) -> None:
-    """Make a token, and print it: for a machine that joins, or for a program of a user.
+    """Create and print a join token or access token.
 
-    With --may or --in the program may have a name of its own: a user is made for it.
+    Machines use join tokens; a user's programs use access tokens. With --may or --in, USER is
+    created if it does not exist.
+
+    \b
+    Examples:
+      titan tokens create worker --uses 10
+      titan tokens create ci --may 'submit:etl-*' --for 30d
     """
 
     async def work(client: AsyncClient) -> str:
@@ -344,7 +387,7 @@ def create(
         if what in ("master", "worker", "admin"):
             if may or (namespaces and what != "worker"):
                 flag = "--may" if may else "--in"
-                raise click.UsageError(f"{flag} is for programs, not for machines that join")
+                raise click.UsageError(f"{flag} is for access tokens, not join tokens")
             return await client.create_join_token(
                 what,
                 uses=uses,
@@ -371,10 +414,14 @@ def create(
 @click.argument("token_id", metavar="ID")
 @masters_option(with_namespace=False)
 def revoke(*, token_id: str, masters: ask.Masters) -> None:
-    """Take a token back. Machines that joined with it stay; `titan workers` shuts them out."""
+    """Revoke a token.
+
+    Machines that already joined with it keep their access. To revoke a worker's access, use
+    `titan workers bar`.
+    """
 
     async def work(client: AsyncClient) -> None:
         await client.revoke_token(token_id)
 
     ask.run(masters, work)
-    output.say(f"{token_id} opens nothing any more")
+    output.say(f"revoked token {token_id}")

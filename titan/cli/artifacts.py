@@ -28,9 +28,14 @@ _PATH = click.Path(exists=True, path_type=Path)
 @masters_option()
 @json_option()
 def upload(*, path: Path, key: str, masters: ask.Masters, as_json: bool) -> None:
-    """Store a file, or a folder as a project bundle, and print its digest.
+    """Upload a file or project folder.
 
-    What the cluster has already is not sent; what was cut off goes on where it was.
+    Prints the digest. A folder is stored as a bundle. Data that the cluster already has is
+    skipped, and interrupted uploads resume.
+
+    \b
+    Examples:
+      titan upload data.csv --key datasets/latest
     """
 
     async def work(client: AsyncClient) -> str:
@@ -49,7 +54,15 @@ def upload(*, path: Path, key: str, masters: ask.Masters, as_json: bool) -> None
 
 @click.group(cls=Group)
 def artifacts() -> None:
-    """Files under keys, and what jobs have left for others."""
+    """List, download and publish artifacts.
+
+    An artifact is a file that a job produced or that was published under a key.
+
+    \b
+    Examples:
+      titan artifacts list RUN
+      titan artifacts get train:model.pkl
+    """
 
 
 @artifacts.command("list")
@@ -57,7 +70,10 @@ def artifacts() -> None:
 @masters_option()
 @json_option()
 def list_artifacts(*, what: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the files of a run, or the keys that begin with WHAT."""
+    """List a run's artifacts or published keys.
+
+    WHAT is a run ID or a key prefix.
+    """
 
     async def work(client: AsyncClient) -> list[Any]:
         if is_run_id(what):
@@ -90,12 +106,17 @@ def _shown(column: str, value: Any) -> str:
 @click.argument("name")
 @click.argument("to", default=".", type=click.Path(path_type=Path))
 @click.option("--run", "in_run", default="", metavar="RUN",
-              help="The run that NAME's job belongs to.  [default: the newest that has it]")  # fmt: skip
+              help="The run to use for JOB:PATH.  [default: the latest run with that job]")  # fmt: skip
 @masters_option()
 def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
-    """Bring files here: by key, by digest, JOB:PATH, or everything of a run by its id.
+    """Download artifacts.
 
-    TO is a file, or a folder to put them into.
+    NAME is a key, a digest, JOB:PATH, or a run ID for all of a run's artifacts. TO is the
+    destination file or folder.
+
+    \b
+    Examples:
+      titan artifacts get RUN results/
     """
 
     async def work(client: AsyncClient) -> list[Path]:
@@ -106,7 +127,7 @@ def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
 
     written = ask.run(masters, work)
     if not written:
-        raise NotFound(f"no artifact {name!r}", hint="`titan artifacts list` shows what there is")
+        raise NotFound(f"no artifact {name!r}", hint="list artifacts with `titan artifacts list`")
     output.print_data("".join(f"{path}\n" for path in written))
 
 
@@ -115,7 +136,10 @@ def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
 @click.argument("file", type=EXISTING_FILE)
 @masters_option()
 def publish(*, key: str, file: Path, masters: ask.Masters) -> None:
-    """Store FILE under KEY, replacing what was there, and print its digest."""
+    """Publish FILE under KEY and print its digest.
+
+    Replaces any existing artifact with that key.
+    """
 
     async def work(client: AsyncClient) -> str:
         return await client.publish_artifact(key, file)
@@ -127,7 +151,10 @@ def publish(*, key: str, file: Path, masters: ask.Masters) -> None:
 @click.argument("key")
 @masters_option()
 def delete(*, key: str, masters: ask.Masters) -> None:
-    """Remove KEY. Its file goes once nothing else refers to it."""
+    """Delete an artifact key.
+
+    The file is deleted once nothing else references it.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.delete_artifact(key)

@@ -63,8 +63,8 @@ async def _found(masters: Masters) -> tuple[str, ...]:
     is_own = "TITAN_ATTEMPT" in os.environ and addresses == first_masters(None)
     if not is_own and not await anyone_listens(addresses):
         raise Unavailable(
-            f"no master answers at {', '.join(addresses)}",
-            hint="start a cluster with `titan up`, or name its masters by --masters or TITAN_MASTERS",
+            f"cannot reach a master at {', '.join(addresses)}",
+            hint="start a cluster with `titan up`, or set --masters or TITAN_MASTERS",
         )
     return addresses
 

@@ -94,7 +94,7 @@ def _programs() -> list[str]:
     return sorted(found)
 
 
-def tell_remark(job: JobView, *, how: str = "--out brings such files here") -> None:
+def tell_remark(job: JobView, *, how: str = "use --out to download such files") -> None:
     """What its author may not expect of a job that has ended well."""
     if job.reason:
         how = f"; {how}" if LEFT_BEHIND in job.reason else ""
@@ -127,9 +127,9 @@ async def _tell_why_it_waits(client: AsyncClient, run: RunId, job: JobId, gate: 
             return
         if answer.text != told:
             told = answer.text
-            remedy = f"; would start it: {answer.change.text}" if answer.change.text else ""
+            remedy = f"; to start it: {answer.change.text}" if answer.change.text else ""
             await gate.passed()
-            output.say(f"{job} waits: {answer.text}{remedy}", err=True)
+            output.say(f"{job} is waiting: {answer.text}{remedy}", err=True)
 
 
 async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json: bool) -> int:
@@ -145,11 +145,11 @@ async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json:
             words = await last_line(client, view)
             code = view.history[-1].exit_code
             said = f"{job} ended with exit code {code}{f': {words}' if words else ''}"
-            output.say(f"{said}; it is started again", err=True)
+            output.say(f"{said}; restarting it", err=True)
     if view.health == "crash-loop":
         await client.cancel(run)
         output.say(
-            f"{job} was given up; all that it has written: titan logs {job}{output.here()}",
+            f"{job} will not be restarted; see its log: titan logs {job}{output.here()}",
             err=True,
         )
         return 1
@@ -160,5 +160,5 @@ async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json:
     if not as_json:
         output.say(f"http://{view.address}")
         hint = f"titan logs -f {job}{output.here()} · titan services stop {job}{output.here()}"
-        output.say(Styled(f"{job} answers there and is kept alive: {hint}", "dim"), err=True)
+        output.say(Styled(f"{job} is running as a service: {hint}", "dim"), err=True)
     return 0

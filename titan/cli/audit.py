@@ -16,14 +16,32 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--who", default="", metavar="TEXT", help="Only of people or programs with TEXT.")
+@click.option(
+    "--who", default="", metavar="TEXT", help="Filter by user or program names that contain TEXT."
+)
 @click.option("--object", "about", default="", metavar="TEXT",
-              help="Only about objects with TEXT in their name.")  # fmt: skip
-@click.option("--kind", default="", metavar="KIND", help="Only about runs, jobs, workers, keys, …")
-@click.option("--action", default="", metavar="ACTION", help="Only run.cancel, worker.mode, …")
+              help="Filter by object names that contain TEXT.")  # fmt: skip
+@click.option(
+    "--kind",
+    default="",
+    metavar="KIND",
+    help="Filter by object kind, such as run, job, worker or key.",
+)
+@click.option(
+    "--action",
+    default="",
+    metavar="ACTION",
+    help="Filter by action, such as run.cancel or worker.mode.",
+)
 @click.option("--since", default="", metavar="WHEN",
-              help="Only since then: 90s, 15m, 2h, 7d, or an ISO time.")  # fmt: skip
-@click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True)
+              help="Only entries since this time: 90s, 15m, 2h, 7d or an ISO timestamp.")  # fmt: skip
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    default=50,
+    show_default=True,
+    help="Maximum number of entries to list.",
+)
 @masters_option()
 @json_option()
 def audit(
@@ -37,9 +55,14 @@ def audit(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Who did what: orders that people and their programs gave, the newest first.
+    """Show the audit log.
 
-    In a safe cluster the name is proved, and how stands behind it. In an open one it is a claim.
+    Lists actions by users and programs, newest first. A secure cluster records the authenticated
+    name and the authentication method. In an insecure cluster, names are unverified.
+
+    \b
+    Examples:
+      titan audit --who ann --since 7d
     """
     moment = moment_ms(since)
 
@@ -66,7 +89,7 @@ def audit(
             )
             for one in found
         ],
-        empty="nobody has ordered anything yet",
+        empty="no audit entries",
     )
     if found and not is_safe:
         output.say_claims("names")

@@ -31,29 +31,30 @@ AT_ONCE: Final = 8  # files on their way
 
 @click.command()
 @click.option("--output", "target", type=click.Path(dir_okay=False, path_type=Path),
-              help="A file here for a copy of the state, without the files that it names.")  # fmt: skip
+              help="Save only the state to a local file, without bundles, artifacts or logs.")  # fmt: skip
 @click.option("--to", "place", default="", metavar="DIR|URL",
-              help="A folder or an address like s3://bucket/titan for state and files.")  # fmt: skip
+              help="Back up state and files to a folder or a URL, such as s3://bucket/titan.")  # fmt: skip
 @click.option("--keep", type=click.IntRange(min=1), metavar="N",
-              help="With --to: forget all but the newest N.")  # fmt: skip
+              help="With --to, delete all but the latest N backups.")  # fmt: skip
 @masters_option()
 def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.Masters) -> None:
-    """Write a snapshot of the state now, and get a copy of it: a backup.
+    """Take a snapshot or a one-off backup.
 
     \b
-    titan cluster snapshot --to /mnt/backups --keep 14
+    Examples:
+      titan cluster snapshot --to /mnt/backups --keep 14
     """
     if target is not None and place:
-        raise UserError("--output and --to are two kinds of backup", hint="choose one")
+        raise UserError("--output and --to are mutually exclusive", hint="choose one")
     if keep is not None and not place:
-        raise UserError("--keep counts the backups of --to", hint="--to DIR --keep N")
+        raise UserError("--keep requires --to", hint="--to DIR --keep N")
     if place or target is not None:
         recovery_key.warn(masters)
     if place:
         asyncio.run(_back_up(masters, place, keep=keep))
         return
     taken = asyncio.run(_take(masters) if target is None else _download(masters, target))
-    where = f" to {target}" if target is not None else " at the leader"
+    where = f" to {target}" if target is not None else " on the leader"
     output.say(f"{taken.name}: {taken.size} bytes{where}")
 
 
@@ -61,7 +62,7 @@ def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.
 @click.argument("place", metavar="DIR|URL")
 @json_option()
 def snapshots(*, place: str, as_json: bool) -> None:
-    """List the backups of `titan cluster snapshot --to`."""
+    """List the backups in a folder or at a URL."""
     from titan.master.state.backup_place import BackupPlace
 
     found = BackupPlace(place).backups()
@@ -74,17 +75,21 @@ def snapshots(*, place: str, as_json: bool) -> None:
 
 @click.command()
 @click.argument("backup")
-@click.option("--name", default="", help="Which backup of a folder.  [default: the newest]")
-@click.option("--data", required=True, metavar="DIR", help="The data directory to make.",
+@click.option(
+    "--name", default="", help="The backup to restore from the folder.  [default: the latest]"
+)
+@click.option("--data", required=True, metavar="DIR", help="The data directory to create.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
-              help="Address of the master that will use it.")  # fmt: skip
+              help="Listen address of the restored master.")  # fmt: skip
 @click.option("--recovery-key", "key_file", type=click.File("rb"), metavar="FILE",
-              help="Decrypt the key ring in the backup; - for stdin.")  # fmt: skip
+              help="Recovery key file that decrypts the backup's key ring; - for stdin.")  # fmt: skip
 @click.option("--keyring", "keyrings", multiple=True, metavar="FILE",
               type=click.Path(exists=True, dir_okay=False, path_type=Path),
               help="A saved keyring.json, checked against the backup; may be repeated.")  # fmt: skip
-@click.option("--allow-missing-keys", is_flag=True, help="Restore even if these lack some keys.")
+@click.option(
+    "--allow-missing-keys", is_flag=True, help="Restore even if some encryption keys are missing."
+)
 def restore(
     *,
     backup: str,
@@ -95,14 +100,18 @@ def restore(
     keyrings: tuple[Path, ...],
     allow_missing_keys: bool,
 ) -> None:
-    """Make the data directory of a new cluster of one from BACKUP; other masters then join it.
+    """Restore a cluster from a backup.
 
-    BACKUP is the folder or address of `titan cluster snapshot --to`, a file of --output, or the data
-    directory of a stopped master: for when most masters are lost for good.
+    Works offline and creates the data directory of a new single-master cluster, which other
+    masters can then join.
+
+    BACKUP is a backup folder or URL, a file from `titan cluster snapshot --output`, or the data
+    directory of a stopped master if the quorum is permanently lost.
 
     \b
-    titan cluster restore /mnt/backups --data DIR --recovery-key FILE
-    titan node --data DIR
+    Examples:
+      titan cluster restore /mnt/backups --data DIR --recovery-key FILE
+      titan node --data DIR
     """
     from titan.master.runtime import wall_clock_ms
     from titan.master.state.backup_place import BackupPlace, is_place
@@ -129,20 +138,23 @@ def restore(
     elif Path(backup).exists():
         made = make(Path(backup), data=data, address=listen, now_ms=wall_clock_ms(), keys=keys)
     else:
-        raise UserError(f"there is no {backup}", hint="titan cluster snapshots DIR lists backups")
+        raise UserError(
+            f"backup {backup} not found", hint="titan cluster snapshots DIR lists backups"
+        )
     output.say(
         f"{data} holds the state as of entry {made.index}, written {output.ago(made.now_ms)} ago: "
         f"{made.runs} runs, {made.files} files"
     )
     if made.is_whole:
         output.say(
-            "everything that this master had is there; what the others acknowledged while it was down or "
-            "out of touch is missing"
+            "restored all of this master's data; writes committed while it was down or "
+            "disconnected are missing"
         )
     if made.files_missing:
         output.say(
-            f"{made.files_missing} files (bundles, artifacts, logs) are not in it: copy blobs/ of an old "
-            f"master into {data}, or deploy again what needs them"
+            f"{made.files_missing} files (bundles, artifacts, logs) are missing: copy "
+            f"blobs/ from an old master into {data}, or redeploy the pipelines that need "
+            "them"
         )
     _report_keys(made, data)
     output.say(f"start it: titan node --listen {listen} --data {shlex.quote(str(data))}")
@@ -150,14 +162,15 @@ def restore(
 
 def _report_keys(made: Restored, data: Path) -> None:
     if made.keys_missing:
-        remedy = f"copy a fitting keyring.json into {data} before the start"
+        remedy = f"copy the matching keyring.json into {data} before starting the master"
         if made.recovery_key:
             remedy = f"restore again with --recovery-key (key {made.recovery_key[:12]})"
         output.say(f"no key for {made.keys_missing}: {remedy}")
     if made.wants_keys:
         output.say(
-            "if keyring.json is lost, start with --tls; everybody has to join again, an admin first: "
-            f"titan users recover NAME --data {shlex.quote(str(data))}"
+            "if keyring.json is lost, start with --tls; all users and machines must "
+            "rejoin, starting with an admin: titan users recover NAME --data "
+            f"{shlex.quote(str(data))}"
         )
 
 
@@ -186,12 +199,12 @@ async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> Non
     )
     if lost:
         output.say(
-            f"left out, for no master has them any more: {', '.join(one[:12] for one in lost[:5])}"
-            f"{' …' if len(lost) > 5 else ''}",
+            "skipped files that are missing on all masters: "
+            f"{', '.join(one[:12] for one in lost[:5])}{' …' if len(lost) > 5 else ''}",
             err=True,
         )
     if keep is not None and (gone := await asyncio.to_thread(place.trim, keep)):
-        output.say(f"forgot {gone} older ones")
+        output.say(f"older backups deleted: {gone}")
 
 
 async def _copy(
@@ -246,7 +259,7 @@ async def _download(masters: ask.Masters, target: Path) -> SnapshotTaken:
             file.flush()
             os.fsync(file.fileno())
         if size != taken.size:
-            raise ConnectionLost("the download was cut in the middle; try again")
+            raise ConnectionLost("the download was interrupted; try again")
         part.replace(target)
     finally:
         part.unlink(missing_ok=True)

@@ -23,19 +23,34 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def backups() -> None:
-    """Backups that the cluster makes by itself, whoever leads."""
+    """Manage scheduled backups.
+
+    The current leader runs them. For a one-off backup, use `titan cluster snapshot`.
+
+    \b
+    Examples:
+      titan cluster backups set --to /mnt/backups --every 6h
+    """
 
 
 @backups.command("set")
 @click.option("--to", "place", required=True, metavar="DIR|URL",
-              help="A folder that all masters have, or an address like s3://bucket/titan.")  # fmt: skip
-@click.option("--every", metavar="6h", help="How often.")
-@click.option("--cron", default="", metavar="EXPRESSION", help="Or when: '0 3 * * *'.")
-@click.option("--timezone", default="", help="Of --cron, as Europe/Berlin.  [default: UTC]")
+              help="A folder available on all masters, or a URL such as s3://bucket/titan.")  # fmt: skip
+@click.option("--every", metavar="6h", help="Interval between backups, such as 6h.")
+@click.option(
+    "--cron",
+    default="",
+    metavar="EXPRESSION",
+    help="A cron schedule instead of --every, such as '0 3 * * *'.",
+)
+@click.option(
+    "--timezone", default="", help="Time zone for --cron, such as Europe/Berlin.  [default: UTC]"
+)
 @click.option("--keep", type=click.IntRange(min=1), default=None, metavar="N",
-              help="Forget all but the newest N.  [default: keep all]")  # fmt: skip
+              help="Delete all but the latest N backups.  [default: keep all]")  # fmt: skip
 @click.option("--option", "pairs", multiple=True, metavar="NAME=VALUE",
-              help="Of the store; can be repeated: key='${{ secrets.S3_KEY }}'.")  # fmt: skip
+              help="A storage backend option, such as key='${{ secrets.S3_KEY }}'; may be "
+              "repeated.")  # fmt: skip
 @masters_option()
 def set_backups(
     *,
@@ -47,14 +62,15 @@ def set_backups(
     pairs: tuple[str, ...],
     masters: ask.Masters,
 ) -> None:
-    """Have the cluster make backups: the first one now.
+    """Schedule backups and start the first one now.
 
     \b
-    titan cluster backups set --to s3://bucket/titan --every 6h --keep 28
+    Examples:
+      titan cluster backups set --to s3://bucket/titan --every 6h --keep 28
     """
     every_s = durations.seconds_in(every) if every else 0
     if every_s is None:
-        raise UserError(f"--every {every!r} is no length of time", hint="write 6h or 1d")
+        raise UserError(f"--every: invalid duration {every!r}", hint="e.g. 6h or 1d")
     try:
         options = read_options(pairs)
     except ValueError as error:
@@ -66,7 +82,7 @@ def set_backups(
         )
 
     ask.run(masters, work)
-    output.say("the first one is made now; see how it goes: titan cluster backups show")
+    output.say("the first backup starts now; check its status: titan cluster backups show")
     recovery_key.warn(masters)
 
 
@@ -74,7 +90,7 @@ def set_backups(
 @masters_option()
 @json_option()
 def show(*, masters: ask.Masters, as_json: bool) -> None:
-    """Show where backups are made, when the next one is due, and how the last ones went."""
+    """Show backup destinations, schedules and recent results."""
 
     async def work(client: AsyncClient) -> list[BackupPlanView]:
         return await client.list_backup_plans()
@@ -100,7 +116,7 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="the cluster makes none by itself; begin: titan cluster backups set --to DIR --every 6h",
+        empty="no scheduled backups; enable them: titan cluster backups set --to DIR --every 6h",
     )
 
 
@@ -108,7 +124,10 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
 @click.argument("place", metavar="[DIR|URL]", default="")
 @masters_option()
 def off(*, place: str, masters: ask.Masters) -> None:
-    """Make no more of them, there or anywhere. Those that were made stay."""
+    """Disable scheduled backups to one or all destinations.
+
+    Existing backups are kept.
+    """
 
     async def work(client: AsyncClient) -> list[str]:
         places = [place] if place else [one.to for one in await client.list_backup_plans()]
@@ -117,12 +136,14 @@ def off(*, place: str, masters: ask.Masters) -> None:
         return places
 
     places = ask.run(masters, work)
-    output.say(f"no more backups in {', '.join(places)}" if places else "there were none")
+    output.say(
+        f"disabled backups to {', '.join(places)}" if places else "no backups were scheduled"
+    )
 
 
 def how_it_goes(plan: BackupPlanView) -> str:
     """In one line: when the last one was made, or what is wrong."""
-    last = f"the last one {output.ago(plan.done_ms)} ago" if plan.done_ms else "none yet"
+    last = f"last backup {output.ago(plan.done_ms)} ago" if plan.done_ms else "none yet"
     return "; ".join(filter(None, (last, plan.problem or left_out(plan))))
 
 
@@ -132,7 +153,7 @@ def left_out(plan: BackupPlanView) -> str:
         return ""
     named = ", ".join(digest[:12] for digest in plan.left_out)
     rest = " …" if plan.left_out_count > len(plan.left_out) else ""
-    return f"left out {plan.left_out_count} files that no master has any more: {named}{rest}"
+    return f"skipped {plan.left_out_count} files that are missing on all masters: {named}{rest}"
 
 
 def _when(plan: BackupPlanView) -> str:

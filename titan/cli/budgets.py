@@ -16,12 +16,19 @@ from titan.errors import UserError
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
-_COLUMNS = ("budget", "jobs", "cpu s", "wall s", "units", "#waiting", "on limit", "used up")
+_COLUMNS = ("budget", "jobs", "cpu s", "wall s", "units", "#waiting", "on limit", "exhausted")
 
 
 @click.group(cls=Group)
 def budgets() -> None:
-    """Say what a run and all below it, or an agent run, may use; see what was used."""
+    """Manage budgets for runs and agents.
+
+    A budget limits the total usage of a run and its sub-runs, or of an agent run.
+
+    \b
+    Examples:
+      titan budgets set agent:nightly --jobs 1000
+    """
 
 
 @budgets.command("list")
@@ -41,7 +48,10 @@ def list_budgets(*, masters: ask.Masters, as_json: bool) -> None:
 @masters_option()
 @json_option()
 def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
-    """Show BUDGET: that of a run, or `agent:` and an agent run."""
+    """Show a budget's limits and usage.
+
+    BUDGET is a run ID or `agent:NAME`.
+    """
 
     async def work(client: AsyncClient) -> BudgetView:
         return await client.get_budget(budget)
@@ -53,35 +63,42 @@ def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
         _print_budgets([one], as_json=False)
         if one.gate:
             output.say(
-                f"asks for more: titan approve {one.gate} --run {one.gate_run}{output.here()}"
+                f"an increase needs approval: titan approve {one.gate} --run "
+                f"{one.gate_run}{output.here()}"
             )
 
 
 @budgets.command("set")
 @click.argument("budget")
-@click.option("--jobs", type=click.IntRange(min=-1), help="Jobs in all.")
-@click.option("--depth", type=click.IntRange(min=-1), help="Runs below runs; 0 allows none.")
+@click.option("--jobs", type=click.IntRange(min=-1), help="Maximum total number of jobs.")
+@click.option(
+    "--depth", type=click.IntRange(min=-1), help="Maximum nesting depth of sub-runs; 0 allows none."
+)
 @click.option("--wall", "wall_s", type=click.FloatRange(min=-1), metavar="SECONDS",
-              help="From its beginning; then its runs are cancelled.")  # fmt: skip
+              help="Wall-clock limit from the start of the budget, after which its runs are "
+              "cancelled.")  # fmt: skip
 @click.option("--cpu", "cpu_s", type=click.FloatRange(min=-1), metavar="SECONDS",
-              help="Processor time of attempts that have ended.")  # fmt: skip
+              help="Limit on the total CPU time of finished attempts.")  # fmt: skip
 @click.option("--unit", "pairs", multiple=True, metavar="NAME=N",
-              help="Units that tasks spend; may be repeated.")  # fmt: skip
+              help="Limit on a custom unit that tasks spend, such as tokens=50000; may be "
+              "repeated.")  # fmt: skip
 @click.option("--on-limit", type=click.Choice(["fail", "queue", "gate"]),
-              help="Refuse, let wait, or ask a person.")  # fmt: skip
+              help="At the limit, reject new work, make it wait, or request approval.")  # fmt: skip
 @masters_option()
 @json_option()
 def set_budget(
     *, budget: str, jobs: int | None, depth: int | None, wall_s: float | None, cpu_s: float | None,
     pairs: tuple[str, ...], on_limit: str | None, masters: ask.Masters, as_json: bool,
 ) -> None:  # fmt: skip
-    """Change the limits of BUDGET: that of a run, or `agent:` and an agent run, which is made if need be.
+    """Set a budget's limits.
 
-    What is not named stays as it is; -1 takes a limit away.
+    BUDGET is a run ID or `agent:NAME`; an agent budget is created if needed. Omitted limits are
+    unchanged, and -1 removes a limit.
 
     \b
-    titan budgets set r-0123456789abcdef0123 --jobs 200
-    titan budgets set agent:nightly --jobs 1000 --unit tokens=50000 --on-limit gate
+    Examples:
+      titan budgets set r-0123456789abcdef0123 --jobs 200
+      titan budgets set agent:nightly --jobs 1000 --unit tokens=50000 --on-limit gate
     """
     units = dict(map(_unit, pairs))
 
@@ -125,7 +142,8 @@ def _print_budgets(found: list[BudgetView], *, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="no budgets; give one in a pipeline's file, or: titan budgets set agent:NAME --jobs N",
+        empty="no budgets; define one in a pipeline file, or run: titan budgets set agent:NAME "
+        "--jobs N",
     )
 
 
@@ -149,15 +167,29 @@ def _units(one: BudgetView) -> str:
 
 @click.group(cls=Group)
 def agents() -> None:
-    """Look at agent runs: the runs that share an agent run id, as its stages."""
+    """Show agent runs and their stages.
+
+    An agent run groups the runs that share an agent run ID. Each run is one stage.
+
+    \b
+    Examples:
+      titan agents show nightly
+    """
 
 
 @agents.command("list")
-@click.option("--limit", type=click.IntRange(min=1), default=100, show_default=True, metavar="N")
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of agent runs to list.",
+)
 @masters_option()
 @json_option()
 def list_agents(*, limit: int, masters: ask.Masters, as_json: bool) -> None:
-    """List agent runs, the one that began last first."""
+    """List agent runs, newest first."""
 
     async def work(client: AsyncClient) -> list[AgentRunView]:
         return await client.agent_runs(limit)
@@ -167,7 +199,7 @@ def list_agents(*, limit: int, masters: ask.Masters, as_json: bool) -> None:
         output.print_json([msgspec.to_builtins(one) for one in found])
         return
     output.print_table(
-        ("agent run", "state", "#stages", "jobs", "began", "took", "cpu s", "budget"),
+        ("agent run", "state", "#stages", "jobs", "started", "took", "cpu s", "budget"),
         [
             (
                 one.id,
@@ -181,7 +213,7 @@ def list_agents(*, limit: int, masters: ask.Masters, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="no agent runs; a run joins one by agent_run_id",
+        empty="no agent runs; set agent_run_id on a run to create one",
     )
 
 
@@ -203,7 +235,7 @@ def show_agent(*, agent_run_id: str, masters: ask.Masters, as_json: bool) -> Non
     if one.budget is not None:
         _print_budgets([one.budget], as_json=False)
     output.print_table(
-        ("stage", "run", "state", "jobs", "began", "took", "cpu s", "by"),
+        ("stage", "run", "state", "jobs", "started", "took", "cpu s", "by"),
         [
             (
                 stage.name,

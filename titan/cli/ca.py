@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from titan.cli import ask, output, recovery_key
+from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 
 if TYPE_CHECKING:
@@ -18,14 +19,27 @@ async def _authorities(client: AsyncClient) -> list[AuthorityView]:
     return await client.list_authorities()
 
 
-@click.group(invoke_without_command=True)
+@click.group(cls=Group, invoke_without_command=True)
 @masters_option()
 @json_option()
-@click.option("--pem", is_flag=True, help="Print the certificates, for programs that use HTTPS.")
-@click.option("--digest", is_flag=True, help="Print the digest that `titan login` asks to confirm.")
+@click.option(
+    "--pem", is_flag=True, help="Print the CA certificates in PEM format, for HTTPS clients."
+)
+@click.option(
+    "--digest",
+    is_flag=True,
+    help="Print the CA fingerprint that `titan login` asks you to confirm.",
+)
 @click.pass_context
 def ca(ctx: click.Context, *, masters: ask.Masters, as_json: bool, pem: bool, digest: bool) -> None:
-    """The authorities that sign certificates, and how many of each are in use."""
+    """Show or rotate the TLS certificate authority (CA).
+
+    Lists each CA and the number of its certificates in use.
+
+    \b
+    Examples:
+      titan ca --pem
+    """
     if ctx.invoked_subcommand is not None:
         return
     found = ask.run(masters, _authorities)
@@ -51,25 +65,33 @@ def _show(found: list[AuthorityView]) -> None:
         )
         for one in found
     ]
-    titles = ("authority", "state", "left", "masters", "workers", "people")
-    output.print_table(titles, rows, empty="this cluster is open: it has no authority")
+    titles = ("CA", "state", "expires in", "masters", "workers", "users")
+    output.print_table(
+        titles,
+        rows,
+        empty="TLS is not enabled, so this cluster has no certificate authority; see `titan node "
+        "--tls`",
+    )
     for one in found:
         if one.waits_for:
             output.say(f"{one.digest[:12]} is still needed by {', '.join(one.waits_for)}")
         elif not one.signs:
-            output.say(f"{one.digest[:12]} goes in {output.left(one.kept_until_ms)}")
+            output.say(f"{one.digest[:12]} will be removed in {output.left(one.kept_until_ms)}")
 
 
 @ca.command("rotate")
 @click.option("--keep-old", "keep_h", type=click.FloatRange(min=0), default=24, metavar="HOURS",
-              show_default=True, help="Programs may trust the old one by a file for so long.")  # fmt: skip
+              show_default=True,
+              help="How long to keep the old CA for clients that trust it through a file.")  # fmt: skip
 @click.option("--drop-old", is_flag=True,
-              help="Wait for nobody who is away; also for a rotation that is under way.")  # fmt: skip
+              help="Drop the old CA without waiting for offline machines or users. Also "
+              "applies to a rotation in progress.")  # fmt: skip
 @masters_option()
 def rotate(*, keep_h: float, drop_old: bool, masters: ask.Masters) -> None:
-    """Let a new authority sign. All that run get new certificates by themselves.
+    """Rotate the certificate authority.
 
-    The old one is dropped when nobody needs it any more.
+    Running processes get new certificates automatically. The old CA is removed once it is no
+    longer needed.
     """
 
     async def work(client: AsyncClient) -> list[AuthorityView]:

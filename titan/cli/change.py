@@ -27,9 +27,9 @@ def _change_options() -> Decorator:
         for option in (
             json_option(),
             masters_option(),
-            click.option("--note", default="", help="Why, for whoever looks at the history."),
+            click.option("--note", default="", help="A reason to record in the run's history."),
             click.option("--if-revision", type=int, default=0, metavar="N",
-                         help="Only if the run is at revision N still."),
+                         help="Apply the change only if the run is still at revision N."),
         ):  # fmt: skip
             command = option(command)
         return command
@@ -65,24 +65,34 @@ def _pairs(pairs: tuple[str, ...], *, what: str) -> dict[str, str]:
     for pair in pairs:
         name, sign, value = pair.partition("=")
         if not sign or not name:
-            raise UserError(f"{what} {pair!r}: write NAME=VALUE")
+            raise UserError(f"{what} {pair!r}: expected NAME=VALUE")
         found[name] = value
     return found
 
 
 @click.command(name="set")
 @job_arguments()
-@click.option("--requirement", metavar="TAG,…", help="Capabilities that the worker must offer.")
+@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
 @click.option("--resources", metavar="NAME=N", multiple=True,
-              help="What it takes of its worker, all of it; may be given again.")  # fmt: skip
-@click.option("--priority", type=int, help="Higher goes first.")
-@click.option("--parents", metavar="JOB,…", help="What it waits for, all of it; '' for nothing.")
-@click.option("--affinity/--no-affinity", default=None, help="Run where a parent ran, or not.")
-@click.option("--retries", type=int, help="Further attempts after the first.")
-@click.option("--timeout", type=float, metavar="SECONDS", help="Until it is killed.")
-@click.option("--args", help="Its arguments, split as a shell splits words.")
+              help="Replace the job's resource requests; may be repeated.")  # fmt: skip
+@click.option(
+    "--priority",
+    type=int,
+    help="Scheduling priority; higher runs first and can cause preemption of preemptible jobs.",
+)
+@click.option("--parents", metavar="JOB,…", help="Replace the job's dependencies; '' for none.")
+@click.option(
+    "--affinity/--no-affinity",
+    default=None,
+    help="Whether to run on the same worker as a parent job.",
+)
+@click.option("--retries", type=int, help="Number of retries after the first attempt.")
+@click.option(
+    "--timeout", type=float, metavar="SECONDS", help="Timeout after which an attempt is killed."
+)
+@click.option("--args", help="The job's arguments, split using shell syntax.")
 @click.option("--env", metavar="NAME=VALUE", multiple=True,
-              help="Its extra environment, all of it; may be given again.")  # fmt: skip
+              help="Replace the job's environment variables; may be repeated.")  # fmt: skip
 @_change_options()
 def set_command(
     *,
@@ -98,7 +108,14 @@ def set_command(
     as_json: bool,
     **plain: Any,
 ) -> None:
-    """Change what JOB of RUN asks for, as long as it has not started."""
+    """Change a job's priority, resources or other settings.
+
+    The job must not have started.
+
+    \b
+    Examples:
+      titan set RUN train --priority 10 --resources gpus=2
+    """
     from titan.sdk import RunEdits
 
     fields: dict[str, Any] = {name: value for name, value in plain.items() if value is not None}
@@ -128,7 +145,7 @@ def _number(text: str, *, what: str) -> float | str:
     try:
         return float(text)
     except ValueError:
-        raise UserError(f"--resources {what}: {text!r} is no number") from None
+        raise UserError(f"--resources {what}: invalid number {text!r}") from None
 
 
 @click.command()
@@ -138,7 +155,14 @@ def _number(text: str, *, what: str) -> float | str:
 def add(
     *, run: str, file: Path, if_revision: int, note: str, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Add the jobs of a pipeline FILE to RUN; they may depend on jobs that the run has."""
+    """Add jobs from a pipeline file to a run.
+
+    The new jobs can depend on existing jobs.
+
+    \b
+    Examples:
+      titan add RUN extra.yaml
+    """
 
     async def work(client: AsyncClient) -> int:
         return await client.add_yaml(run, file, if_revision=if_revision, note=note)
@@ -152,7 +176,14 @@ def add(
 def skip(
     *, run: str, job: str, if_revision: int, note: str, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Do not run JOB of RUN; its children are told, and decide by their triggers."""
+    """Skip a job.
+
+    Its children run or are skipped according to their trigger rules.
+
+    \b
+    Examples:
+      titan skip RUN report
+    """
     from titan.sdk import RunEdits
 
     _mutate(
@@ -167,9 +198,13 @@ def skip(
 
 @click.command()
 @job_arguments()
-@click.option("--requirement", metavar="TAG,…", help="Capabilities that the worker must offer.")
-@click.option("--affinity/--no-affinity", default=None, help="Run where a parent ran, or not.")
-@click.option("--restart", is_flag=True, help="Take it from its worker if it runs already.")
+@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
+@click.option(
+    "--affinity/--no-affinity",
+    default=None,
+    help="Whether to run on the same worker as a parent job.",
+)
+@click.option("--restart", is_flag=True, help="Stop and restart the job if it is already running.")
 @_change_options()
 def reroute(
     *,
@@ -183,12 +218,21 @@ def reroute(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Run JOB of RUN elsewhere. One that runs is stopped and begun again, with --restart only."""
+    """Move a job to another worker.
+
+    A running job is moved only with --restart.
+
+    \b
+    Examples:
+      titan reroute RUN train --requirement GPU --restart
+    """
     from titan.sdk import RunEdits
 
     where = _listed(requirement)
     if where is None and affinity is None and not restart:
-        raise UserError("say where it is to run", hint="--requirement, --affinity or --restart")
+        raise UserError(
+            "specify where to run the job", hint="--requirement, --affinity or --restart"
+        )
     _mutate(
         masters,
         read_target((run, job)),
@@ -201,14 +245,24 @@ def reroute(
 
 @click.command()
 @click.argument("run", shell_complete=complete_run)
-@click.option("--from", "job", default="", metavar="JOB", help="This job and its descendants.")
-@click.option("-f", "--follow", is_flag=True, help="Stay, as `titan run` does.")
+@click.option(
+    "--from", "job", default="", metavar="JOB", help="Rerun this job and its descendants."
+)
+@click.option(
+    "-f", "--follow", is_flag=True, help="Show progress until the run finishes, like `titan run`."
+)
 @masters_option()
 @json_option()
 def rerun(*, run: str, job: str, follow: bool, masters: ask.Masters, as_json: bool) -> int:
-    """Run the failed jobs of RUN again, and what ended because of them, in the same run.
+    """Rerun the failed jobs of a run.
 
-    In a run where nothing failed: what was cancelled.
+    The jobs run again in the same run, along with the jobs that ended because of them. If no job
+    failed, reruns the cancelled jobs.
+
+    \b
+    Examples:
+      titan rerun RUN --follow
+      titan rerun RUN --from transform
     """
 
     async def work(client: AsyncClient) -> int:

@@ -21,25 +21,38 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def channels() -> None:
-    """Where people are told that something needs them: web hooks, Slack, mail."""
+    """Manage alerts and notifications (Slack, email, webhook).
+
+    \b
+    Examples:
+      titan channels set ops https://alerts.example.org/titan
+      titan channels test ops
+    """
 
 
 @channels.command("set")
 @click.argument("name")
 @click.argument("address", default="")
 @click.option("--on", "rules", metavar="KIND,…",
-              help=f"What it is told of the whole cluster: {', '.join(KINDS)}, or none; late=30m "
-              "waits so long first.  [default: all]")  # fmt: skip
+              help=f"Cluster-wide events to notify about: {', '.join(KINDS)}, or none. Add a "
+              "delay with late=30m.  [default: all]")  # fmt: skip
 @click.option(
-    "--quiet", metavar="22:00-07:00", help="What comes in these hours is told afterwards; or none."
+    "--quiet",
+    metavar="22:00-07:00",
+    help="Quiet hours, such as 22:00-07:00, or none. Notifications are held until they end.",
 )
 @click.option(
     "--digest",
     metavar="15m|08:00",
-    help="One message for all that came in so long, or once a day; or none.",
+    help="Batch notifications into one message per interval (15m) or per day; none disables "
+    "batching.",
 )
-@click.option("--timezone", help="Of these times, as Europe/Berlin.  [default: UTC]")
-@click.option("--urgent", metavar="KIND,…", help="What is told at once all the same; or none.")  # fmt: skip
+@click.option(
+    "--timezone", help="Time zone for --quiet and --digest, such as Europe/Berlin.  [default: UTC]"
+)
+@click.option(
+    "--urgent", metavar="KIND,…", help="Events that bypass --quiet and --digest, or none."
+)
 @masters_option()
 def set_channel(
     *,
@@ -52,7 +65,14 @@ def set_channel(
     urgent: str | None,
     masters: ask.Masters,
 ) -> None:
-    """Add the channel NAME, or change it: https://…, slack://… or mailto:…"""
+    """Create or update a notification channel.
+
+    ADDRESS is https://… for a webhook, slack://… or mailto:…
+
+    \b
+    Examples:
+      titan channels set ops https://alerts.example.org --quiet 22:00-07:00
+    """
     try:
         on = None if rules is None else read_rules(rules)
     except ValueError as error:
@@ -71,7 +91,7 @@ def set_channel(
         )
 
     ask.run(masters, work)
-    output.say(f"{name} is set; try it: titan channels test {name}{output.here()}")
+    output.say(f"{name} is set; test it: titan channels test {name}{output.here()}")
 
 
 _Given = TypeVar("_Given", str, str | None)
@@ -86,7 +106,7 @@ def _or_none(text: _Given) -> _Given:
 @masters_option()
 @json_option()
 def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
-    """List the channels: what each is told, and how it went last."""
+    """List channels with their events and last delivery."""
 
     async def work(client: AsyncClient) -> list[ChannelView]:
         return await client.list_channels()
@@ -96,12 +116,12 @@ def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
-        ("name", "address", "on", "when", "last told", "waiting", "problem"),
+        ("name", "address", "on", "when", "last sent", "waiting", "problem"),
         [
             (
                 one.name,
                 one.address,
-                written_rules(one.on) or "what pipelines say",
+                written_rules(one.on) or "set by pipelines",
                 written_pace(one.quiet, one.digest, one.timezone, one.urgent),
                 output.ago(one.told_ms) if one.told_ms else "never",
                 str(one.waiting),
@@ -109,17 +129,26 @@ def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="no channels; add one: titan channels set NAME https://…",
+        empty="no notification channels; add one: titan channels set NAME https://…",
     )
 
 
 @channels.command()
 @click.argument("name", default="")
-@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1000),
+    default=20,
+    show_default=True,
+    help="Maximum number of notifications to list.",
+)
 @masters_option()
 @json_option()
 def messages(*, name: str, limit: int, masters: ask.Masters, as_json: bool) -> None:
-    """List what people were told, or are to be, newest first; only to the channel NAME."""
+    """List sent and pending notifications, newest first.
+
+    Pass NAME to show only one channel.
+    """
 
     async def work(client: AsyncClient) -> list[NoticeView]:
         return await client.list_notices(name, limit=limit)
@@ -129,12 +158,12 @@ def messages(*, name: str, limit: int, masters: ask.Masters, as_json: bool) -> N
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
-        ("when", "to", "kind", "about", "what", "answer"),
+        ("when", "to", "kind", "about", "message", "response"),
         [
             (
                 output.ago(one.at_ms),
                 one.channel,
-                f"{one.kind}, over" if one.over else one.kind,
+                f"{one.kind}, resolved" if one.over else one.kind,
                 f"{one.run}/{one.job}".strip("/") or one.name,
                 one.what,
                 _delivery(one),
@@ -148,14 +177,14 @@ def messages(*, name: str, limit: int, masters: ask.Masters, as_json: bool) -> N
 def _delivery(notice: NoticeView) -> str:
     if notice.settled_ms:
         return notice.problem or notice.answer
-    return f"retrying: {notice.problem}" if notice.problem else "on its way"
+    return f"retrying: {notice.problem}" if notice.problem else "pending"
 
 
 @channels.command()
 @click.argument("name")
 @masters_option()
 def remove(*, name: str, masters: ask.Masters) -> None:
-    """Forget the channel NAME, with what it has not been told yet."""
+    """Delete a channel and its pending notifications."""
 
     async def work(client: AsyncClient) -> None:
         await client.delete_channel(name)
@@ -169,7 +198,7 @@ def remove(*, name: str, masters: ask.Masters) -> None:
 @masters_option()
 @json_option()
 def try_channel(*, name: str, masters: ask.Masters, as_json: bool) -> None:
-    """Send a message to NAME now, and say what the other side answered."""
+    """Send a test notification and print the response."""
 
     async def work(client: AsyncClient) -> NoticeView:
         return await client.test_channel(name)
@@ -178,6 +207,6 @@ def try_channel(*, name: str, masters: ask.Masters, as_json: bool) -> None:
     if as_json:
         output.print_json(msgspec.to_builtins(sent))
     elif not sent.problem:
-        output.say(f"{name} has it: {sent.answer}")
+        output.say(f"delivered to {name}: {sent.answer}")
     if sent.problem:
-        raise TitanError(f"{name} did not take it: {sent.problem}")
+        raise TitanError(f"delivery to {name} failed: {sent.problem}")

@@ -40,14 +40,23 @@ SNAPSHOT_TIMEOUT_S: Final = 150.0
 
 @click.group(cls=Group)
 def cluster() -> None:
-    """Show the masters and who leads; add, remove and relieve them; back up and restore."""
+    """Manage masters, failover, backup and restore.
+
+    The masters replicate the cluster's state for high availability. Use backups for disaster
+    recovery.
+
+    \b
+    Examples:
+      titan cluster status
+      titan cluster backups set --to /mnt/backups --every 6h
+    """
 
 
 @cluster.command()
 @masters_option()
 @json_option()
 def status(*, masters: ask.Masters, as_json: bool) -> None:
-    """Show masters with their role, and workers."""
+    """Show the masters, their roles and the workers."""
     info, workers, plans = ask.run(masters, look)
     if as_json:
         output.print_json(
@@ -61,7 +70,7 @@ def status(*, masters: ask.Masters, as_json: bool) -> None:
     version = f", version {version_of(info)}" if version_of(info) else ""
     output.say(f"cluster {info.cluster_id or '(not formed yet)'}{version}")
     if held := [one.address for one in info.masters if one.holds_version]:
-        output.say(f"  stays there, so that older masters can come back: {', '.join(held)}")
+        output.say(f"  version held for rollback by: {', '.join(held)}")
     output.print_table(
         ("master", "address", "http", "role", "member", "#term", "#applied", "#behind"),
         [
@@ -120,22 +129,29 @@ def _behind(master: MasterInfo, info: ClusterInfo) -> str:
 @click.argument("address")
 @masters_option()
 def add(*, address: str, masters: ask.Masters) -> None:
-    """Let the master at ADDRESS in; it was started with --join and counts once it has caught up."""
+    """Add a master to the cluster.
+
+    Start it with --join first. It counts toward the quorum once it has caught up. Add one master
+    at a time.
+    """
     split_address(address)
     tell(masters, AddMaster(address=address, who=caller.who("cli")))
-    output.say(f"{address} is let in and catches up")
+    output.say(f"{address} was added and is catching up")
 
 
 @cluster.command()
 @click.argument("address")
 @masters_option()
 def remove(*, address: str, masters: ask.Masters) -> None:
-    """Take the master at ADDRESS out for good; its process ends by itself.
+    """Remove a master permanently.
+
+    Its process exits. Remove one master at a time. To replace a master that lost its disk,
+    remove it and rejoin with an empty data directory.
 
     \b
-    A master whose disk was lost is replaced:
-      titan cluster remove ADDRESS
-      titan node --listen ADDRESS --data NEW --join …
+    Examples:
+      titan cluster remove 10.0.0.3:9090
+      titan node --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
     """
     split_address(address)
     tell(masters, RemoveMaster(address=address, who=caller.who("cli")))
@@ -146,10 +162,13 @@ def remove(*, address: str, masters: ask.Masters) -> None:
 @click.argument("address", required=False, default="")
 @masters_option()
 def transfer(*, address: str, masters: ask.Masters) -> None:
-    """Hand the leadership over, to ADDRESS or to whoever has caught up most. Nothing fails meanwhile."""
+    """Transfer leadership to another master.
+
+    ADDRESS defaults to the most up-to-date master. Requests do not fail during the transfer.
+    """
     answer = tell(masters, TransferLeadership(address=address, who=caller.who("cli")))
     assert isinstance(answer, LeaderNamed)
-    output.say(f"{answer.address} leads")
+    output.say(f"{answer.address} is the leader")
 
 
 def _seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> float | None:
@@ -158,29 +177,34 @@ def _seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> f
         return None
     found, least_s = seconds_in(text), BLOB_LEASE_MS_MIN / 1000 if param.name == "files_s" else 0.0
     if found is None:
-        raise click.BadParameter(f"{text!r} is no length of time: write 7d, 12h or 3600")
+        raise click.BadParameter(f"invalid duration {text!r}: use 7d, 12h or 3600")
     if found < least_s:
         raise click.BadParameter(f"{text} is less than {least_s:g} s")
     return found
 
 
 @cluster.command()
-@click.option("--runs", type=click.IntRange(min=0), help="The newest finished runs that are kept.")
-@click.option("--jobs", type=click.IntRange(min=0), help="Jobs of all of them together.")
+@click.option("--runs", type=click.IntRange(min=0), help="Maximum number of finished runs to keep.")
+@click.option(
+    "--jobs", type=click.IntRange(min=0), help="Maximum total number of jobs in retained runs."
+)
 @click.option("--for", "keep_s", metavar="TIME", callback=_seconds,
-              help="Since the end of a run.")  # fmt: skip
+              help="How long to keep a run after it finishes.")  # fmt: skip
 @click.option("--files-for", "files_s", metavar="TIME", callback=_seconds,
-              help="For files that nothing refers to, since their upload.")  # fmt: skip
+              help="How long to keep unreferenced files after upload.")  # fmt: skip
 @masters_option()
 @json_option()
 def retention(
     *, runs: int | None, jobs: int | None, keep_s: float | None, files_s: float | None,
     masters: ask.Masters, as_json: bool,
 ) -> None:  # fmt: skip
-    """Show how long what has ended is kept, or change it: what is not named stays as it is.
+    """Show or set retention for finished runs and files.
+
+    Omitted settings are unchanged.
 
     \b
-    titan cluster retention --runs 1000 --jobs 100000 --for 7d
+    Examples:
+      titan cluster retention --runs 1000 --jobs 100000 --for 7d
     """
 
     async def work(client: AsyncClient) -> Retention:
@@ -193,9 +217,9 @@ def retention(
         output.print_json(msgspec.to_builtins(policy))
         return
     output.say(
-        f"finished runs      the newest {policy.runs_max}, of at most {policy.jobs_max} jobs"
+        f"finished runs      the latest {policy.runs_max}, up to {policy.jobs_max} jobs in total"
     )
-    output.say(f"after their end    {in_words(policy.keep_ms)}")
+    output.say(f"kept for           {in_words(policy.keep_ms)}")
     output.say(f"unreferenced files {in_words(policy.lease_ms)}")
 
 

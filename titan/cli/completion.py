@@ -11,7 +11,9 @@ from titan.cli import output
 @click.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the completion script of SHELL.
+    """Print a shell completion script.
+
+    Completes commands, run IDs and job names.
 
     \b
     bash:  eval "$(titan completion bash)"     in ~/.bashrc

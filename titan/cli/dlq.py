@@ -21,19 +21,28 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def dlq() -> None:
-    """Dead letters: jobs whose retries are used up."""
+    """Inspect and replay the dead-letter queue.
+
+    A dead letter is a job that has exhausted its retries.
+
+    \b
+    Examples:
+      titan dlq list --since 2h
+      titan dlq replay --name etl
+    """
 
 
 def _filters() -> Decorator:
     def add(command):  # type: ignore[no-untyped-def]
         for option in (
-            click.option("--reason", default="", metavar="TEXT", help="Only with TEXT in the reason."),
+            click.option("--reason", default="", metavar="TEXT",
+                         help="Filter by failure reasons that contain TEXT."),
             click.option("--since", default="", metavar="WHEN",
-                         help="Only dead since then: 90s, 15m, 2h, 7d, or an ISO time."),
+                         help="Only failures since this time: 90s, 15m, 2h, 7d or an ISO timestamp."),
             click.option("--text", default="", metavar="TEXT",
-                         help="Only with TEXT in the name of the run, its pipeline or the job."),
-            click.option("--name", default="", help="Only of runs of this pipeline."),
-            click.option("--run", "in_run", default="", metavar="RUN", help="Only of this run."),
+                         help="Filter by run, pipeline or job names that contain TEXT."),
+            click.option("--name", default="", help="Filter by pipeline."),
+            click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run."),
         ):  # fmt: skip
             command = option(command)
         return command
@@ -44,7 +53,7 @@ def _filters() -> Decorator:
 @dlq.command(name="list")
 @_filters()
 @click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
-              help="How many at most.")  # fmt: skip
+              help="Maximum number of dead letters to list.")  # fmt: skip
 @masters_option()
 @json_option()
 def list_letters(
@@ -94,14 +103,14 @@ def list_letters(
 @masters_option()
 @json_option()
 def show(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
-    """Show why JOB died: its reason and all its attempts."""
+    """Show a dead letter's failure reason and attempts."""
     show_job(masters, read_target(job, in_run=in_run), as_json=as_json)
 
 
 @dlq.command()
 @click.argument("job", nargs=-1, metavar="[[RUN] JOB]", shell_complete=complete_job)
 @click.option(
-    "--all", "everything", is_flag=True, help="Every dead letter, or those of the filters."
+    "--all", "everything", is_flag=True, help="Replay all dead letters that match the filters."
 )
 @_filters()
 @masters_option()
@@ -118,12 +127,16 @@ def replay(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Run JOB again in its run, with what ended because of it; or many, by --all or a filter."""
+    """Replay dead letters in their original runs.
+
+    Select one JOB, or several with --all or a filter. Jobs that ended because of them also run
+    again.
+    """
     moment = moment_ms(since)
     if not job and not (everything or in_run or name or since or reason or text):
-        raise UserError("say what to replay", hint="a job, --all, or a filter such as --name")
+        raise UserError("specify what to replay", hint="a job, --all, or a filter such as --name")
     if job and (everything or name or since or reason or text):
-        raise UserError("a job and --all or a filter exclude one another", hint="leave one out")
+        raise UserError("a job cannot be combined with --all or a filter", hint="choose one")
 
     target = read_target(job, in_run=in_run) if job else Target(in_run, "")
 

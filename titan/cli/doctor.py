@@ -23,14 +23,20 @@ _WIDTH: Final = 7  # of "wrong", and a little
 @masters_option()
 @click.option("--data", "folders", multiple=True, metavar="DIR",
               type=click.Path(exists=True, file_okay=False, path_type=Path),
-              help="Data of a master or worker; repeatable.  [default: those that run here]")  # fmt: skip
+              help="Data directory of a master or worker; may be repeated.  [default: those of "
+              "local processes]")  # fmt: skip
 @click.option("--container-engine", "engine", default="", metavar="COMMAND",
-              help="Engine to check, or none.  [default: the one that workers here use]")  # fmt: skip
+              help="Container engine to check, or none.  [default: that of local workers]")  # fmt: skip
 @json_option()
 def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_json: bool) -> None:
-    """Look for what is wrong here and between the masters, and say what to do.
+    """Run troubleshooting checks and suggest fixes.
 
-    Exits with 1 when something is wrong. Run it as the user of the master or worker, or as root.
+    Checks this machine and the cluster, and exits with 1 if it finds a problem. Run it as the
+    master's or worker's Unix user, or as root.
+
+    \b
+    Examples:
+      titan doctor --data /var/lib/titan
     """
     findings = _look(masters, folders, engine)
     if as_json:
@@ -86,4 +92,4 @@ def _print(findings: list[Finding]) -> None:
             output.say(" " * _WIDTH + one.remedy)
     wrong = sum(one.state == "wrong" for one in findings)
     output.say("")
-    output.say("nothing is wrong" if not wrong else f"{wrong} wrong")
+    output.say("no problems found" if not wrong else f"problems found: {wrong}")

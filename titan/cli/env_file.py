@@ -46,7 +46,9 @@ def _check_name(name: str, *, where: str) -> None:
             hint="remove the line, and export the variable in your shell if the CLI needs it",
         )
     if why_not_name(name):
-        raise UserError(f"{where}: invalid variable name", hint="use letters, digits and _")
+        raise UserError(
+            f"{where}: invalid environment variable name", hint="use letters, digits and _"
+        )
 
 
 def _value(binding: Binding, known: Mapping[str, str], *, where: str) -> str:

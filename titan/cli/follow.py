@@ -114,7 +114,7 @@ async def _show_log_end(client: AsyncClient, failed: list[JobView]) -> None:
         if not lines:
             continue
         before = len(lines) - LOG_LINES_SHOWN
-        what = f"the last lines of {job.id}" if before > 0 else f"{job.id} has written"
+        what = f"the last lines of {job.id}" if before > 0 else f"log of {job.id}"
         more = (
             f"; `titan logs {job.id} --run {job.run}{output.here()}` has {before} more"
             if before > 0

@@ -21,11 +21,19 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--run", "in_run", default="", metavar="RUN", help="Only gates of this run.")
+@click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run.")
 @masters_option()
 @json_option()
 def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the gates that wait for people, those of the newest runs first."""
+    """List pending approvals.
+
+    Shows human-in-the-loop gates, newest runs first. Decide with `titan approve` or `titan
+    reject`.
+
+    \b
+    Examples:
+      titan gates --run RUN
+    """
 
     async def work(client: AsyncClient) -> tuple[list[GateView], bool]:
         return await client.pending_gates(in_run or None), client.is_safe
@@ -35,12 +43,12 @@ def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
         output.print_json([as_printed(gate) for gate in found])
         return
     output.print_table(
-        ("run", "pipeline", "gate", "waits", "left", "approvals", "who", "asks", "form"),
+        ("run", "pipeline", "gate", "waiting", "left", "approvals", "approvers", "message", "form"),
         [gate_row(gate) for gate in found],
-        empty="no gate waits for anybody",
+        empty="no pending approvals",
     )
     if not is_safe and any(gate.users or gate.roles for gate in found):
-        output.say_claims("names and roles of those who decide")
+        output.say_claims("approver names and roles")
 
 
 def gate_row(gate: GateView) -> tuple[str, ...]:
@@ -65,11 +73,12 @@ def gate_row(gate: GateView) -> tuple[str, ...]:
 def _who_options() -> Decorator:
     def add(command: Any) -> Any:
         for option in (
-            click.option("--role", default="", metavar="ROLE", help="In which role."),
-            click.option("--by", default="", metavar="NAME", help="Who decides.  [default: you]"),
-            click.option("--comment", default="", metavar="TEXT", help="Why; kept with the decision."),
+            click.option("--role", default="", metavar="ROLE", help="The approver role to act in."),
+            click.option("--by", default="", metavar="NAME", help="The approver's name.  [default: you]"),
+            click.option("--comment", default="", metavar="TEXT",
+                         help="A comment to record with the decision."),
             click.option("--run", "in_run", default="", metavar="RUN",
-                         help="The run of the gate.  [default: the newest where it waits]"),
+                         help="The run the gate belongs to.  [default: the latest where it is pending]"),
         ):  # fmt: skip
             command = option(command)
         return command
@@ -90,9 +99,14 @@ def approve(
     *, gate: tuple[str, ...], pairs: tuple[str, ...], in_run: str, comment: str, by: str, role: str,
     seen_pairs: tuple[str, ...], masters: ask.Masters, as_json: bool,
 ) -> None:  # fmt: skip
-    """Approve GATE: its id, or the id of the job it comes after.
+    """Approve a pending gate.
 
-    Changing an answer that others have approved voids their approvals.
+    GATE is the ID of the approval gate or of the job it follows. Changing an answer voids
+    earlier approvals.
+
+    \b
+    Examples:
+      titan approve RUN review --comment 'Looks good'
     """
     answers = read_pairs(pairs, option="--answer")
     seen = read_pairs(seen_pairs, option="--seen")
@@ -142,7 +156,15 @@ def reject(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Reject GATE: its id, or the id of the job it comes after. It fails and is not tried again."""
+    """Reject a pending gate.
+
+    GATE is the ID of the approval gate or of the job it follows. The gate fails and is not
+    retried.
+
+    \b
+    Examples:
+      titan reject RUN review --comment 'Accuracy is too low'
+    """
     target = read_target(gate, in_run=in_run)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
@@ -163,4 +185,4 @@ def _tell(done: Decided, is_safe: bool, /, *, as_json: bool) -> None:
     else:
         output.say(f"{done.gate} of run {done.run} is {done.state}")
     if not is_safe:
-        output.say_claims("names and roles of those who decide")
+        output.say_claims("approver names and roles")

@@ -155,7 +155,7 @@ def _git(*arguments: str, at: Path, config: tuple[str, ...] = (), is_trusted: bo
             check=False,
         )
     except FileNotFoundError:
-        raise UserError("there is no git program here", hint=_INSTALL) from None
+        raise UserError("git is not installed", hint=_INSTALL) from None
     except subprocess.TimeoutExpired:
         raise UserError(f"git {arguments[0]} took longer than {TIMEOUT_S:g} s") from None
     if done.returncode:

@@ -23,12 +23,12 @@ _PARENTS_SHOWN: Final = 6
 
 @click.command()
 @click.argument("run")
-@click.option("--at", type=int, default=0, metavar="N", help="As of revision N.")
+@click.option("--at", type=int, default=0, metavar="N", help="Show the graph at revision N.")
 @click.option("--diff", type=int, nargs=2, default=None, metavar="A B",
-              help="What changed from revision A to B; 0 is now.")  # fmt: skip
-@click.option("--history", is_flag=True, help="Who changed it, when and how.")
+              help="Show the changes from revision A to B; 0 is the current revision.")  # fmt: skip
+@click.option("--history", is_flag=True, help="Show the history of edits.")
 @click.option("--undo", is_flag=False, flag_value=-1, default=0, type=int, metavar="[N]",
-              help="Undo revision N, by default your newest.")  # fmt: skip
+              help="Undo revision N, by default your latest.")  # fmt: skip
 @masters_option()
 @json_option()
 def graph(
@@ -41,9 +41,17 @@ def graph(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Show the graph of RUN, level by level, with the states of its jobs."""
+    """Show a run's DAG and edit history, or undo an edit.
+
+    Lists the jobs level by level, with their states and dependencies.
+
+    \b
+    Examples:
+      titan graph RUN
+      titan graph RUN --history
+    """
     if sum(map(bool, (at, diff, history, undo))) > 1:
-        raise UserError("--at, --diff, --history and --undo exclude one another")
+        raise UserError("--at, --diff, --history and --undo are mutually exclusive")
     if diff is not None:
         _diff(masters, run, diff, as_json=as_json)
     elif history:
@@ -68,7 +76,7 @@ def _show(masters: ask.Masters, run: str, at: int, *, as_json: bool) -> None:
         return
     output.say(f"run {run}, revision {found.revision}")
     output.print_table(
-        ("#level", "job", "state", "after", "asks for", "reason"),
+        ("#level", "job", "state", "after", "requires", "reason"),
         [_row(level, job) for level, job in by_level(found.jobs)],
         empty="no jobs",
     )
@@ -198,7 +206,7 @@ def _history(masters: ask.Masters, run: str, *, as_json: bool) -> None:
             )
             for one in found
         ],
-        empty="its graph is as it was submitted",
+        empty="the graph has not changed since it was submitted",
     )
 
 
@@ -232,7 +240,7 @@ def own_newest(known: Sequence[RevisionView], *, who: str) -> RevisionView | Non
         raise UserError(
             f"none of the changes is yours ({who}); the newest, revision {last.revision}, is by "
             f"{last.by or 'nobody'}: {'; '.join(last.edits)}",
-            hint=f"undo it all the same with: --undo {last.revision}",
+            hint=f"to undo it anyway, use --undo {last.revision}",
         )
     return mine
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
+import sys
 from typing import Final
 
 import click
@@ -17,13 +18,13 @@ _ELSEWHERE: Final = {
     "ls": ("list", "runs"),
     "list": ("runs",),
     "ps": ("list", "status"),
-    "rm": ("delete", "remove", "cancel"),
+    "rm": ("delete", "remove", "revoke", "cancel"),
     "del": ("delete", "remove"),
     "remove": ("delete",),
-    "delete": ("remove", "cancel"),
+    "delete": ("remove", "revoke", "cancel"),
     "create": ("set", "save", "publish", "deploy"),
     "new": ("set", "save"),
-    "add": ("set", "save", "publish"),
+    "add": ("set", "save", "publish", "create"),
     "put": ("set", "publish"),
     "update": ("set",),
     "cat": ("get", "logs"),
@@ -61,6 +62,66 @@ _ELSEWHERE: Final = {
     "dags": ("pipelines",),
 }
 
+# Topics that users try as top-level commands, keyed by the command that covers them.
+TOPICS: Final = {
+    "login": ("auth", "authenticate", "authentication", "signin"),
+    "logout": ("signout",),
+    "sign-in": ("sso", "oidc", "oauth", "openid"),
+    "users": (
+        "role",
+        "roles",
+        "rbac",
+        "permission",
+        "permissions",
+        "acl",
+        "account",
+        "accounts",
+        "password",
+    ),
+    "users invite": ("invite",),
+    "tokens": ("apikey", "api-key", "join"),
+    "ca": ("tls", "mtls", "ssl", "cert", "certs", "certificate", "certificates"),
+    "channels": (
+        "alert",
+        "alerts",
+        "alerting",
+        "notify",
+        "notification",
+        "notifications",
+        "slack",
+        "email",
+    ),
+    "cluster backups": ("backup", "backups"),
+    "cluster restore": ("restore", "recover", "recovery"),
+    "cluster snapshot": ("snapshot", "snapshots"),
+    "cluster retention": ("retention",),
+    "cluster": ("ha", "failover", "leader", "quorum", "raft"),
+    "teams": ("quota", "quotas", "share", "shares", "fairshare"),
+    "teams limits": ("limit", "limits", "rate", "rates", "ratelimit", "rate-limit", "concurrency"),
+    "namespaces": ("ns", "tenant", "tenants"),
+    "pools": ("scale", "scaling", "autoscale", "autoscaler", "autoscaling"),
+    "workers drain": ("drain",),
+    "workers cordon": ("cordon",),
+    "workers uncordon": ("uncordon",),
+    "schedules backfill": ("backfill",),
+    "pipelines": ("workflow", "workflows", "flow", "flows"),
+    "pipelines sync": ("git", "sync"),
+    "triggers": ("webhook", "sensor", "sensors"),
+    "gates": ("approval", "approvals", "hitl"),
+    "doctor": ("troubleshoot", "troubleshooting", "diagnose", "debug", "health"),
+    "validate": ("lint", "check"),
+    "top": ("monitor", "watch", "queue", "queues"),
+    "storage prune": ("prune", "gc", "clean", "cleanup"),
+    "graph": ("deps", "dependencies", "undo"),
+    "jobs": ("task", "tasks"),
+    "install": ("systemd",),
+    "run --help": ("gpu", "gpus", "timeout", "retries", "cache", "caching", "env", "environment"),
+    "set --help": ("priority", "preempt", "preemption"),
+    "worker --help": ("docker", "podman", "container", "containers", "sandbox"),
+    "node --help": ("metrics", "prometheus", "dashboard", "ui"),
+    "--help": ("config", "configure", "configuration", "settings"),
+}
+
 
 class Group(click.Group):
     """A group whose error for an unknown command names the one that was probably meant."""
@@ -77,12 +138,26 @@ class Group(click.Group):
             f"No such command {name!r}", hint=self._meant(ctx, name) or f"{ctx.command_path} --help"
         )
 
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Lists the subcommands, wrapping long summaries that Click would truncate."""
+        rows = [
+            (name, command.get_short_help_str(limit=sys.maxsize))
+            for name, command in sorted(self.commands.items())
+            if not command.hidden
+        ]
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
     def _meant(self, ctx: click.Context, name: str) -> str:
         if name == "version":
             return "did you mean `titan --version`?"
         known = self.list_commands(ctx)
         folded = name.lower()
+        if folded in ("list", "ls") and "list" not in known and self.invoke_without_command:
+            return f"did you mean `{ctx.command_path}`?"
         near = [word for word in _ELSEWHERE.get(folded, ()) if word in known][:1]
+        if not near and ctx.parent is None:
+            near = [command for command, words in TOPICS.items() if folded in words]
         near = near or difflib.get_close_matches(folded, known, n=2, cutoff=0.6)
         return (
             f"did you mean {' or '.join(f'`{ctx.command_path} {one}`' for one in near)}?"

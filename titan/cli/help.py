@@ -11,7 +11,12 @@ from titan.cli import output
 @click.argument("command", nargs=-1)
 @click.pass_context
 def help_command(ctx: click.Context, command: tuple[str, ...]) -> None:
-    """Show what there is, or what COMMAND does."""
+    """Show help for a command.
+
+    \b
+    Examples:
+      titan help cluster restore
+    """
     here = ctx.find_root()
     for word in command:
         if not isinstance(here.command, click.Group):

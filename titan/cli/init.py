@@ -21,17 +21,17 @@ parameters: {who: world}
 
 jobs:
   - id: count
-    command: ls | wc -l > $TITAN_OUTPUT      # what it writes there is its output, for the jobs below
+    command: ls | wc -l > $TITAN_OUTPUT      # sets the output, which downstream jobs can use
 
   - id: greet
     depends_on: count
     command: echo "hello ${{ params.who }}, this folder holds ${{ outputs.count }} files"
 
-  - id: square                               # once per element, at the same time
+  - id: square                               # one job per item, in parallel
     foreach: [1, 2, 3]
     command: echo $(( ${{ item }} * ${{ item }} )) > $TITAN_OUTPUT
 
-  - id: report                               # a file of this folder: Python, a shell script, any program
+  - id: report                               # runs a script or program from this folder
     depends_on: [greet, square]
     file: report.py
     args: ["${{ outputs.square }}"]
@@ -48,10 +48,17 @@ _FILES: Final = {FILE: _TEXT, "report.py": _SCRIPT}
 @click.command()
 @click.argument("folder", default=".", type=click.Path(file_okay=False, path_type=Path))
 def init(*, folder: Path) -> None:
-    """Write a first pipeline that runs into FOLDER, or here."""
+    """Create an example pipeline.
+
+    Writes pipeline.yaml and report.py to FOLDER, by default the current folder.
+
+    \b
+    Examples:
+      titan init my-project
+    """
     if there := [name for name in _FILES if (folder / name).exists()]:
         raise UserError(
-            f"{folder / there[0]} is there already", hint="titan init FOLDER makes a new folder"
+            f"{folder / there[0]} already exists", hint="use a new folder: titan init FOLDER"
         )
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in _FILES.items():

@@ -37,15 +37,20 @@ class Place(NamedTuple):
 
 @click.command(context_settings=_PASS_ON)
 @click.option("--user", "is_own", is_flag=True,
-              help="A service of yours, without root.")  # fmt: skip
+              help="Install a systemd user service, which does not require root.")  # fmt: skip
 @click.option("--as", "runs_as", default="", metavar="USER",
               help="Run the service, and a worker's jobs, as this user.")  # fmt: skip
 @click.option("--separate-users", is_flag=True,
               help="Move an existing service to the users of a new install: titan for a master, "
               "root for a worker, titan-job for its jobs.")  # fmt: skip
-@click.option("--service", default="", metavar="NAME", help="[default: titan-node or titan-worker]")
-@click.option("--show", is_flag=True, help="Print the unit and change nothing.")
-@click.option("--no-start", is_flag=True, help="Neither start it now nor with the machine.")
+@click.option(
+    "--service",
+    default="",
+    metavar="NAME",
+    help="Name of the systemd service.  [default: titan-node or titan-worker]",
+)
+@click.option("--show", is_flag=True, help="Print the unit file without installing it.")
+@click.option("--no-start", is_flag=True, help="Do not start the service or enable it at boot.")
 @click.argument("kind", type=click.Choice([NODE, WORKER]))
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
 def install(
@@ -59,12 +64,15 @@ def install(
     kind: str,
     options: tuple[str, ...],
 ) -> None:
-    """Make a service of `titan node` or `titan worker`, with their options, and start it.
+    """Install a master or worker as a systemd service.
+
+    Accepts the options of `titan node` or `titan worker`, and starts the service.
 
     \b
-    sudo titan install node --listen 10.0.0.1:9090 --http 10.0.0.1:9080
-    sudo titan install worker --masters 10.0.0.1:9090 --token titan-join-worker-…
-    titan install --user worker --masters 10.0.0.1:9090
+    Examples:
+      sudo titan install node --listen 10.0.0.1:9090 --http 10.0.0.1:9080
+      sudo titan install worker --masters 10.0.0.1:9090 --token titan-join-worker-…
+      titan install --user worker --masters 10.0.0.1:9090
     """
     name = service or f"titan-{kind}"
     place = _place(name, is_own=is_own)
@@ -113,7 +121,7 @@ def install(
     _ask(place, "enable", name)
     _ask(place, "restart", name)  # also where it has run with other options
     follow = "journalctl --user -u" if is_own else "journalctl -u"
-    output.say(f"{name} runs, and starts with the machine; what it says: {follow} {name}")
+    output.say(f"{name} is running and enabled at boot; view its log: {follow} {name}")
 
 
 def _users_so_far(file: Path, data: Path) -> tuple[str, str] | None:
@@ -185,19 +193,20 @@ def _written(option: click.Option, value: Any) -> list[str]:
 def _check_machine(user: str, *, is_own: bool) -> None:
     if shutil.which("systemctl") is None or not _BOOTED.exists():
         raise UserError(
-            "systemd does not run this machine", hint="--show prints the command and what it needs"
+            "systemd is not running on this machine",
+            hint="use --show to print the command and its settings",
         )
     if is_own:
         return
     if os.geteuid() != 0:
         raise UserError(
-            "services of the machine are root's to make",
-            hint="sudo titan install …, or a service of your own: titan install --user …",
+            "installing a system service requires root",
+            hint="use sudo titan install …, or install a user service: titan install --user …",
         )
     try:
         pwd.getpwnam(user or "root")
     except KeyError:
-        raise UserError(f"there is no user {user}", hint=f"useradd --system {user}") from None
+        raise UserError(f"user {user} not found", hint=f"useradd --system {user}") from None
 
 
 def _write(path: Path, text: str, *, mode: int) -> None:

@@ -89,7 +89,9 @@ async def watched(
 
 
 def _say_left(run: RunId) -> None:
-    output.say(f"run {run} goes on; `titan cancel {run}{output.here()}` ends it", err=True)
+    output.say(
+        f"run {run} is still running; cancel it with `titan cancel {run}{output.here()}`", err=True
+    )
 
 
 async def _is_first(event: asyncio.Event, task: asyncio.Task[int]) -> bool:
@@ -105,7 +107,7 @@ async def _is_first(event: asyncio.Event, task: asyncio.Task[int]) -> bool:
 async def _answer(run: RunId, pressed: asyncio.Event) -> str:
     """`e`, `l` or `g`; a second Ctrl-C, and a terminal that was closed, mean `l`."""
     question = (f"\nrun {run}: ", Styled("e", "bold"), "nd it, ", Styled("l", "bold"),
-                "eave it to the cluster, or ", Styled("g", "bold"), "o on watching? [g] ")  # fmt: skip
+                "eave it running, or ", Styled("g", "bold"), "o back to watching? [g] ")  # fmt: skip
     loop = asyncio.get_running_loop()
     typed: asyncio.Queue[str] = asyncio.Queue()
     descriptor = sys.stdin.fileno()
@@ -123,7 +125,7 @@ async def _answer(run: RunId, pressed: asyncio.Event) -> str:
                 output.say("", err=True)
                 return "l"
             word = text.strip().lower() or "g"
-            if any(whole.startswith(word) for whole in ("end", "leave", "go on")):
+            if any(whole.startswith(word) for whole in ("end", "leave", "go on", "go back")):
                 return word[0]
     finally:
         loop.remove_reader(descriptor)

@@ -44,7 +44,14 @@ JOB_COLUMNS = ("job", "state", "worker", "#attempts", "#exit", "took", "reason")
 @masters_option()
 @json_option()
 def jobs(*, run: str, state: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the jobs of RUN in the order they were submitted."""
+    """List the jobs of a run.
+
+    Jobs appear in submission order.
+
+    \b
+    Examples:
+      titan jobs RUN --state RUNNING
+    """
 
     async def work(client: ReadingClient) -> tuple[list[JobView], dict[str, str]]:
         names = {} if as_json else await ask.worker_names(client)
@@ -55,7 +62,7 @@ def jobs(*, run: str, state: str, masters: ask.Masters, as_json: bool) -> None:
         output.print_json([as_printed(job) for job in found])
     else:
         output.print_table(
-            JOB_COLUMNS, [job_row(job, names) for job in found], empty="no such jobs"
+            JOB_COLUMNS, [job_row(job, names) for job in found], empty="no matching jobs"
         )
 
 
@@ -83,7 +90,16 @@ def begun(job: JobView) -> int:
 @masters_option()
 @json_option()
 def status(*, what: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
-    """Show a run with its jobs, one job with its attempts, or the latest runs and the workers."""
+    """Show the status of a run, a job or the cluster.
+
+    Shows a run's jobs or a job's attempts. Without arguments, shows the latest runs and the
+    workers.
+
+    \b
+    Examples:
+      titan status
+      titan status RUN train
+    """
     if not what and not in_run:
         _overview(masters, as_json=as_json)
         return
@@ -150,7 +166,7 @@ def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
     )
     if view.pause is not None:
         how = how_to_end(view.pause)
-        output.say(f"{pause_words(view.pause)}; let it go on: {how}")
+        output.say(f"{pause_words(view.pause)}; to resume: {how}")
     if view.labels:
         output.say(f"labels: {labels_words(view.labels)}")
     if view.notes:
@@ -173,12 +189,12 @@ def show_job(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
         return
     output.print_table(("run", *JOB_COLUMNS), [(view.run, *job_row(view, names))], empty="")
     if view.command:
-        output.say(f"runs: {view.command}")
+        output.say(f"command: {view.command}")
     if view.decisions:
         _show_decisions(view)
         return
     if view.subrun:
-        output.say(f"its work is done by run {view.subrun}")
+        output.say(f"sub-run: {view.subrun}")
         return
     first = view.attempts - bool(view.live) - len(view.history) + 1
     output.print_table(
@@ -195,11 +211,11 @@ def show_job(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
             )
             for number, attempt in enumerate(view.history, start=first)
         ],
-        empty="no attempt has ended yet" if view.attempts else "no worker has been given it",
+        empty="no finished attempts" if view.attempts else "not assigned to a worker",
     )
     used_mb = max((attempt.memory_mb for attempt in view.history), default=0)
     if view.memory_mb and used_mb:
-        output.say(f"it asked for {view.memory_mb:,} MB of memory and used {used_mb:,}")
+        output.say(f"it requested {view.memory_mb:,} MB of memory and used {used_mb:,}")
     attempts = [*(one.attempt for one in view.history), view.live]
     say_steps(steps, numbers={one: number for number, one in enumerate(attempts, start=first)})
 
@@ -235,7 +251,15 @@ def _show_decisions(view: JobView) -> None:
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
 @masters_option()
 def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
-    """Cancel a run, or a job and its descendants. Running processes are killed with their children."""
+    """Cancel a run, or a job and its descendants.
+
+    Also cancels jobs that the job added. Running processes are killed with their children.
+
+    \b
+    Examples:
+      titan cancel RUN
+      titan cancel RUN train
+    """
     target = read_target(what, in_run=in_run, may_be_run=True)
 
     async def work(client: AsyncClient) -> str:
@@ -250,14 +274,21 @@ def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
         return ended
 
     ended = ask.run(masters, about(target, work))
-    output.say(f"{target} has ended already ({ended})" if ended else f"cancelled {target}")
+    output.say(f"{target} has already finished ({ended})" if ended else f"cancelled {target}")
 
 
 @click.command()
 @job_arguments()
 @masters_option()
 def retry(*, run: str, job: str, masters: ask.Masters) -> None:
-    """Run JOB of RUN again, and the descendants that ended because of it."""
+    """Retry a finished job.
+
+    Also reruns the descendants that ended because of it.
+
+    \b
+    Examples:
+      titan retry RUN train
+    """
     target = read_target((run, job))
 
     async def work(client: AsyncClient) -> Target:

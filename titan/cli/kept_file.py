@@ -120,4 +120,4 @@ def keep_file(
     for name, one in spec.triggers.items():
         output.say(f"on    {in_words(one)} ({spec.name}.{name})")
     if any(one.secret for one in spec.triggers.values()):
-        output.say(f"addresses of its web hooks: titan triggers list {spec.name}{output.here()}")
+        output.say(f"webhook URLs: titan triggers list {spec.name}{output.here()}")

@@ -217,7 +217,7 @@ def free_ports(count: int) -> list[tuple[int, int]]:
             found.append(pair)
         if len(found) == count:
             return found
-    raise UserError(f"no {count} free ports from {MASTER_PORT} on")
+    raise UserError(f"cannot find {count} free ports starting at {MASTER_PORT}")
 
 
 def chosen_ports(count: int, *, port: int, http_port: int) -> list[tuple[int, int]]:
@@ -230,7 +230,7 @@ def chosen_ports(count: int, *, port: int, http_port: int) -> list[tuple[int, in
         for one in pair:
             if one > PORT_MAX or not is_free(one):
                 raise UserError(
-                    f"port {one} is taken or none", hint="choose --port and --http-port"
+                    f"port {one} is in use or invalid", hint="choose --port and --http-port"
                 )
         found.append(pair)
         if len(found) == count:
@@ -250,7 +250,9 @@ def quiet_ports(count: int) -> list[tuple[int, int]]:
             found.append(port)
         if len(found) == 2 * count:
             return list(zip(found[:count], found[count:], strict=True))
-    raise UserError(f"no {2 * count} free ports between {QUIET_PORTS[0]} and {QUIET_PORTS[1]}")
+    raise UserError(
+        f"cannot find {2 * count} free ports between {QUIET_PORTS[0]} and {QUIET_PORTS[1]}"
+    )
 
 
 def is_free(port: int) -> bool:

@@ -78,7 +78,7 @@ def _why_missing(paths: Sequence[str], folder: Path | None) -> Iterator[str]:
         if path.startswith("/"):
             yield f"{path} is an absolute path: the worker needs its own file there"
         elif folder is None:
-            yield f"{path} is not uploaded, because no project folder is"
+            yield f"{path} is not uploaded: the job has no project folder"
         elif name.startswith("../"):
             yield f"{path} is not uploaded: it is outside {folder}"
         elif name not in uploaded and not any(
@@ -109,6 +109,9 @@ async def download_matching(client: AsyncClient, run: str, patterns: Sequence[st
             continue
         has_clash = len(dict(hits)) < len(hits)
         if has_clash:
-            note(f"jobs left different files for {pattern}; each job's are in a folder of its name")
+            note(
+                f"jobs wrote different files for {pattern}; each job's files are in a folder "
+                "named after it"
+            )
         await client.download_artifacts(run, pattern=pattern, together=not has_clash)
     return is_complete

@@ -19,7 +19,14 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def lock() -> None:
-    """Look at locks. Programs take them by the SDK."""
+    """Show distributed locks and their holders.
+
+    Programs acquire locks through the SDK.
+
+    \b
+    Examples:
+      titan lock list etl/
+    """
 
 
 @lock.command("list")
@@ -27,7 +34,10 @@ def lock() -> None:
 @masters_option()
 @json_option()
 def list_locks(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the locks whose names start with PREFIX: holders, tokens, and how many wait."""
+    """List locks with their holders, fencing tokens and waiters.
+
+    Pass PREFIX to filter by name.
+    """
 
     async def work(client: AsyncClient) -> list[LockView]:
         return await client.list_locks(prefix)

@@ -75,7 +75,9 @@ class LogWriter(logging.Handler):
                 self._waiting.clear()
                 self._dropped, self._is_writing = 0, True
             if dropped:
-                lines.append(f"{dropped} log lines were dropped here: nobody took them in time")
+                lines.append(
+                    f"{dropped} log lines were dropped here: the log destination was too slow"
+                )
             try:
                 self._stream.write("\n".join(lines) + "\n")
                 self._stream.flush()

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 )
 @click.option("--name", default="", help="Your user name.  [default for admin tokens: USER@HOST]")
 @click.option(
-    "--sso", is_flag=True, help="By the provider that the cluster believes, with a browser."
+    "--sso", is_flag=True, help="Sign in through the cluster's SSO (OIDC) provider in a browser."
 )
 @click.option("--password", "wants_password", is_flag=True, help="Prompt for your password.")
 @click.option("--password-file", type=click.File("rb"), metavar="FILE",
@@ -57,19 +57,22 @@ def login(
     tls_key: Path | None,
     tls_ca: Path | None,
 ) -> None:
-    """Sign in to a cluster. Commands for its masters then work as they do at home.
+    """Sign in to a cluster that requires authentication.
+
+    Saves credentials on this machine for later commands.
 
     \b
-    titan login 10.0.0.1:9090 --sso
-    titan login 10.0.0.1:9090 --name ann --password
-    titan login 10.0.0.1:9090 --token titan-join-user-…
+    Examples:
+      titan login 10.0.0.1:9090 --sso
+      titan login 10.0.0.1:9090 --name ann --password
+      titan login 10.0.0.1:9090 --token titan-join-user-…
     """
     from titan.security import own_files
 
     addresses = split_addresses(masters)
     if files := own_files.given(tls_cert, tls_key, tls_ca):
         _by_files(addresses, files)
-        output.say(f"{files.certificate} is shown to {', '.join(addresses)}")
+        output.say(f"using certificate {files.certificate} for {', '.join(addresses)}")
         return
     if wants_password or password_file:
         if sso or token:
@@ -95,7 +98,9 @@ def _by_files(addresses: tuple[str, ...], files: OwnFiles) -> None:
 
     [authority, *_] = certificates.digests_of(Path(files.roots).read_bytes()) or [""]
     if not authority:
-        raise UserError(f"{files.roots} holds no certificate", hint="--tls-ca names a file in PEM")
+        raise UserError(
+            f"{files.roots} contains no certificate", hint="--tls-ca expects a PEM file"
+        )
     folder = folder_for(authority)
     Credentials(folder).use(files)
     note_masters(folder, addresses)
@@ -131,15 +136,18 @@ def _trusted_root(addresses: tuple[str, ...], *, authority: str) -> tuple[bytes,
     digest = next(iter(roots))
     if authority:
         raise UserError(
-            f"the cluster there has the authority {digest}, not {authority}",
-            hint="check the address: whoever answers there may not be who you expect",
+            f"the cluster's CA fingerprint is {digest}, not {authority}",
+            hint="check the address: the server may not be the cluster you expect",
         )
     if known or not folder_for(digest).exists():
         output.say(
-            f"The cluster at {','.join(addresses)} is new to you. Its authority is\n  {digest}",
+            f"This is your first connection to {','.join(addresses)}. Its CA fingerprint "
+            f"is\n  {digest}",
             err=True,
         )
-        click.confirm("Is that what `titan ca --digest` prints to an admin?", abort=True, err=True)
+        click.confirm(
+            "Does it match your admin's output of `titan ca --digest`?", abort=True, err=True
+        )
     return roots[digest], folder_for(digest)
 
 
@@ -179,11 +187,18 @@ async def _by_provider(addresses: tuple[str, ...], root: bytes, folder: Path) ->
 @click.command()
 @click.argument("masters", metavar="[H:P,…]", default="")
 def logout(*, masters: str) -> None:
-    """Forget the credentials for a cluster on this machine. Any address of its masters names it."""
+    """Delete your saved credentials for a cluster.
+
+    Identify the cluster by the address of any master.
+
+    \b
+    Examples:
+      titan logout 10.0.0.1:9090
+    """
     addresses = first_masters(masters or None)
     known = asyncio.run(_kept_for(addresses))
     if known is None:
-        raise UserError(f"nobody has signed in to {', '.join(addresses)} here")
+        raise UserError(f"you are not signed in to {', '.join(addresses)}")
     shutil.rmtree(known.folder)
     output.say("signed out")
 
@@ -202,7 +217,14 @@ async def _kept_for(addresses: tuple[str, ...]) -> Credentials | None:
 @masters_option()
 @json_option()
 def whoami(*, masters: ask.Masters, as_json: bool) -> None:
-    """Show who you are for a cluster, how it knows, and what you may do."""
+    """Show your identity and permissions.
+
+    Includes the authentication method.
+
+    \b
+    Examples:
+      titan whoami --masters 10.0.0.1:9090
+    """
 
     async def work(client: AsyncClient) -> Me:
         return await client.who_am_i()
@@ -212,13 +234,13 @@ def whoami(*, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(found)
     elif not found.is_safe:
         output.say(
-            "this cluster is open: it asks nobody who they are, and everybody may do everything"
+            "this cluster is insecure: authentication is disabled, and anyone has full access"
         )
     else:
-        groups = f", decides as {', '.join(found.groups)}" if found.groups else ""
-        role = found.role or "no rights"
+        groups = f", approver roles: {', '.join(found.groups)}" if found.groups else ""
+        role = found.role or "no permissions"
         if not found.role or found.namespace != DEFAULT_NAMESPACE:
             role += f" in the namespace {found.namespace}"
-        output.say(f"{found.name}, {role} (proved by {found.how}){groups}")
+        output.say(f"{found.name}, {role} (authenticated by {found.how}){groups}")
         for scopes in found.may:
-            output.say(f"narrowed to {', '.join(scopes)}")
+            output.say(f"restricted to {', '.join(scopes)}")

@@ -27,27 +27,36 @@ _READ_AT_ONCE: Final = 16  # logs of a run
 
 @click.command()
 @click.argument("job", nargs=-1, required=True, metavar="[RUN] JOB", shell_complete=complete_job)
-@click.option("-f", "--follow", is_flag=True, help="Go on until the job has ended.")
+@click.option("-f", "--follow", is_flag=True, help="Stream the log until the job finishes.")
 @click.option("--run", "in_run", default="", metavar="RUN",
-              help="The run the job belongs to.  [default: the newest that has it]")  # fmt: skip
+              help="The run the job belongs to.  [default: the latest run with that job]")  # fmt: skip
 @click.option("--attempt", type=click.IntRange(min=1), default=None, metavar="N",
-              help="What its N-th attempt has written.  [default: the newest]")  # fmt: skip
-@click.option(
-    "-p", "--previous", is_flag=True, help="What the attempt before the newest has written."
-)
-@click.option("--grep", default="", metavar="TEXT", help="Only lines that hold this text.")
+              help="Show the log of attempt N.  [default: the latest]")  # fmt: skip
+@click.option("-p", "--previous", is_flag=True, help="Show the log of the previous attempt.")
+@click.option("--grep", default="", metavar="TEXT", help="Only lines that contain this text.")
 @click.option("--since", default="", metavar="WHEN",
-              help="Only what was written later: 10m, 2h, 1d ago, or 2026-11-25T10:00.")  # fmt: skip
-@click.option("--until", default="", metavar="WHEN", help="Only what was written before.")
+              help="Only lines after this time: 10m, 1h30m, '2 days', yesterday, 14:30 or "
+              "2026-11-25T10:00. Times are local unless they include a time zone.")  # fmt: skip
+@click.option(
+    "--until",
+    default="",
+    metavar="WHEN",
+    help="Only lines before this time; same formats as --since.",
+)
 @masters_option()
 def logs(
     *, job: tuple[str, ...], follow: bool, in_run: str, attempt: int | None, previous: bool,
     grep: str, since: str, until: str, masters: ask.Masters,
 ) -> None:  # fmt: skip
-    """Print what JOB's newest attempt has written, stdout and stderr in the order they came.
+    """Print or follow a job's log.
 
-    While that one is silent, the last one that was not. With a RUN alone, lines of all its jobs are
-    printed, each behind its job's name.
+    Shows stdout and stderr of the latest attempt that has log output, in the order received.
+    With only RUN, prints the logs of all its jobs, prefixed with the job name.
+
+    \b
+    Examples:
+      titan logs -f train
+      titan logs RUN --grep error --since 10m
     """
     target = read_target(job, in_run=in_run, may_be_run=True)
     only: dict[str, Any] = {
@@ -57,11 +66,15 @@ def logs(
     }
     is_part = any(value is not None for value in only.values())
     if attempt is not None and previous:
-        raise UserError("--attempt and --previous exclude one another")
+        raise UserError("--attempt and --previous are mutually exclusive")
     if not target.job and (attempt is not None or previous):
-        raise UserError("an attempt is that of a job", hint=f"titan logs {target.run} JOB …")
+        raise UserError(
+            "selecting an attempt requires a job", hint=f"titan logs {target.run} JOB …"
+        )
     if follow and (is_part or attempt is not None or previous or not target.job):
-        raise UserError("--follow shows everything of one job", hint="pipe it through grep")
+        raise UserError(
+            "--follow requires a single job and no filters", hint="pipe it through grep"
+        )
 
     async def work(client: ReadingClient) -> None:
         if not target.job:
@@ -75,15 +88,15 @@ def logs(
             return
         chosen = found.attempts - 1 if previous else attempt
         if previous and not chosen:
-            raise NotFound(f"job {found.id} has no attempt before the newest")
+            raise NotFound(f"job {found.id} has no previous attempt")
         if chosen is None and not is_part:
             await _print_last_words(client, found)
         elif (
             not await _print(client, found, chosen, only) and chosen is None and found.attempts > 1
         ):
             output.say(
-                f"nothing of the kind in attempt {found.attempts}, the newest; "
-                f"--attempt N looks into an earlier one",
+                f"no matching lines in attempt {found.attempts}, the latest; use --attempt "
+                "N to search an earlier one",
                 err=True,
             )
 
@@ -114,7 +127,7 @@ async def _print_last_words(client: ReadingClient, job: JobView) -> None:
         return
     kept = len(job.history) + bool(job.live)
     for number in range(job.attempts - 1, job.attempts - kept, -1):
-        note = f"attempt {job.attempts} has written nothing so far; this is attempt {number}:"
+        note = f"attempt {job.attempts} has no log output yet; showing attempt {number}:"
         try:
             if await _print(client, job, number, {}, note=note):
                 return

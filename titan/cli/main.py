@@ -42,83 +42,87 @@ class Entry(NamedTuple):
 
 
 SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
-    "Processes": (
-        Entry("up", "up", "Start a whole cluster on this machine."),
-        Entry("node", "node", "Start one master."),
-        Entry("worker", "worker", "Start one worker."),
-        Entry("install", "install", "Make a service of a master or worker, for systemd."),
+    "Run workflows": (
+        Entry("init", "init", "Create an example pipeline."),
+        Entry("validate", "validate", "Check pipeline files for errors."),
+        Entry("run", "run", "Run a pipeline, script or command and wait for it."),
+        Entry("deploy", "run", "Submit a pipeline, script or command without waiting."),
+        Entry("pipelines", "pipelines", "Manage saved pipelines and sync them from Git."),
+        Entry("schedules", "schedules", "Manage cron schedules and backfills."),
+        Entry("triggers", "triggers", "Manage webhook and event triggers."),
+        Entry("services", "services", "List, deploy and stop long-running services."),
     ),
-    "Pipelines": (
-        Entry("init", "init", "Write a first pipeline that runs."),
-        Entry("run", "run", "Run a pipeline, a script or any command, and stay until it ends."),
-        Entry("deploy", "run", "Submit the same and print the id of its run."),
-        Entry("validate", "validate", "Say everything that is wrong with a pipeline file."),
-        Entry("cancel", "jobs", "Cancel a run, or a job and its descendants."),
-        Entry("pause", "pauses", "Let nothing new start in a run, of a pipeline, or at all."),
-        Entry("resume", "pauses", "Let it go on."),
-        Entry("note", "notes", "Write a note on a run, or list its notes."),
-        Entry("signal", "signal", "Tell a run or a job something."),
-        Entry("retry", "jobs", "Run a job that ended again, and what failed because of it."),
-        Entry("approve", "gates", "Approve at a gate that waits for people."),
-        Entry("reject", "gates", "Reject at a gate; it fails."),
-        Entry("pipelines", "pipelines", "Save pipelines in versions, start them by name."),
-        Entry("schedules", "schedules", "Start saved pipelines by the clock."),
-        Entry("triggers", "triggers", "Start saved pipelines by what happens."),
-        Entry("rerun", "change", "Run the failed jobs of a run again, in the same run."),
-        Entry("dlq", "dlq", "Dead letters: list them, see why, run them again."),
-        Entry("schema", "schema", "Print the JSON Schema of pipeline files, for editors."),
-    ),
-    "Changing a live run": (
-        Entry("graph", "graph", "Show a run's graph and its history; undo a change."),
-        Entry("add", "change", "Add the jobs of a file to a run."),
-        Entry("set", "change", "Change what a job asks for before it starts.", "set_command"),
-        Entry("skip", "change", "Do not run a job; its children decide by their triggers."),
-        Entry("reroute", "change", "Run a job elsewhere."),
-    ),
-    "What is there": (
-        Entry("status", "jobs", "Show a run, a job, or everything at a glance."),
-        Entry("top", "top", "Watch runs, queues and workers live."),
+    "Monitor": (
+        Entry("status", "jobs", "Show the status of a run, a job or the cluster."),
+        Entry("top", "top", "Monitor runs, queues and workers live."),
         Entry("runs", "runs", "List runs, newest first."),
         Entry("jobs", "jobs", "List the jobs of a run."),
-        Entry("gates", "gates", "List the gates that wait for people."),
-        Entry("logs", "logs", "Print what a job has written."),
-        Entry("output", "outputs", "Print what a job has put out for others.", "output_command"),
-        Entry("why", "why", "Say why a job does not run, and what would start it."),
-        Entry("services", "services", "List services; deploy a new version or stop one."),
-        Entry("workers", "workers", "List workers; drain, shut down or launch them."),
-        Entry("pools", "pools", "Say which workers the cluster may start by itself."),
+        Entry("logs", "logs", "Print or follow a job's log."),
+        Entry("output", "outputs", "Print a job's output value.", "output_command"),
+        Entry("why", "why", "Explain why a job is not running."),
+        Entry("graph", "graph", "Show a run's DAG and edit history, or undo an edit."),
         Entry("agents", "budgets", "Show agent runs and their stages."),
+        Entry("channels", "channels", "Manage alerts and notifications (Slack, email, webhook)."),
+    ),
+    "Control runs": (
+        Entry("cancel", "jobs", "Cancel a run, or a job and its descendants."),
+        Entry("pause", "pauses", "Pause a run, a pipeline or all runs."),
+        Entry("resume", "pauses", "Resume a run, a pipeline or all runs."),
+        Entry("retry", "jobs", "Retry a finished job."),
+        Entry("rerun", "change", "Rerun the failed jobs of a run."),
+        Entry("dlq", "dlq", "Inspect and replay the dead-letter queue."),
+        Entry("gates", "gates", "List pending approvals."),
+        Entry("approve", "gates", "Approve a pending gate."),
+        Entry("reject", "gates", "Reject a pending gate."),
+        Entry("signal", "signal", "Send a signal to a run or job."),
+        Entry("note", "notes", "Add a note to a run, or list its notes."),
+    ),
+    "Edit a live run": (
+        Entry("add", "change", "Add jobs from a pipeline file to a run."),
+        Entry(
+            "set", "change", "Change a job's priority, resources or other settings.", "set_command"
+        ),
+        Entry("skip", "change", "Skip a job."),
+        Entry("reroute", "change", "Move a job to another worker."),
+    ),
+    "Data": (
+        Entry("artifacts", "artifacts", "List, download and publish artifacts."),
+        Entry("upload", "artifacts", "Upload a file or project folder."),
+        Entry("secrets", "secrets", "Manage secrets for jobs."),
+        Entry("store", "store", "Read, write and watch the key-value store."),
+        Entry("lock", "lock", "Show distributed locks and their holders."),
+    ),
+    "Start a cluster": (
+        Entry("up", "up", "Start a local cluster."),
+        Entry("node", "node", "Start a master."),
+        Entry("worker", "worker", "Start a worker."),
+        Entry("install", "install", "Install a master or worker as a systemd service."),
+    ),
+    "Operate a cluster": (
+        Entry("cluster", "cluster", "Manage masters, failover, backup and restore."),
+        Entry("workers", "workers", "List, drain, launch and shut down workers."),
+        Entry("pools", "pools", "Manage autoscaling worker pools."),
+        Entry("namespaces", "namespaces", "Manage namespaces (multi-tenancy)."),
+        Entry("teams", "teams", "Manage quotas and fair shares; show rate limits."),
+        Entry("budgets", "budgets", "Manage budgets for runs and agents."),
         Entry("storage", "storage", "Show and limit memory and disk usage on the masters."),
-        Entry("teams", "teams", "Share the cluster: shares, quotas, and who waits for what."),
-        Entry("budgets", "budgets", "Show and set what trees of runs may use."),
-        Entry("cluster", "cluster", "Show the masters and who leads."),
-        Entry("mcp", "mcp", "Let an assistant work with the cluster."),
-        Entry(
-            "doctor", "doctor", "Say what is wrong here and between the masters, and what to do."
-        ),
-        Entry("audit", "audit", "Show who did what."),
-        Entry("store", "store", "Read, write and follow the key-value store."),
-        Entry("secrets", "secrets", "Passwords and keys that jobs get by name."),
-        Entry("channels", "channels", "Say where people are told that something needs them."),
-        Entry("lock", "lock", "Show who holds which lock."),
-        Entry("artifacts", "artifacts", "List, bring and publish files."),
-        Entry("upload", "artifacts", "Store a file or a project folder."),
+        Entry("doctor", "doctor", "Run troubleshooting checks and suggest fixes."),
     ),
-    "Who is let in": (
-        Entry("namespaces", "namespaces", "Show the namespaces that keep teams apart."),
-        Entry("users", "access", "Say who may do what in a safe cluster."),
-        Entry("tokens", "access", "Let machines join and programs sign in."),
-        Entry("ca", "ca", "Show who signs certificates, and replace it."),
-        Entry("login", "login", "Sign in to a cluster that wants to know who asks."),
-        Entry("logout", "login", "Forget the credentials for a cluster."),
-        Entry("whoami", "login", "Show who you are for a cluster."),
-        Entry(
-            "sign-in", "sign_in", "Let people sign in by a provider of OpenID Connect.", "sign_in"
-        ),
+    "Security": (
+        Entry("login", "login", "Sign in to a cluster that requires authentication."),
+        Entry("logout", "login", "Delete your saved credentials for a cluster."),
+        Entry("whoami", "login", "Show your identity and permissions."),
+        Entry("users", "access", "Manage users, roles and permissions (RBAC)."),
+        Entry("tokens", "access", "Manage join tokens and API access tokens."),
+        Entry("sign-in", "sign_in", "Configure single sign-on (SSO) with OIDC.", "sign_in"),
+        Entry("ca", "ca", "Show or rotate the TLS certificate authority (CA)."),
+        Entry("audit", "audit", "Show the audit log."),
     ),
-    "Shell": (
-        Entry("completion", "completion", "Print the completion script of a shell."),
-        Entry("help", "help", "Show what a command does.", "help_command"),
+    "Tools": (
+        Entry("mcp", "mcp", "Start an MCP server for AI assistants."),
+        Entry("schema", "schema", "Print the JSON Schema of pipeline files, for editors."),
+        Entry("completion", "completion", "Print a shell completion script."),
+        Entry("help", "help", "Show help for a command.", "help_command"),
     ),
 }
 ENTRIES: Final = {entry.name: entry for part in SECTIONS.values() for entry in part}
@@ -163,21 +167,29 @@ class LazyGroup(Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """The help by sections, from the names alone."""
+        width = max(map(len, ENTRIES))
         for title, entries in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(entry.name, entry.help) for entry in entries])
+                formatter.write_dl([(entry.name.ljust(width), entry.help) for entry in entries])
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="titan")
 def cli() -> None:
-    """Titan runs pipelines on your own machines and keeps them running when machines fail.
+    """Titan is a highly available workflow orchestrator and job scheduler.
 
     \b
-    titan up                       a cluster on this machine, to be left running
-    titan run -- echo hello        any command, as if it ran here
-    titan run train.py --epochs 3  a script
-    titan init                     a first pipeline, for titan run pipeline.yaml
+    Examples:
+      titan up                       # start a local cluster
+      titan run -- echo hello        # run a command
+      titan run train.py --epochs 3  # run a script
+      titan init                     # create an example pipeline.yaml
+
+    Configuration comes from options and environment variables: TITAN_MASTERS selects the cluster
+    and TITAN_NAMESPACE the namespace.
+
+    RUN is a run ID from `titan runs`. Refer to a job as RUN JOB, RUN/JOB, or just JOB for the
+    latest run that has it.
     """
 
 
@@ -202,9 +214,9 @@ def _usage_hint(error: click.ClickException) -> str:
         if error.option_name.lower() in ("-v", "--ver"):
             return "titan --version"
         if ctx.parent is None:
-            return "options come behind the command, as in: titan runs --json"
+            return "put options after the command, as in: titan runs --json"
         if not error.option_name.startswith("--"):
-            return f"a value that begins with '-' comes behind --; {ctx.command_path} --help"
+            return f"put a value that starts with '-' after --; see {ctx.command_path} --help"
     return f"{ctx.command_path} --help"
 
 
@@ -240,7 +252,7 @@ def report(error: BaseException) -> int:
         case _:
             say_error(
                 f"internal error: {type(error).__name__}: {error}",
-                hint="run it again with TITAN_DEBUG=1 for the details; this is a defect of Titan",
+                hint="this is a bug in Titan; run again with TITAN_DEBUG=1 for a traceback",
             )
             return EXIT_INTERNAL
 

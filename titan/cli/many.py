@@ -46,13 +46,13 @@ def items_of(each: str, array: str) -> dict[str, bytes]:
     Raises `UserError`, `LimitExceeded`, `OSError`.
     """
     if each and array:
-        raise UserError("--each and --array exclude one another")
+        raise UserError("--each and --array are mutually exclusive")
     found = _numbers(array) if array else _lines(each)
     if not found:
-        raise UserError(f"there is nothing in {each or array!r} to run anything for")
+        raise UserError(f"no items in {each or array!r}")
     if len(found) > JOBS_PER_RUN_MAX:
         raise LimitExceeded(
-            f"{len(found):,} jobs are more than the {JOBS_PER_RUN_MAX:,} of one run",
+            f"{len(found):,} jobs exceed the limit of {JOBS_PER_RUN_MAX:,} per run",
             hint="split the list, or give each job several lines: `xargs -n 10 echo`",
         )
     return found
@@ -93,12 +93,12 @@ def _numbers(array: str) -> dict[str, bytes]:
         read = _RANGE.fullmatch(part.strip())
         if read is None:
             raise UserError(
-                f"--array {array!r} is no list of numbers", hint="e.g. 1-100, 0-90:10 or 1,5,9"
+                f"--array: invalid list of numbers {array!r}", hint="e.g. 1-100, 0-90:10 or 1,5,9"
             )
         first = int(read[1])
         last, step = int(read[2] or first), int(read[3] or 1)
         if (last - first) // step >= JOBS_PER_RUN_MAX:
-            raise LimitExceeded(f"--array {part}: at most {JOBS_PER_RUN_MAX:,} jobs are in one run")
+            raise LimitExceeded(f"--array {part}: a run can have at most {JOBS_PER_RUN_MAX:,} jobs")
         width = len(read[1]) if re.match(r"-?0[0-9]", read[1]) else 0  # 008-010 keeps its zeros
         found |= {str(number): b"%0*d" % (width, number) for number in range(first, last + 1, step)}
     return found
@@ -247,7 +247,7 @@ async def _tell_failed(
     if len(failed) > FAILED_SHOWN_MAX:
         how = f"titan jobs {view.id} --state {failed[0].state}{output.here()}"
         output.say(f"  and {len(failed) - FAILED_SHOWN_MAX:,} more: {how}", err=True)
-    output.say(f"run only those again: titan rerun {view.id} --follow{output.here()}", err=True)
+    output.say(f"rerun the failed jobs: titan rerun {view.id} --follow{output.here()}", err=True)
 
 
 def _bar(names: Mapping[str, str]) -> Progress:

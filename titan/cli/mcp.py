@@ -21,19 +21,27 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.option("--http", default="", metavar="H:P",
-              help="Serve by streamable HTTP there, at /mcp, instead of stdin and stdout.")  # fmt: skip
+              help="Serve streamable HTTP at /mcp on this address, instead of stdio.")  # fmt: skip
 @click.option("--key", default="", envvar="TITAN_MCP_KEY", metavar="TEXT",
-              help="The bearer token of HTTP clients.  [default: $TITAN_MCP_KEY or a new one]")  # fmt: skip
-@click.option("--read-only", is_flag=True, help="Nothing can be started, changed or decided.")
-@click.option("--no-approvals", is_flag=True, help="Gates are left to people.")
+              help="Bearer token that HTTP clients must send.  [default: $TITAN_MCP_KEY or a "
+              "generated token]")  # fmt: skip
 @click.option(
-    "--agent", default="mcp", metavar="NAME", help="The agent run that its runs are stages of."
+    "--read-only", is_flag=True, help="Disable tools that start, change or approve anything."
 )
 @click.option(
-    "--jobs", type=click.IntRange(1), help="How many jobs all its runs may have together."
+    "--no-approvals", is_flag=True, help="Do not let the assistant approve, reject or bypass gates."
 )
 @click.option(
-    "--cpu", type=click.IntRange(1), metavar="SECONDS", help="Their processor time together."
+    "--agent", default="mcp", metavar="NAME", help="Agent run ID that groups the assistant's runs."
+)
+@click.option(
+    "--jobs", type=click.IntRange(1), help="Maximum total number of jobs in the assistant's runs."
+)
+@click.option(
+    "--cpu",
+    type=click.IntRange(1),
+    metavar="SECONDS",
+    help="Maximum total CPU time of the assistant's runs.",
 )
 @masters_option()
 def mcp(
@@ -47,9 +55,14 @@ def mcp(
     cpu: int | None,
     masters: ask.Masters,
 ) -> None:
-    """Serve an assistant that speaks MCP: it finds runs, explains failures, starts and changes work.
+    """Start an MCP server for AI assistants.
 
-    It acts with your rights for the cluster, within these limits.
+    An assistant can find runs, explain failures, and start or edit runs. It acts with your
+    permissions, restricted by these options.
+
+    \b
+    Examples:
+      titan mcp --read-only
     """
     try:
         from titan.mcp.service import Limits

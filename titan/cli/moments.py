@@ -36,7 +36,7 @@ def moment(text: str, *, option: str) -> float | None:
             return datetime.fromisoformat(f"{midnight:%Y-%m-%d}T{given.zfill(5)}").timestamp()
         return datetime.fromisoformat(text.strip()).timestamp()
     except (ValueError, OverflowError, OSError):
-        raise UserError(f"--{option} {text!r} is not a time", hint=f"e.g. {EXAMPLES}") from None
+        raise UserError(f"--{option}: invalid time {text!r}", hint=f"e.g. {EXAMPLES}") from None
 
 
 def moment_ms(text: str, *, option: str = "since") -> int:

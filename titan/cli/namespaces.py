@@ -20,9 +20,14 @@ if TYPE_CHECKING:
 @json_option()
 @click.pass_context
 def namespaces(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
-    """Namespaces keep the runs, names and secrets of teams apart.
+    """Manage namespaces (multi-tenancy).
 
-    One begins with the first thing that is put there: titan run --namespace research train.py
+    Namespaces isolate the runs, names and secrets of teams. A namespace is created on first use.
+
+    \b
+    Examples:
+      titan run --namespace research train.py
+      titan namespaces list
     """
     if ctx.invoked_subcommand is None:
         ctx.invoke(list_namespaces, masters=masters, as_json=as_json)
@@ -32,7 +37,7 @@ def namespaces(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> No
 @masters_option()
 @json_option()
 def list_namespaces(*, masters: ask.Masters, as_json: bool) -> None:
-    """List those in which you have rights; * marks the one that you work in."""
+    """List the namespaces you can access; * marks the current one."""
 
     async def work(client: AsyncClient) -> tuple[str, list[NamespaceView]]:
         return client.namespace, await client.list_namespaces()
@@ -47,7 +52,7 @@ def list_namespaces(*, masters: ask.Masters, as_json: bool) -> None:
             (one.name + " *" * (one.name == current), one.role, str(one.live_runs), _holds(one))
             for one in found
         ],
-        empty="you have rights in no namespace",
+        empty="you have no permissions in any namespace",
     )
 
 
@@ -60,6 +65,6 @@ def _holds(one: NamespaceView) -> str:
 @click.argument("name")
 @masters_option()
 def remove(*, name: str, masters: ask.Masters) -> None:
-    """Remove a namespace that holds nothing, with its audit."""
+    """Delete an empty namespace and its audit log."""
     ask.run(masters, lambda client: client.remove_namespace(name))
     output.say(f"{name} is removed")

@@ -16,34 +16,46 @@ from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
 
 @click.command()
 @click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
-              help="For masters, workers and clients.")  # fmt: skip
+              help="Listen address for masters, workers and clients.")  # fmt: skip
 @click.option("--http", default=DEFAULT_HTTP, show_default=True, metavar="H:P",
-              help="For HTTP; empty for none.")  # fmt: skip
+              help="Listen address for the REST API, dashboard and Prometheus metrics; empty "
+              "to disable.")  # fmt: skip
 @click.option("--public-url", default="", metavar="URL",
-              help="Where a proxy serves its pages: https://titan.example.org.")  # fmt: skip
+              help="External URL of the dashboard behind a reverse proxy, such as "
+              "https://titan.example.org.")  # fmt: skip
 @click.option("--trusted-proxy", "trusted_proxies", multiple=True, metavar="ADDRESS",
-              help="Who may say for whom it asks; also a network. Can be repeated.")  # fmt: skip
+              help="Address or network of a reverse proxy whose forwarding headers are "
+              "trusted; may be repeated.")  # fmt: skip
 @click.option("--peers", default="", metavar="H:P,…",
-              help="Who founds the cluster, the same on each; empty for a cluster of one.")  # fmt: skip
+              help="Initial masters of a new insecure cluster; use the same list on each. Omit "
+              "for a single master.")  # fmt: skip
 @click.option("--join", default="", metavar="H:P,…",
-              help="Masters of a cluster that this one shall enter, instead of --peers.")  # fmt: skip
-@click.option("--data", required=True, metavar="DIR", help="Where the log and the blobs are kept.",
+              help="Join a running cluster through these masters, instead of using --peers. A "
+              "secure cluster also requires --token.")  # fmt: skip
+@click.option("--data", required=True, metavar="DIR",
+              help="Data directory for the Raft log and stored files.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
-              help="By which it joins a safe cluster.  [default: $TITAN_TOKEN]")  # fmt: skip
-@click.option("--tls", is_flag=True, help="A safe cluster on this machine's own addresses, too.")
+              help="Join token for a secure cluster.  [default: $TITAN_TOKEN]")  # fmt: skip
+@click.option(
+    "--tls",
+    is_flag=True,
+    help="Enable mutual TLS (mTLS) and authentication, even on loopback addresses.",
+)
 @click.option("--insecure", is_flag=True,
-              help="No TLS: whoever reaches the ports may do everything. With --tls: both.")  # fmt: skip
+              help="Disable TLS and authentication: anyone who can reach the ports has full "
+              "access. With --tls, accept both kinds of connection.")  # fmt: skip
 @own_files_options()
 @click.option("--http-cert", type=EXISTING_FILE, metavar="FILE",
-              help="A certificate that browsers trust, for the pages alone.")  # fmt: skip
+              help="A browser-trusted TLS certificate, used only on the HTTP port.")  # fmt: skip
 @click.option("--http-key", type=EXISTING_FILE, metavar="FILE",
-              help="Its key.")  # fmt: skip
+              help="Private key for --http-cert.")  # fmt: skip
 @click.option("--hold-version", is_flag=True,
-              help="Keep the cluster at the version it has: older masters can come back.")  # fmt: skip
+              help="Keep the current cluster version during an upgrade to allow a rollback.")  # fmt: skip
 @click.option("--rtt-budget-ms", type=click.IntRange(1, 5000), metavar="MS", envvar="TITAN_RTT_BUDGET_MS",
-              help="A leader that is silent for 10 to 20 times as long is replaced. The same on "
-                   "each master.  [default: $TITAN_RTT_BUDGET_MS, or 15]")  # fmt: skip
+              help="Network round-trip budget. Failover starts when the leader is silent for "
+              "10 to 20 times this long. Use the same value on every master, and raise it "
+              "for large clusters.  [default: $TITAN_RTT_BUDGET_MS, or 15]")  # fmt: skip
 @log_options()
 @lifeline_option()
 def node(
@@ -68,11 +80,16 @@ def node(
     log: LogOutput,
     die_with_parent: int,
 ) -> None:
-    """Start one master. SIGTERM or Ctrl-C stops it cleanly.
+    """Start a master.
+
+    For high availability, run three or five masters: failover is automatic while a quorum is up.
+    SIGTERM or Ctrl-C stops the master cleanly.
 
     \b
-    titan node --listen 10.0.0.1:9090 --http 10.0.0.1:9080 --data /var/lib/titan \\
-               --peers 10.0.0.1:9090,10.0.0.2:9090,10.0.0.3:9090 --insecure
+    Examples:
+      titan node --listen 10.0.0.1:9090 --data /var/lib/titan
+      titan node --listen 10.0.0.2:9090 --data /var/lib/titan \\
+          --join 10.0.0.1:9090 --token TOKEN
     """
     process.require_linux("titan node")
     from titan.master.config import MasterConfig

@@ -27,9 +27,14 @@ if TYPE_CHECKING:
 def note(
     *, run: str, text: tuple[str, ...], remove: int | None, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Write TEXT as a note on RUN, and list its notes."""
+    """Add a note to a run, or list its notes.
+
+    \b
+    Examples:
+      titan note RUN 'The input arrived late'
+    """
     if text and remove:
-        raise UserError("either write a note or --remove one")
+        raise UserError("TEXT and --remove are mutually exclusive")
 
     async def work(client: AsyncClient) -> list[NoteView]:
         if text:

@@ -41,7 +41,7 @@ def owned(*, name: str, masters: ask.Masters, as_json: bool) -> None:
 def hand_over(*, name: str, to: str, pause: bool, masters: ask.Masters) -> None:
     """Transfer or pause the work of a current or removed user."""
     if not to and not pause:
-        raise click.UsageError("give --to USER, --pause or both")
+        raise click.UsageError("specify --to USER, --pause or both")
     work = _work(ask.run(masters, lambda client: client.list_owned(name)))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
@@ -54,7 +54,7 @@ def hand_over(*, name: str, to: str, pause: bool, masters: ask.Masters) -> None:
 @_to_option
 @_pause_option
 @click.option("--keep-token", "kept", multiple=True, metavar="ID",
-              help="Keep a token that they issued for somebody else; may be repeated.")  # fmt: skip
+              help="Keep a token that they issued for another user; may be repeated.")  # fmt: skip
 @masters_option(with_namespace=False)
 def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...], masters: ask.Masters) -> None:
     """Remove a user, and revoke their logins and all tokens that they hold or issued.
@@ -77,7 +77,7 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...], masters: a
     if _work(found) and not to:
         command = f"titan users hand-over {shlex.quote(name)}"
         output.say(
-            f"warning: jobs of these cannot submit runs until: {command} --to USER", err=True
+            f"warning: their jobs cannot submit runs until you run: {command} --to USER", err=True
         )
         if not pause:
             output.say(

@@ -30,7 +30,7 @@ def _addresses(
         return None
     found = split_addresses(value)
     if not found:
-        raise UserError(f"--{param.name} names no address", hint="e.g. 127.0.0.1:9090")
+        raise UserError(f"--{param.name} requires an address", hint="e.g. 127.0.0.1:9090")
     return found
 
 
@@ -48,7 +48,7 @@ def amounts(
     try:
         return resources(found)
     except ValueError as why:
-        raise UserError(f"a resource cannot be offered: {why}") from None
+        raise UserError(f"invalid resource: {why}") from None
 
 
 def _enter_namespace(ctx: click.Context, _param: click.Parameter, name: str | None) -> None:
@@ -78,7 +78,8 @@ def masters_option(*, with_namespace: bool = True) -> Decorator:
         envvar="TITAN_MASTERS",
         metavar="H:P,…",
         callback=_addresses,
-        help="Masters to ask; one is enough.  [default: $TITAN_MASTERS or 127.0.0.1:9090]",
+        help="Master addresses; one reachable master is enough.  [default: $TITAN_MASTERS or "
+        "127.0.0.1:9090]",
     )
     return (lambda command: masters(namespace(command))) if with_namespace else masters
 
@@ -88,7 +89,7 @@ def no_cache_option() -> Decorator:
     return click.option(
         "--no-cache",
         is_flag=True,
-        help="Run jobs even if their results are cached, also in sub-runs.",
+        help="Bypass result caching and run every job, including in sub-runs.",
     )
 
 
@@ -153,9 +154,9 @@ def own_files_options() -> Decorator:
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         for flag, about in (
-            ("--tls-ca", "The authorities that sign for this cluster."),
-            ("--tls-key", "Its key."),
-            ("--tls-cert", "A certificate of your own company, instead of a token."),
+            ("--tls-ca", "CA certificates to trust for this cluster."),
+            ("--tls-key", "Private key for --tls-cert."),
+            ("--tls-cert", "A TLS certificate from your own CA, used instead of a token."),
         ):
             command = click.option(flag, type=file, metavar="FILE", help=about)(command)
         return command
@@ -171,7 +172,7 @@ def log_format_option() -> Decorator:
         default="lines",
         show_default=True,
         type=click.Choice(FORMATS, case_sensitive=False),
-        help="As lines, or one JSON object on each.",
+        help="Log as plain text or as one JSON object per line. Also set by $TITAN_LOG_FORMAT.",
     )
 
 
@@ -191,21 +192,21 @@ def log_options() -> Decorator:
         for option in (
             click.option(
                 "--log-files", type=click.IntRange(0, 1000), default=LogOutput().files,
-                show_default=True, help="So many older ones are kept beside it: PATH.1, PATH.2, …",
+                show_default=True, help="Number of rotated log files to keep: PATH.1, PATH.2, …",
             ),
             click.option(
                 "--log-file-mb", type=click.IntRange(1, 1_000_000), default=LogOutput().file_mb,
-                show_default=True, help="Then a new file begins.",
+                show_default=True, help="Rotate the log file at this size, in MiB.",
             ),
             click.option(
                 "--log-file", metavar="PATH", type=click.Path(dir_okay=False, path_type=Path),
-                help="Log there, not to stderr.",
+                help="Log to this file instead of stderr.",
             ),
             log_format_option(),
             click.option(
                 "--log-level", envvar="TITAN_LOG", default="info", show_default=True,
                 type=click.Choice(["debug", "info", "warning", "error"], case_sensitive=False),
-                help="How much to log.",
+                help="Minimum log level. Also set by $TITAN_LOG.",
             ),
         ):  # fmt: skip
             found = option(found)
@@ -225,7 +226,7 @@ def service_ports_option() -> Decorator:
     def read(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[int, int]:
         first, _, last = value.partition("-")
         if not first.isdecimal() or not (last or first).isdecimal():
-            raise UserError(f"--service-ports {value!r} is not like 31000-31999")
+            raise UserError(f"--service-ports: invalid range {value!r}; expected e.g. 31000-31999")
         return int(first), int(last or first)
 
     return click.option(
@@ -234,5 +235,5 @@ def service_ports_option() -> Decorator:
         show_default=True,
         metavar="A-B",
         callback=read,
-        help="Ports that Titan may pick for services.",
+        help="Port range to allocate service ports from.",
     )

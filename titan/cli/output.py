@@ -68,7 +68,7 @@ def ask(*parts: Text) -> None:
 
 def say_claims(names: str) -> None:
     """Of an open cluster: which names that were shown nobody has proved. For people, so on stderr."""
-    say(f"{names} are claims: this cluster asks nobody to sign in", err=True)
+    say(f"{names} are unverified: this cluster does not require authentication", err=True)
 
 
 def parts_of(parts: Iterable[Text]) -> tuple[str | Styled, ...]:

@@ -25,15 +25,20 @@ _SHOWN_CHARS: Final = 200  # of an output among others
 @click.command("output")
 @click.argument("job", nargs=-1, required=True, metavar="[RUN] JOB", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN",
-              help="The run the job belongs to.  [default: the newest that has it]")  # fmt: skip
+              help="The run the job belongs to.  [default: the latest run with that job]")  # fmt: skip
 @masters_option()
 @json_option()
 def output_command(
     *, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Print what JOB has put out: what it wrote to $TITAN_OUTPUT, or set from Python.
+    """Print a job's output value.
 
-    With a RUN alone, that of all its jobs. --json adds the files that a job has left.
+    The output is the value that the job wrote to $TITAN_OUTPUT or set from Python. With only
+    RUN, prints the outputs of all its jobs. --json also lists artifacts.
+
+    \b
+    Examples:
+      titan output RUN count
     """
     target = read_target(job, in_run=in_run, may_be_run=True)
 
@@ -58,7 +63,7 @@ def output_command(
             (one["job"], _text(one["output"])[:_SHOWN_CHARS], str(len(one["files"])))
             for one in found
         ]
-        output.print_table(("job", "output", "#files"), lines, empty="no job has put out anything")
+        output.print_table(("job", "output", "#files"), lines, empty="no job has an output")
 
 
 async def _read(client: AsyncClient, job: JobView) -> dict[str, Any]:
@@ -80,7 +85,7 @@ def _print(found: dict[str, Any]) -> None:
     value, job = found["output"], found["job"]
     if value is None:
         how = "" if found["files"] else "; a job writes it to the file $TITAN_OUTPUT"
-        output.say(f"{job} is {found['state']} and has put out nothing{how}", err=True)
+        output.say(f"{job} is {found['state']} and has no output{how}", err=True)
     elif isinstance(value, bytes):
         output.print_data(value)
     else:
@@ -88,7 +93,7 @@ def _print(found: dict[str, Any]) -> None:
     for file in found["files"]:
         name = f"{job}:{file['path']}"
         output.say(
-            Styled(f"it has left a file: titan artifacts get {name}{output.here()}", "dim"),
+            Styled(f"it produced an artifact: titan artifacts get {name}{output.here()}", "dim"),
             err=True,
         )
 

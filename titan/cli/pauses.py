@@ -21,8 +21,12 @@ if TYPE_CHECKING:
 def _what_options() -> Decorator:
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         for option in (
-            click.option("--all", "everything", is_flag=True, help="Whatever there is."),
-            click.option("--pipeline", default="", metavar="NAME", help="All runs of a pipeline."),
+            click.option(
+                "--all", "everything", is_flag=True, help="Apply to all runs in the namespace."
+            ),
+            click.option(
+                "--pipeline", default="", metavar="NAME", help="Apply to all runs of this pipeline."
+            ),
             click.argument("run", default="", shell_complete=complete_run),
         ):
             command = option(command)
@@ -33,17 +37,24 @@ def _what_options() -> Decorator:
 
 @click.command()
 @_what_options()
-@click.option("--reason", default="", metavar="TEXT", help="For whoever wonders why.")
+@click.option("--reason", default="", metavar="TEXT", help="A reason to show with the pause.")
 @masters_option()
 @json_option()
 def pause(
     *, run: str, pipeline: str, everything: bool, reason: str, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Let nothing new start in RUN, of a pipeline, or at all; what runs may end. Without any of them: list
-    what is paused."""
+    """Pause a run, a pipeline or all runs.
+
+    Running jobs continue, but no new jobs start. Without arguments, lists the active pauses.
+
+    \b
+    Examples:
+      titan pause RUN
+      titan pause --pipeline etl --reason 'database upgrade'
+    """
     if not (run or pipeline or everything):
         if reason:
-            raise UserError("say what to pause: a run, --pipeline NAME or --all")
+            raise UserError("specify what to pause: a run, --pipeline NAME or --all")
         _list(masters, as_json=as_json)
         return
 
@@ -54,14 +65,20 @@ def pause(
     namespace = ask.run(masters, work)
     what = paused_thing(run, pipeline, namespace)
     how = how_to_resume(run, pipeline, namespace)
-    output.say(f"{what} is paused: nothing new starts; let it go on: {how}")
+    output.say(f"{what} is paused: no new jobs start; to resume: {how}")
 
 
 @click.command()
 @_what_options()
 @masters_option()
 def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -> None:
-    """Let RUN, a pipeline or everything go on after `titan pause`."""
+    """Resume a run, a pipeline or all runs.
+
+    \b
+    Examples:
+      titan resume RUN
+      titan resume --pipeline etl
+    """
 
     async def work(client: AsyncClient) -> tuple[bool, list[PauseView], str]:
         was_paused = await client.resume(run or None, pipeline=pipeline, everything=everything)
@@ -69,7 +86,7 @@ def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -
 
     was_paused, others, namespace = ask.run(masters, work)
     what = paused_thing(run, pipeline, namespace)
-    output.say(f"{what} goes on" if was_paused else f"{what} was not paused")
+    output.say(f"{what} is resumed" if was_paused else f"{what} was not paused")
     for one in others:
         if not one.run and (run or pipeline or not one.pipeline):
             output.say(f"{pause_words(one)}; {how_to_end(one)}")

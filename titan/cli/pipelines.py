@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _COMMIT_CHARS = 12  # of a commit, for people
 
 _version = click.option("--version", type=click.IntRange(min=1), default=None, metavar="N",
-                        help="A version.  [default: the latest]")  # fmt: skip
+                        help="Pipeline version.  [default: the latest]")  # fmt: skip
 
 
 async def _saved(client: AsyncClient) -> list[PipelineView]:
@@ -34,7 +34,15 @@ async def _saved(client: AsyncClient) -> list[PipelineView]:
 
 @click.group(cls=Group)
 def pipelines() -> None:
-    """Keep pipelines under a name, in versions, and start them by that name from anywhere."""
+    """Manage saved pipelines and sync them from Git.
+
+    Saved pipelines are versioned, and you can run them by name from any client.
+
+    \b
+    Examples:
+      titan pipelines save pipeline.yaml --name etl
+      titan pipelines run etl
+    """
 
 
 pipelines.add_command(sync)
@@ -42,10 +50,10 @@ pipelines.add_command(sync)
 
 @pipelines.command()
 @click.argument("file", type=EXISTING_FILE)
-@click.option("--name", default="", help="Its name.  [default: the one in the file]")
+@click.option("--name", default="", help="Pipeline name.  [default: the name in the file]")
 @click.option("--base-version", type=click.IntRange(min=0), default=None, metavar="N",
               help="Fail unless N is the latest version; 0: unless the name is new.")  # fmt: skip
-@labels_option("Label its runs, beside the file's labels; may be repeated.")
+@labels_option("Add a label to the pipeline's runs; may be repeated.")
 @masters_option()
 @json_option()
 def save(
@@ -57,7 +65,12 @@ def save(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Save the pipeline in FILE as a new version, unless it is like the latest one."""
+    """Save FILE as a new pipeline version, if it has changed.
+
+    \b
+    Examples:
+      titan pipelines save pipeline.yaml
+    """
     from titan.spec.yaml_file import load_pipeline
 
     spec = load_pipeline(file).spec
@@ -72,7 +85,7 @@ def save(
     else:
         output.say(f"{called} version {number}")
         if spec.schedule is not None or spec.triggers:
-            output.say(f"for its schedule and triggers: titan deploy {file}{output.here()}")
+            output.say(f"to apply its schedule and triggers: titan deploy {file}{output.here()}")
 
 
 @pipelines.command("list")
@@ -165,9 +178,9 @@ def _does(job: JobSpec) -> str:
 @click.argument("name")
 @click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE",
               help="Set a parameter; may be repeated.")  # fmt: skip
-@labels_option("Label the run, beside the saved labels; may be repeated.")
+@labels_option("Add a label to the run; may be repeated.")
 @no_cache_option()
-@click.option("--detach", is_flag=True, help="Print the id of the run and leave it.")
+@click.option("--detach", is_flag=True, help="Print the run ID and exit without waiting.")
 @_version
 @masters_option()
 @json_option()
@@ -175,7 +188,14 @@ def run(
     *, name: str, pairs: tuple[str, ...], labels: dict[str, str], detach: bool, version: int | None,
     no_cache: bool, masters: ask.Masters, as_json: bool,
 ) -> int:  # fmt: skip
-    """Start a run of a saved pipeline, show its progress, and exit with 0 only if it is COMPLETED."""
+    """Run a saved pipeline and wait for it.
+
+    Exits with 0 only if the run is COMPLETED.
+
+    \b
+    Examples:
+      titan pipelines run etl --param day=monday
+    """
     parameters = read_pairs(pairs)
 
     async def work(client: AsyncClient) -> int:
@@ -198,7 +218,10 @@ def run(
 @_version
 @masters_option()
 def delete(*, name: str, version: int | None, masters: ask.Masters) -> None:
-    """Forget a saved pipeline, or one version of it. Runs that were started go on."""
+    """Delete a saved pipeline or one of its versions.
+
+    Active runs continue.
+    """
 
     async def work(client: AsyncClient) -> int:
         return await client.delete_saved_dag(name, version)

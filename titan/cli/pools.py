@@ -25,7 +25,12 @@ SECRET_VARIABLE = "TITAN_WEBHOOK_SECRET"  # noqa: S105
 @json_option()
 @click.pass_context
 def pools(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
-    """List pools of workers; make, change or remove one."""
+    """Manage autoscaling worker pools.
+
+    \b
+    Examples:
+      titan pools set local --slots 2 --max 4
+    """
     ctx.obj = masters
     if ctx.invoked_subcommand is None:
         show(masters, as_json=as_json)
@@ -67,7 +72,7 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
             )
             for pool in found
         ],
-        empty="no pools; make one with: titan pools set NAME --max N",
+        empty="no pools; create one with: titan pools set NAME --max N",
     )  # fmt: skip
 
 
@@ -78,21 +83,22 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     type=click.Choice(["local", "webhook"]),
     default="local",
     show_default=True,
-    help="local: processes beside the leader; webhook: --url is called.",
+    help="How to launch workers: local starts processes on the leader's machine; webhook "
+    "calls --url.",
 )
 @click.option(
     "--capability",
     "capabilities",
     multiple=True,
     metavar="TAG",
-    help="What its workers offer besides GENERAL; may be repeated.",
+    help="A worker capability in addition to GENERAL; may be repeated.",
 )
 @click.option(
     "--slots",
     type=click.IntRange(1, SLOTS_PER_WORKER_MAX),
     default=1,
     show_default=True,
-    help="Jobs at once on each worker.",
+    help="Number of concurrent jobs per worker.",
 )
 @click.option(
     "--resource",
@@ -100,7 +106,7 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     multiple=True,
     metavar="NAME=N",
     callback=amounts,
-    help="What each worker has: cpus, memory_mb, gpus, …; may be repeated.",
+    help="A resource of each worker, such as cpus, memory_mb or gpus; may be repeated.",
 )
 @click.option(
     "--min",
@@ -108,7 +114,7 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     type=click.IntRange(0, POOL_WORKERS_MAX),
     default=0,
     show_default=True,
-    help="Workers that are always there.",
+    help="Minimum number of workers.",
 )
 @click.option(
     "--max",
@@ -116,32 +122,34 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     type=click.IntRange(0, POOL_WORKERS_MAX),
     default=1,
     show_default=True,
-    help="Workers at most.",
+    help="Maximum number of workers.",
 )
-@seconds_option("--idle", "idle_s", default=300, about="Without work for so long, a worker leaves.")
-@seconds_option("--cooldown", "cooldown_s", default=5, about="Between two launches.")
+@seconds_option(
+    "--idle", "idle_s", default=300, about="Shut down a worker after it has been idle this long."
+)
+@seconds_option("--cooldown", "cooldown_s", default=5, about="Minimum time between launches.")
 @seconds_option(
     "--register-timeout",
     "register_s",
     default=60,
     least=1,
-    about="A launched worker that has not come by then has failed.",
+    about="Fail a launch if its worker has not registered within this time.",
 )
-@click.option("--url", default="", help="Of the webhook.")
+@click.option("--url", default="", help="URL of the webhook provider.")
 @click.option(
     "--secret",
     default="",
     envvar=SECRET_VARIABLE,
     metavar="TEXT",
-    help=f"Signs calls of the webhook; better given as ${SECRET_VARIABLE}.",
+    help=f"Secret that signs webhook requests; prefer setting ${SECRET_VARIABLE}.",
 )
 @click.option(
     "--secret-name",
     default="",
     metavar="NAME",
-    help="Of the cluster's secrets, by which its calls are signed: see `titan secrets`.",
+    help="Name of the cluster secret that signs webhook requests; see `titan secrets`.",
 )
-@click.option("--permanent", is_flag=True, help="Its workers stay when they idle.")
+@click.option("--permanent", is_flag=True, help="Keep idle workers running.")
 @masters_option()
 @click.pass_obj
 def set_pool(
@@ -163,12 +171,15 @@ def set_pool(
     permanent: bool,
     masters: ask.Masters,
 ) -> None:
-    """Make the pool NAME, or change it: what is not given becomes the default.
+    """Create or replace an autoscaling pool.
+
+    Omitted options are reset to their defaults.
 
     \b
-    titan pools set here --slots 2 --max 4
-    titan pools set cards --capability GPU --resource gpus=1 --max 8 \\
-                --provider webhook --url https://fleet.example/titan
+    Examples:
+      titan pools set local --slots 2 --max 4
+      titan pools set gpu --capability GPU --resource gpus=1 --max 8 \\
+          --provider webhook --url https://fleet.example --secret-name FLEET
     """
     if workers_min > workers_max:
         raise UserError(f"--min {workers_min} is above --max {workers_max}")
@@ -203,10 +214,13 @@ def set_pool(
 @masters_option()
 @click.pass_obj
 def remove(outer: ask.Masters, *, name: str, masters: ask.Masters) -> None:
-    """Start nothing more for the pool NAME; its workers finish what they run and leave."""
+    """Remove a pool.
+
+    Its workers finish their jobs and shut down.
+    """
 
     async def work(client: AsyncClient) -> None:
         await client.remove_pool(name)
 
     ask.run(masters or outer, work)
-    output.say(f"pool {name} is removed; its workers leave when they have finished")
+    output.say(f"pool {name} is removed; its workers shut down when their jobs finish")

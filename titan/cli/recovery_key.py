@@ -18,7 +18,11 @@ CREATE = "titan cluster recovery-key create --output FILE"
 
 @click.group("recovery-key", cls=Group)
 def recovery_key() -> None:
-    """Include the key ring in backups, encrypted for a key that you keep."""
+    """Manage the key that protects the key ring in backups.
+
+    With a recovery key, backups include an encrypted copy of the key ring. You keep the private
+    key.
+    """
 
 
 @recovery_key.command()

@@ -52,7 +52,7 @@ class Repository:
             if self._top.is_relative_to(path):
                 raise UserError(f"{path.relative_to(root)}: {why}")
         if not self._top.is_dir() or not self._top.is_relative_to(root):
-            raise UserError(f"--path: the repository has no folder {below}")
+            raise UserError(f"--path: folder {below} not found in the repository")
 
     def covers(self, path: str) -> bool:
         """Whether a file at this path is part of the sync. Submodules only supply files to jobs."""
@@ -77,7 +77,7 @@ class Repository:
                 ]
                 continue
             if (first := found.setdefault(one.save.name, one)) is not one:
-                problems.append(f"{path}: {first.path} is called {one.save.name!r} as well")
+                problems.append(f"{path}: {first.path} is also named {one.save.name!r}")
         if problems:
             raise InvalidSpec(problems=tuple(dict.fromkeys(problems)), hint=_HINT)
         return found

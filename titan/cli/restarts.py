@@ -49,22 +49,20 @@ class Restarts:
             return ""
         if code == 0:
             self._left.add(member.name)
-            return "has left"
+            return "exited"
         if life.due_s is None:
             is_steady = now_s - life.began_s >= _STEADY_S
             life.wait_s = _WAIT_FIRST_S if is_steady else min(life.wait_s * 2, _WAIT_LAST_S)
             life.wait_s = life.wait_s or _WAIT_FIRST_S
             life.due_s = now_s + life.wait_s
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
-            return f"died ({how}) and is started again in {life.wait_s:.0f} s"
+            return f"died ({how}); restarting in {life.wait_s:.0f} s"
         if now_s >= life.due_s:
             try:
                 member.start()
             except OSError as error:  # no memory or no room: what took them may be what ended it
                 life.due_s = now_s + _WAIT_LAST_S
-                return (
-                    f"cannot be started ({error.strerror}), the next try is in {_WAIT_LAST_S:.0f} s"
-                )
+                return f"failed to start ({error.strerror}); retrying in {_WAIT_LAST_S:.0f} s"
             life.began_s, life.due_s = now_s, None
         return ""
 

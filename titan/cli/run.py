@@ -36,9 +36,9 @@ _params = click.option(
     "pairs",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Set a parameter of the pipeline; may be repeated.",
+    help="Set a pipeline parameter; may be repeated.",
 )
-_labels = labels_option("Label the run, beside the file's labels; may be repeated.")
+_labels = labels_option("Add a label to the run; may be repeated.")
 
 
 @click.command(cls=WorkCommand)
@@ -62,10 +62,14 @@ def deploy(
     as_json: bool,
     **asked: Any,
 ) -> None:
-    """Submit what `titan run` would, and print the id of its run.
+    """Submit a pipeline, script or command without waiting.
 
-    A pipeline with a schedule or triggers is saved under its name, to start by them instead of at once.
-    Deploying it again without them removes them.
+    Prints the run ID. A pipeline with a schedule or triggers is saved under its name instead of
+    started. Redeploying it without them removes them.
+
+    \b
+    Examples:
+      titan deploy pipeline.yaml
     """
     pipeline = checked_pipeline(ctx, file, Asked(**asked))
     submission = _submission(
@@ -109,9 +113,7 @@ def deploy(
 @_labels
 @no_cache_option()
 @work_options()
-@click.option(
-    "-d", "--detach", is_flag=True, help="Print the id of the run, and come back at once."
-)
+@click.option("-d", "--detach", is_flag=True, help="Print the run ID and exit without waiting.")
 @masters_option()
 @json_option()
 @click.pass_context
@@ -128,19 +130,26 @@ def run(
     as_json: bool,
     **asked: Any,
 ) -> int:
-    """Run a pipeline, a script or any command in the cluster, and stay until it has ended.
+    """Run a pipeline, script or command and wait for it.
+
+    A pipeline shows its progress and exits with 0 only if the run is COMPLETED. A script or
+    command streams its output and returns its exit code (127: program not found; 130:
+    cancelled). A quoted command with shell syntax runs in bash.
+
+    The current folder is uploaded, except for files in .gitignore. Put Titan's options before
+    the script or command, and its own arguments after it. Ctrl-C asks whether to cancel the run
+    or leave it running.
+
+    If you omit --masters and no cluster is reachable, Titan starts an embedded cluster for this
+    run.
 
     \b
-    titan run pipeline.yaml --param day=monday     its progress; 0 only if the run is COMPLETED
-    titan run --gpus 1 train.py --epochs 3         as if it ran here: its output, its exit code
-    titan run -- make -j4 test                     any command; 'a | b' in quotes is a line for bash
-    titan run --each files.txt -- ./convert {}     once per line, in one run
-    titan run web.py --port 8080                   a service: kept alive; comes back once it answers
-
-    The folder you are in travels along, without what .gitignore names. Options before the script or
-    command are Titan's, those behind it are its own. Ctrl-C asks what is to become of the run.
-
-    Without --masters, and with no cluster reachable, it starts an embedded one for this run.
+    Examples:
+      titan run pipeline.yaml --param day=monday
+      titan run --gpus 1 train.py --epochs 3
+      titan run -- make -j4 test
+      titan run --each files.txt -- ./convert {}  # one job per line
+      titan run web.py --port 8080                # a service
     """
     # SIGTERM ends this command as Ctrl-C does: whatever it has started is stopped.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -159,8 +168,8 @@ def run(
     brings_own = masters is None and not asyncio.run(ask.anyone_listens(first_masters(None)))
     if brings_own and (detach or submission.is_service):
         raise UserError(
-            "there is no cluster in which it could go on",
-            hint="start one with `titan up`, or name its masters by --masters or TITAN_MASTERS",
+            "running in the background requires a cluster",
+            hint="start one with `titan up`, or set --masters or TITAN_MASTERS",
         )
     if detach:
         _deploy(submission, masters, as_json=as_json)
@@ -267,7 +276,7 @@ def _submission(
     if file is None:
         if pairs:
             raise UserError(
-                "--param is for pipelines", hint="what follows the script or command goes to it"
+                "--param is for pipelines", hint="put arguments after the script or command"
             )
         if no_cache:
             raise UserError(
@@ -294,7 +303,8 @@ def _of_work(
     keeps_alive = is_service(words, asked)
     if keeps_alive and asked.service is None and asked.port is None:
         how = (
-            f"{work.name} is kept alive as a service, since it is told a port; --no-service: a job"
+            f"{work.name} runs as a service because it has a --port argument; use "
+            "--no-service to run it as a job"
         )
         output.say(Styled(how, "dim"), err=True)
     given = streams.given_to_stdin() if asked.stdin else None

@@ -20,12 +20,12 @@ RUN_STATES = ["PENDING", "RUNNING", "WAITING", "COMPLETED", "FAILED", "CANCELLED
 
 @click.command()
 @click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
-              help="How many at most.")  # fmt: skip
+              help="Maximum number of runs to list.")  # fmt: skip
 @click.option("--name", default="", help="Only runs of this pipeline.")
 @click.option("--state", default="", type=click.Choice(["", *RUN_STATES], case_sensitive=False),
               metavar="STATE", help="Only runs in this state.")  # fmt: skip
 @click.option("--label", "labels", multiple=True, metavar="KEY[=VALUE]",
-              help="Only runs with this label; all of them when repeated.")  # fmt: skip
+              help="Filter by label, as KEY=VALUE or KEY. If repeated, all must match.")  # fmt: skip
 @masters_option()
 @json_option()
 def runs(
@@ -37,7 +37,12 @@ def runs(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """List runs, newest first."""
+    """List runs, newest first.
+
+    \b
+    Examples:
+      titan runs --name etl --state FAILED
+    """
 
     async def work(client: ReadingClient) -> list[RunView]:
         return await client.list_runs(limit, name=name, state=state.upper(), labels=labels)

@@ -34,7 +34,15 @@ async def _all(client: AsyncClient) -> list[ScheduleView]:
 
 @click.group(cls=Group)
 def schedules() -> None:
-    """Start saved pipelines by the clock: cron in a time zone, each nominal time exactly once."""
+    """Manage cron schedules and backfills.
+
+    A schedule runs a saved pipeline, and fires exactly once per scheduled time in its time zone.
+
+    \b
+    Examples:
+      titan schedules set etl --cron '0 6 * * *'
+      titan schedules show etl
+    """
 
 
 @schedules.command("list")
@@ -103,7 +111,7 @@ def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
 @masters_option()
 @json_option()
 def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
-    """Show a schedule: what it has fired, and its next ten times."""
+    """Show a schedule's history and next ten run times."""
 
     async def work(client: AsyncClient) -> ScheduleView:
         return await client.get_schedule(name)
@@ -118,10 +126,10 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
     if one.is_paused:
         output.say("paused")
     if one.backfill_until_ms:
-        output.say(f"making up for times until {output.ago(one.backfill_until_ms)}")
+        output.say(f"backfilling until {output.ago(one.backfill_until_ms)}")
     calendar = _calendar(one.spec)
     output.print_table(
-        ("nominal time", "outcome", "kind", "run", "missed before", "why"),
+        ("scheduled time", "outcome", "kind", "run", "missed before", "why"),
         [
             (
                 calendar.local(each.nominal_ms),
@@ -150,11 +158,29 @@ def explained(spec: ScheduleSpec) -> str:
 
 
 @schedules.command()
-@click.option("--cron", required=True, metavar="EXPRESSION")
-@click.option("--timezone", default="UTC", metavar="ZONE", show_default=True)
-@click.option("--count", "-n", type=click.IntRange(1, 1000), default=_UPCOMING, show_default=True)
+@click.option("--cron", required=True, metavar="EXPRESSION", help="The cron expression to preview.")
+@click.option(
+    "--timezone",
+    default="UTC",
+    metavar="ZONE",
+    show_default=True,
+    help="Time zone of the cron expression, such as Europe/Berlin.",
+)
+@click.option(
+    "--count",
+    "-n",
+    type=click.IntRange(1, 1000),
+    default=_UPCOMING,
+    show_default=True,
+    help="Number of upcoming times to print.",
+)
 def explain(*, cron: str, timezone: str, count: int) -> None:
-    """Print the next times of a cron expression, without a cluster."""
+    """Preview a cron expression without a cluster.
+
+    \b
+    Examples:
+      titan schedules explain --cron '0 6 * * 1-5'
+    """
     spec = _spec(cron=cron, timezone=timezone)
     for at in upcoming(spec, after_ms=_now_ms(), count=count):
         output.say(at)
@@ -163,15 +189,53 @@ def explain(*, cron: str, timezone: str, count: int) -> None:
 @schedules.command("set")
 @click.argument("name")
 @click.option("--cron", required=True, metavar="EXPRESSION",
-              help="Five fields, six with seconds in front, or @daily and the like.")  # fmt: skip
-@click.option("--timezone", default="UTC", metavar="ZONE", show_default=True)
-@click.option("--pipeline", default="", metavar="NAME", help="A saved pipeline.  [default: NAME]")
-@click.option("--version", type=click.IntRange(min=1), default=None, help="[default: the latest]")
-@click.option("--catchup", type=click.Choice(CATCHUPS), default="none", show_default=True)
-@click.option("--overlap", type=click.Choice(OVERLAPS), default="allow", show_default=True)
-@click.option("--jitter", type=click.FloatRange(min=0), default=0, metavar="SECONDS")
-@click.option("--paused", is_flag=True, help="It begins paused.")
-@click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE")
+              help="Cron expression: five fields, six with leading seconds, or an alias such "
+              "as @daily.")  # fmt: skip
+@click.option(
+    "--timezone",
+    default="UTC",
+    metavar="ZONE",
+    show_default=True,
+    help="Time zone of the cron expression, such as Europe/Berlin.",
+)
+@click.option(
+    "--pipeline", default="", metavar="NAME", help="The saved pipeline to run.  [default: NAME]"
+)
+@click.option(
+    "--version",
+    type=click.IntRange(min=1),
+    default=None,
+    help="Pipeline version.  [default: the latest]",
+)
+@click.option(
+    "--catchup",
+    type=click.Choice(CATCHUPS),
+    default="none",
+    show_default=True,
+    help="Which missed times to run later; all is limited to the latest 1,000.",
+)
+@click.option(
+    "--overlap",
+    type=click.Choice(OVERLAPS),
+    default="allow",
+    show_default=True,
+    help="What to do if the previous run is still active.",
+)
+@click.option(
+    "--jitter",
+    type=click.FloatRange(min=0),
+    default=0,
+    metavar="SECONDS",
+    help="Delay each run by up to this long.",
+)
+@click.option("--paused", is_flag=True, help="Create the schedule paused.")
+@click.option(
+    "--param",
+    "pairs",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a pipeline parameter; may be repeated.",
+)
 @masters_option()
 def set_schedule(
     *,
@@ -182,7 +246,12 @@ def set_schedule(
     masters: ask.Masters,
     **fields: Any,
 ) -> None:
-    """Start a saved pipeline whenever the expression says. Replaces a schedule of that name."""
+    """Create or replace a cron schedule for a saved pipeline.
+
+    \b
+    Examples:
+      titan schedules set etl --cron '30 2 * * *' --timezone Europe/Berlin
+    """
     spec = _spec(**fields)
 
     async def work(client: AsyncClient) -> int:
@@ -210,7 +279,7 @@ def _spec(**fields: Any) -> ScheduleSpec:
 @click.argument("name")
 @masters_option()
 def pause(*, name: str, masters: ask.Masters) -> None:
-    """Let a schedule rest."""
+    """Pause a schedule."""
 
     async def work(client: AsyncClient) -> bool:
         return await client.pause_schedule(name)
@@ -218,7 +287,7 @@ def pause(*, name: str, masters: ask.Masters) -> None:
     output.say(
         f"{name} is paused"
         if ask.run(masters, among(name, _all, work))
-        else f"{name} was paused already"
+        else f"{name} is already paused"
     )
 
 
@@ -226,13 +295,18 @@ def pause(*, name: str, masters: ask.Masters) -> None:
 @click.argument("name")
 @masters_option()
 def resume(*, name: str, masters: ask.Masters) -> None:
-    """Let a schedule go on. What it missed is treated as its catchup says."""
+    """Resume a schedule.
+
+    Its catchup policy determines which missed times run.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.resume_schedule(name)
 
     output.say(
-        f"{name} goes on" if ask.run(masters, among(name, _all, work)) else f"{name} was not paused"
+        f"{name} is resumed"
+        if ask.run(masters, among(name, _all, work))
+        else f"{name} was not paused"
     )
 
 
@@ -240,7 +314,7 @@ def resume(*, name: str, masters: ask.Masters) -> None:
 @click.argument("name")
 @masters_option()
 def run_now(*, name: str, masters: ask.Masters) -> None:
-    """Start its pipeline now and print the id of the run."""
+    """Run the schedule's pipeline now and print the run ID."""
 
     async def work(client: AsyncClient) -> str:
         return str(await client.run_schedule(name))
@@ -250,21 +324,32 @@ def run_now(*, name: str, masters: ask.Masters) -> None:
 
 @schedules.command()
 @click.argument("name")
-@click.option("--from", "start", type=_when, required=True, help="The first time, UTC.")
-@click.option("--to", "end", type=_when, required=True, help="The end, not included, UTC.")
+@click.option(
+    "--from", "start", type=_when, required=True, help="Start of the range (inclusive), in UTC."
+)
+@click.option(
+    "--to", "end", type=_when, required=True, help="End of the range (exclusive), in UTC."
+)
 @masters_option()
 def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters) -> None:
-    """Make up for a range of nominal times, oldest first, a few runs at a time."""
+    """Run a schedule for a past time range.
+
+    Starts a few runs at a time, oldest first.
+
+    \b
+    Examples:
+      titan schedules backfill etl --from 2026-01-01 --to 2026-02-01
+    """
     if end <= start:
-        raise UserError("--to is not later than --from")
+        raise UserError("--to must be later than --from")
 
     async def work(client: AsyncClient) -> None:
         await client.backfill_schedule(name, start, end)
 
     ask.run(masters, among(name, _all, work))
     output.say(
-        f"{name} makes up for {start} to {end}; "
-        f"titan schedules show {name}{output.here()} tells how far it is"
+        f"backfilling {name} from {start} to {end}; check progress: titan schedules show "
+        f"{name}{output.here()}"
     )
 
 
@@ -272,9 +357,12 @@ def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters)
 @click.argument("name")
 @masters_option()
 def delete(*, name: str, masters: ask.Masters) -> None:
-    """Forget a schedule. Runs that it started go on."""
+    """Delete a schedule.
+
+    Active runs continue.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.delete_schedule(name)
 
-    output.say(f"{name} is deleted" if ask.run(masters, work) else f"there is no schedule {name}")
+    output.say(f"{name} is deleted" if ask.run(masters, work) else f"schedule {name} not found")

@@ -24,7 +24,15 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def secrets() -> None:
-    """Passwords and keys that jobs get by name, and that nobody reads back."""
+    """Manage secrets for jobs.
+
+    Jobs request secrets by name and receive them as environment variables. You cannot read a
+    value back.
+
+    \b
+    Examples:
+      titan secrets set DB_PASSWORD
+    """
 
 
 @secrets.command("set")
@@ -32,12 +40,20 @@ def secrets() -> None:
 @click.option("--from-file", "file", type=click.Path(dir_okay=False, path_type=Path),
               help="Read the value from a text file, including a final newline.")  # fmt: skip
 @click.option("--for", "patterns", multiple=True, metavar="PATTERN",
-              help="Only pipelines of such a name may use it, as 'etl-*'; may be repeated.")  # fmt: skip
+              help="Restrict the secret to pipelines that match a pattern, such as 'etl-*'; "
+              "may be repeated.")  # fmt: skip
 @masters_option()
 def set_secret(
     *, name: str, file: Path | None, patterns: tuple[str, ...], masters: ask.Masters
 ) -> None:
-    """Add the secret NAME, or give it another value: asked for, or read from a pipe."""
+    """Create or update a secret.
+
+    Prompts for the value, or reads it from a pipe or file.
+
+    \b
+    Examples:
+      titan secrets set API_KEY --from-file key.txt --for 'etl-*'
+    """
     if problem := why_not_name(name):
         raise UserError(problem)
     value = _value(name, file)
@@ -48,9 +64,9 @@ def set_secret(
         await client.set_secret(name, value, pipelines=patterns or None)
 
     ask.run(masters, work)
-    output.say(f"{name} is set; a job that says `secrets: [{name}]` has it as ${name}")
+    output.say(f"{name} is set; jobs with `secrets: [{name}]` receive it as ${name}")
     if len(value.encode()) < SECRET_BYTES_MIN:
-        output.say("it is too short to be hidden in logs", err=True)
+        output.say("the value is too short to be masked in logs", err=True)
 
 
 def _value(name: str, file: Path | None) -> str:
@@ -59,7 +75,9 @@ def _value(name: str, file: Path | None) -> str:
             return _text(source)
     if sys.stdin.isatty():
         return str(
-            click.prompt(f"Value of {name}", hide_input=True, confirmation_prompt="Once more")
+            click.prompt(
+                f"Value of {name}", hide_input=True, confirmation_prompt="Repeat to confirm"
+            )
         )
     text = _text(sys.stdin.buffer)
     return text.removesuffix("\n").removesuffix("\r")
@@ -73,7 +91,7 @@ def _text(source: BinaryIO) -> str:
 @masters_option()
 @json_option()
 def list_secrets(*, masters: ask.Masters, as_json: bool) -> None:
-    """List the secrets: who may use them, who set them, when they were last used."""
+    """List secrets with their scope, author and last use."""
 
     async def work(client: AsyncClient) -> list[SecretView]:
         return await client.list_secrets()
@@ -103,7 +121,10 @@ def list_secrets(*, masters: ask.Masters, as_json: bool) -> None:
 @click.argument("name")
 @masters_option()
 def remove(*, name: str, masters: ask.Masters) -> None:
-    """Forget the secret NAME. Jobs that name it fail before they start."""
+    """Delete a secret.
+
+    Jobs that request it fail before they start.
+    """
 
     async def work(client: AsyncClient) -> None:
         await client.delete_secret(name)
@@ -115,11 +136,14 @@ def remove(*, name: str, masters: ask.Masters) -> None:
 @secrets.command()
 @masters_option()
 def rotate(*, masters: ask.Masters) -> None:
-    """Make a new key and encrypt every secret anew. Their values stay."""
+    """Re-encrypt all secrets with a new key.
+
+    Their values do not change.
+    """
 
     async def work(client: AsyncClient) -> int:
         return await client.rotate_secrets()
 
     count = ask.run(masters, work)
-    output.say(f"{count} secret{'' if count == 1 else 's'} encrypted by a new key")
+    output.say(f"{count} secret{'' if count == 1 else 's'} re-encrypted with a new key")
     recovery_key.warn(masters, after_rotation=True)

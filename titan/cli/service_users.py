@@ -70,4 +70,4 @@ def give(folder: Path, *, user: str) -> None:
     command = ["chown", "--recursive", "--no-dereference", f"{user}:", str(folder.resolve())]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise UserError(f"cannot give {folder} to {user}: {done.stderr.strip()}")
+        raise UserError(f"cannot change the owner of {folder} to {user}: {done.stderr.strip()}")

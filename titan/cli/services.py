@@ -26,7 +26,13 @@ DEPLOY_TIMEOUT_S = 60.0
 @json_option()
 @click.pass_context
 def services(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
-    """List services; deploy a new version of one, or stop one."""
+    """List, deploy and stop long-running services.
+
+    \b
+    Examples:
+      titan services deploy api.yaml
+      titan services stop api
+    """
     ctx.obj = masters
     if ctx.invoked_subcommand is None:
         show(masters, "", as_json=as_json)
@@ -38,7 +44,7 @@ def services(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
 @json_option()
 @click.pass_obj
 def list_services(outer: ask.Masters, name: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the services that have not ended, or those called NAME."""
+    """List active services, or those named NAME."""
     show(masters or outer, name, as_json=as_json)
 
 
@@ -87,9 +93,9 @@ def show(masters: ask.Masters, name: str, *, as_json: bool) -> None:
 @click.argument("file", type=EXISTING_FILE, metavar="FILE")
 @click.option("--timeout", type=click.FloatRange(min=0.001), default=DEPLOY_TIMEOUT_S,
               show_default=True, metavar="SECONDS",
-              help="A new version that is not healthy by then is ended.")  # fmt: skip
+              help="Stop the new version if it is not healthy within this time.")  # fmt: skip
 @click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE",
-              help="Set a parameter of the pipeline; may be repeated.")  # fmt: skip
+              help="Set a pipeline parameter; may be repeated.")  # fmt: skip
 @masters_option()
 @json_option()
 @click.pass_obj
@@ -102,9 +108,10 @@ def deploy(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Start the services in FILE in place of those of the same names, and wait until they are healthy.
+    """Deploy the services in FILE and wait until they are healthy.
 
-    A service that is not healthy in time is ended, the version before it stays, and the exit code is 1.
+    Replaces services with the same names. If a new version is not healthy in time, it is
+    stopped, the previous version keeps running, and the exit code is 1.
     """
     from titan.cli.run import read_parameters
 
@@ -128,7 +135,10 @@ def deploy(
 @masters_option()
 @click.pass_obj
 def stop(outer: ask.Masters, name: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
-    """End service NAME with everything it has started. It is not started again."""
+    """Stop a service and its child processes.
+
+    The service is not restarted.
+    """
     target = read_target(name, in_run=in_run)
 
     async def work(client: AsyncClient) -> str:

@@ -38,23 +38,37 @@ def _grants(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...
 
 @click.group("sign-in", cls=Group)
 def sign_in() -> None:
-    """Let people sign in by a provider of OpenID Connect: Keycloak, Google, Entra, Okta, …"""
+    """Configure single sign-on (SSO) with OIDC.
+
+    Use an OpenID Connect provider such as Keycloak, Google, Entra or Okta. To sign in yourself,
+    use `titan login --sso`.
+
+    \b
+    Examples:
+      titan sign-in set --issuer https://id.example.org --client-id titan
+    """
 
 
 @sign_in.command("set")
-@click.option("--issuer", required=True, metavar="URL", help="Exactly as the provider writes it.")
 @click.option(
-    "--client-id", required=True, metavar="ID", help="What the provider calls this cluster."
+    "--issuer",
+    required=True,
+    metavar="URL",
+    help="OIDC issuer URL, exactly as the provider reports it.",
+)
+@click.option(
+    "--client-id", required=True, metavar="ID", help="The client ID registered with the provider."
 )
 @click.option("--client-secret", type=click.File("rb"), metavar="FILE",
-              help="Where it is kept; - for what is piped in.  [default: as before]")  # fmt: skip
-@click.option("--no-client-secret", is_flag=True, help="The provider has given none.")
+              help="Read the client secret from a file; - for stdin.  [default: unchanged]")  # fmt: skip
+@click.option("--no-client-secret", is_flag=True, help="Use a public client, which has no secret.")
 @click.option("--grant", "grants", multiple=True, metavar="ROLE[:CLAIM=VALUE]", callback=_grants,
-              help="Gives a role to everybody, or by a claim; may be repeated.")  # fmt: skip
+              help="Grant a role to all SSO users, or to those with a matching claim; may be "
+              "repeated.")  # fmt: skip
 @click.option("--name-claim", default="email", show_default=True, metavar="CLAIM",
-              help="What people are called here.")  # fmt: skip
+              help="The claim to use as the user name.")  # fmt: skip
 @click.option("--scope", "scopes", multiple=True, metavar="SCOPE",
-              help="To ask for besides openid, profile and email.")  # fmt: skip
+              help="A scope to request in addition to openid, profile and email.")  # fmt: skip
 @masters_option()
 def set_provider(
     *,
@@ -67,11 +81,13 @@ def set_provider(
     scopes: tuple[str, ...],
     masters: ask.Masters,
 ) -> None:
-    """Let people sign in by a provider, and by no other one.
+    """Set or replace the SSO provider.
 
     \b
-    titan sign-in set --issuer https://id.example.org/realms/eng --client-id titan \\
-        --client-secret secret.txt --grant admin:groups=platform --grant submitter
+    Examples:
+      titan sign-in set --issuer https://id.example.org/realms/eng \\
+          --client-id titan --client-secret secret.txt \\
+          --grant admin:groups=platform --grant submitter
     """
     secret = "" if no_client_secret else None
     if client_secret is not None:
@@ -89,12 +105,13 @@ def set_provider(
         return [master.http for master in (await client.cluster_info()).masters if master.http]
 
     pages = ask.run(masters, work)
-    output.say(f"people sign in by {issuer}; let it send them back to")
+    output.say(f"SSO is enabled with {issuer}; register these redirect URIs with the provider:")
     for page in pages:
         output.say(f"  https://{page}{CALLBACK}")
     if not grants:
         output.say(
-            "nobody gets a role by it yet but who is named: titan users set NAME --role ROLE --sso"
+            "no roles are granted automatically; use --grant, or add users: titan users "
+            "set NAME --role ROLE --sso"
         )
 
 
@@ -102,7 +119,7 @@ def set_provider(
 @masters_option()
 @json_option()
 def show(*, masters: ask.Masters, as_json: bool) -> None:
-    """Show the provider, who gets which role, and how to sign in at a terminal."""
+    """Show the provider, role grants and login command."""
 
     async def work(client: AsyncClient) -> Any:
         return await client.sign_in(), await client.trust(), await client.cluster_info()
@@ -112,18 +129,18 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
         output.print_json(view)
         return
     if view.provider is None:
-        output.say("people sign in by no provider: titan sign-in set --issuer URL --client-id ID")
+        output.say("SSO is not configured: titan sign-in set --issuer URL --client-id ID")
         return
     _print(view.provider)
     authority = next((root.digest for root in trust.roots if root.issues), "")
     address = info.masters[0].address if info.masters else "HOST:PORT"
-    output.say(f"at a terminal: titan login {address} --sso --authority {authority}")
+    output.say(f"from a terminal: titan login {address} --sso --authority {authority}")
 
 
 def _print(provider: Provider) -> None:
     output.say(f"issuer      {provider.issuer}")
     output.say(f"client id   {provider.client_id}{'' if provider.secret else ', without a secret'}")
-    output.say(f"names       by the claim {provider.name_claim}")
+    output.say(f"name claim  {provider.name_claim}")
     for grant in provider.grants:
         whom = f"{grant.claim}={grant.value}" if grant.claim else "everybody"
         output.say(f"{grant.role:<11} {whom}")
@@ -132,10 +149,10 @@ def _print(provider: Provider) -> None:
 @sign_in.command()
 @masters_option()
 def remove(*, masters: ask.Masters) -> None:
-    """Let nobody sign in by a provider. Who has done so is signed out of the dashboard."""
+    """Disable SSO and sign its users out of the dashboard."""
 
     async def work(client: AsyncClient) -> None:
         await client.remove_sign_in()
 
     ask.run(masters, work)
-    output.say("people sign in by no provider")
+    output.say("SSO is disabled")

@@ -22,10 +22,15 @@ if TYPE_CHECKING:
 @click.argument("payload", required=False, metavar="[JSON]")
 @masters_option()
 def signal(*, whom: str, name: str, payload: str | None, masters: ask.Masters) -> None:
-    """Tell RUN, or one of its jobs, NAME with a JSON payload.
+    """Send a signal to a run or job.
 
-    It waits until a task takes it by `titan.sdk.current().wait_signal(NAME)`; the first task of the run
-    that asks when no job is named.
+    Prints the signal's number. The signal and its JSON payload are queued until a task calls
+    `titan.sdk.current().wait_signal(NAME)`. If you omit JOB, the first task in the run to call
+    it receives the signal.
+
+    \b
+    Examples:
+      titan signal RUN/train tune '{"rate": 0.01}'
     """
     run, _, job = whom.partition("/")
     value = _payload(payload)
@@ -43,5 +48,6 @@ def _payload(text: str | None) -> Any:
         return json.loads(text)
     except ValueError as error:
         raise UserError(
-            f"the payload is not JSON: {error}", hint="text is quoted twice: '\"like this\"'"
+            f"the payload is not JSON: {error}",
+            hint="quote strings for both the shell and JSON: '\"like this\"'",
         ) from None

@@ -26,7 +26,14 @@ if TYPE_CHECKING:
 @json_option()
 @click.pass_context
 def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
-    """Show and limit the memory and disk that namespaces use on the masters."""
+    """Show and limit memory and disk usage on the masters.
+
+    Usage is tracked per namespace.
+
+    \b
+    Examples:
+      titan storage set research --memory 512MiB
+    """
     ctx.obj = masters
     if ctx.invoked_subcommand is None:
         _print(ask.run(masters, lambda client: client.storage_usage()), as_json=as_json)
@@ -34,8 +41,12 @@ def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 
 @storage.command("set")
 @click.argument("name", default=WHOLE_CLUSTER, metavar="[NAMESPACE]")
-@click.option("--memory", metavar="SIZE", help="For runs, keys and other state; or `default`.")
-@click.option("--disk", metavar="SIZE", help="For projects, artifacts and logs; or `default`.")
+@click.option(
+    "--memory", metavar="SIZE", help="Memory budget for runs, keys and other state, or `default`."
+)
+@click.option(
+    "--disk", metavar="SIZE", help="Disk budget for projects, artifacts and logs, or `default`."
+)
 @masters_option()
 @json_option()
 @click.pass_obj
@@ -48,11 +59,14 @@ def set_budget(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Set the budgets of NAMESPACE, or of the cluster if you name none.
+    """Set the storage budgets of a namespace or the cluster.
+
+    Omit NAMESPACE to set the cluster's budgets.
 
     \b
-    titan storage set --memory 4GiB --disk 500GB
-    titan storage set research --memory 512MiB
+    Examples:
+      titan storage set --memory 4GiB --disk 500GB
+      titan storage set research --memory 512MiB
     """
     if memory is None and disk is None:
         raise UserError("no budget given", hint="--memory 512MiB, --disk 100GB")
@@ -71,10 +85,11 @@ def set_budget(
 @json_option()
 @click.pass_obj
 def prune(outer: ask.Masters, *, age: str, masters: ask.Masters, as_json: bool) -> None:
-    """Delete the namespace's finished runs, with their logs and artifacts.
+    """Delete a namespace's finished runs, logs and artifacts.
 
     \b
-    titan storage prune --older-than 7d --namespace research
+    Examples:
+      titan storage prune --older-than 7d --namespace research
     """
     try:
         age_s = read_after(age) / 1000

@@ -26,7 +26,15 @@ SHOWN_CHARS_MAX = 60  # of a value in a table
 
 @click.group(cls=Group)
 def store() -> None:
-    """Read and write the key-value store. Every write is durable on a majority of masters."""
+    """Read, write and watch the key-value store.
+
+    Every write is durable on a majority of masters.
+
+    \b
+    Examples:
+      titan store set etl/offset 42
+      titan store get etl/offset
+    """
 
 
 @store.command()
@@ -34,7 +42,10 @@ def store() -> None:
 @masters_option()
 @json_option()
 def get(*, key: str, masters: ask.Masters, as_json: bool) -> None:
-    """Print the value of KEY; the members, one a line, when it is a set. Exit code 4 when absent."""
+    """Print the value of KEY.
+
+    Prints a set as one member per line. Exits with 4 if the key does not exist.
+    """
 
     async def work(client: AsyncClient) -> str | bytes | list[str] | None:
         try:
@@ -60,16 +71,16 @@ def get(*, key: str, masters: ask.Masters, as_json: bool) -> None:
 @click.argument("key")
 @click.argument("value", required=False)
 @click.option("--file", "path", type=EXISTING_FILE,
-              help="Take the value from a file.")  # fmt: skip
+              help="Read the value from a file.")  # fmt: skip
 @click.option("--ttl", type=click.FloatRange(min=0.001), default=None, metavar="SECONDS",
-              help="Forget the key after this time.")  # fmt: skip
+              help="Expire the key after this time.")  # fmt: skip
 @masters_option()
 def set_key(
     *, key: str, value: str | None, path: Path | None, ttl: float | None, masters: ask.Masters
 ) -> None:
-    """Set KEY to VALUE, or to what --file holds."""
+    """Set KEY to VALUE or to the contents of a file."""
     if (value is None) == (path is None):
-        raise UserError("give either VALUE or --file")
+        raise UserError("specify either VALUE or --file")
     content = path.read_bytes() if path is not None else os.fsencode(str(value))
 
     async def work(client: AsyncClient) -> int:
@@ -82,7 +93,10 @@ def set_key(
 @click.argument("key")
 @masters_option()
 def delete(*, key: str, masters: ask.Masters) -> None:
-    """Remove KEY. Exit code 4 when it was not there."""
+    """Delete KEY.
+
+    Exits with 4 if the key does not exist.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.store_delete(key)
@@ -108,7 +122,7 @@ def list_keys(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
     output.print_table(
         ("key", "value", "#version", "expires"),
         [(item.key, _shown(item), str(item.version), _expiry(item)) for item in items],
-        empty="no such keys",
+        empty="no matching keys",
     )
 
 
@@ -117,9 +131,10 @@ def list_keys(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
 @masters_option()
 @json_option()
 def watch(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
-    """Print the keys that start with PREFIX, then each change, until interrupted.
+    """Watch the keys that start with PREFIX.
 
-    With --json one document a line; `value` is missing in the one that tells that a key is gone.
+    Prints the current values, then each change until interrupted. --json prints one object per
+    line; a deletion has no `value`.
     """
 
     async def work(client: AsyncClient) -> None:

@@ -48,12 +48,16 @@ class Row(NamedTuple):
 
 @click.command()
 @click.argument("repo")
-@click.option("--ref", default="HEAD", metavar="REF", help="A branch, a tag or a whole commit.  "
-              "[default: the repository's own branch]")  # fmt: skip
-@click.option("--path", "below", default="", metavar="FOLDER", help="Only the files below it.")
-@click.option("--prune", is_flag=True, help="Delete what the repository has no longer.")
-@click.option("--dry-run", is_flag=True, help="Print the plan and change nothing.")
-@click.option("--yes", is_flag=True, help="Carry the plan out without asking.")
+@click.option("--ref", default="HEAD", metavar="REF",
+              help="A branch, tag or full commit hash.  [default: the default branch]")  # fmt: skip
+@click.option(
+    "--path", "below", default="", metavar="FOLDER", help="Sync only this folder of the repository."
+)
+@click.option(
+    "--prune", is_flag=True, help="Delete pipelines that were removed from the repository."
+)
+@click.option("--dry-run", is_flag=True, help="Print the plan without applying it.")
+@click.option("--yes", is_flag=True, help="Apply the plan without confirmation.")
 @masters_option()
 @json_option()
 def sync(
@@ -67,16 +71,23 @@ def sync(
     masters: ask.Masters,
     as_json: bool,
 ) -> None:
-    """Save the pipelines of a git repository, with their schedules and triggers.
+    """Sync pipelines, schedules and triggers from Git.
 
-    REPO is a folder or what `git clone` takes. Shows a plan and asks. Runs go on with the version that
-    they began with.
+    REPO is a folder or a URL that `git clone` accepts. Shows a plan and asks for confirmation.
+    Active runs keep the version they started with.
+
+    \b
+    Examples:
+      titan pipelines sync . --path pipelines --dry-run
     """
     from titan.cli.repository import Repository
 
     may_ask = sys.stdin.isatty() and not as_json
     if not (dry_run or yes or may_ask):
-        raise UserError("nobody can be asked here", hint="look at --dry-run, then give --yes")
+        raise UserError(
+            "cannot prompt for confirmation without a terminal",
+            hint="review the plan with --dry-run, then pass --yes",
+        )
     with tempfile.TemporaryDirectory(prefix="titan-sync-") as name:
         folder = Path(name).resolve()
         checkout = check_out(repo, ref, folder)
@@ -88,9 +99,7 @@ def sync(
             _show(rows, commit=commit, prune=prune)
         is_wanted = bool(to_do) and not dry_run
         if is_wanted and not yes:
-            click.confirm(
-                f"Carry out {output.counted(len(to_do), 'change')}?", abort=True, err=True
-            )
+            click.confirm(f"Apply {output.counted(len(to_do), 'change')}?", abort=True, err=True)
 
         async def work(client: AsyncClient) -> dict[str, int]:
             return await _apply(client, to_do)

@@ -63,8 +63,8 @@ def read_target(words: Sequence[str], *, in_run: str = "", may_be_run: bool = Fa
         return Target(parts[0], parts[1])
     typed = " ".join(part for part in words if part)
     raise UserError(
-        f"{typed!r} does not name one job" if typed else "a job is missing",
-        hint="write JOB, or RUN JOB, or RUN/JOB; `titan jobs RUN` lists them",
+        f"{typed!r} does not name one job" if typed else "missing job argument",
+        hint="use JOB, RUN JOB or RUN/JOB; list jobs with `titan jobs RUN`",
     )
 
 

@@ -21,14 +21,22 @@ if TYPE_CHECKING:
 
 @click.group(cls=Group)
 def teams() -> None:
-    """Share the cluster between namespaces: shares, quotas, and who waits for what."""
+    """Manage quotas and fair shares; show rate limits.
+
+    Each team is a namespace.
+
+    \b
+    Examples:
+      titan teams set research --share 2 --quota gpus=8
+      titan teams limits
+    """
 
 
 @teams.command("list")
 @masters_option()
 @json_option()
 def list_teams(*, masters: ask.Masters, as_json: bool) -> None:
-    """List the teams, what they use, and what their jobs wait for."""
+    """List teams with their usage and queued jobs."""
     found = ask.run(masters, lambda client: client.list_teams())
     if as_json:
         output.print_json(msgspec.to_builtins(found))
@@ -38,22 +46,25 @@ def list_teams(*, masters: ask.Masters, as_json: bool) -> None:
 
 @teams.command("set")
 @click.argument("name")
-@click.option("--share", type=int, help="Its weight while several teams wait; 1 at first.")
+@click.option(
+    "--share", type=int, help="Fair-share weight when several teams have queued jobs; initially 1."
+)
 @click.option("--quota", "quotas", multiple=True, metavar="NAME=N,…",
-              help="The most it may use at once, in place of all earlier quotas; or none.")  # fmt: skip
+              help="Limits on concurrent resource use, or none. Replaces all existing quotas.")  # fmt: skip
 @masters_option()
 @json_option()
 def set_team(
     *, name: str, share: int | None, quotas: tuple[str, ...], masters: ask.Masters, as_json: bool
 ) -> None:
-    """Give the namespace NAME a share, quotas, or both.
+    """Set a namespace's fair share, quotas or both.
 
     \b
-    titan teams set research --share 2 --quota gpus=8,slots=64
-    titan teams set research --quota none
+    Examples:
+      titan teams set research --share 2 --quota gpus=8,slots=64
+      titan teams set research --quota none
     """
     if share is None and not quotas:
-        raise UserError("say what to set", hint="--share 2, --quota gpus=8,slots=64")
+        raise UserError("specify what to set", hint="--share 2, --quota gpus=8,slots=64")
 
     async def work(client: AsyncClient) -> tuple[TeamView, set[str]]:
         await client.set_team(name, share=share, quota=",".join(quotas) if quotas else None)
@@ -75,7 +86,10 @@ def set_team(
 @click.argument("name")
 @masters_option()
 def remove(*, name: str, masters: ask.Masters) -> None:
-    """Take share and quotas away from the namespace NAME. Its runs stay."""
+    """Reset a namespace's share and quotas.
+
+    Its runs are kept.
+    """
     was_set = ask.run(masters, lambda client: client.remove_team(name))
     output.say(
         f"{name} has a share of 1 and no quota" if was_set else f"nothing was set for {name}"
@@ -86,7 +100,7 @@ def remove(*, name: str, masters: ask.Masters) -> None:
 @masters_option()
 @json_option()
 def limits(*, masters: ask.Masters, as_json: bool) -> None:
-    """List the concurrency keys and rates that are in use in the namespace."""
+    """List the namespace's active concurrency keys and rate limits."""
     found = ask.run(masters, lambda client: client.list_limits())
     if as_json:
         output.print_json(msgspec.to_builtins(found))
@@ -108,7 +122,7 @@ def limits(*, masters: ask.Masters, as_json: bool) -> None:
     output.print_table(
         ("rate", "limit", "#spent"),
         [(one.name, rate_words(one.limit, one.period_ms), str(one.spent)) for one in found.rates],
-        empty="no rate is in use",
+        empty="no rate limit is in use",
     )
     if found.more:
         output.say(f"and {found.more} more")

@@ -27,11 +27,19 @@ QUIET_S: Final = 3.0  # without an answer for so long, the picture says so
 
 @click.command()
 @click.option("--every", "every_s", type=click.FloatRange(min=0.2), default=1.0, show_default=True,
-              metavar="SECONDS", help="How often to look.")  # fmt: skip
+              metavar="SECONDS", help="Refresh interval.")  # fmt: skip
 @masters_option()
 @json_option()
 def top(*, every_s: float, masters: ask.Masters, as_json: bool) -> None:
-    """Watch runs, queues and workers. Without a terminal: one look."""
+    """Monitor runs, queues and workers live.
+
+    Press s to sort runs, w to sort workers, Enter to open a run and q to quit. Prints one
+    snapshot if the output is not a terminal.
+
+    \b
+    Examples:
+      titan top --every 5
+    """
     if as_json or not (is_screen(sys.stdout) and sys.stdin.isatty()):
         fleet = ask.look(masters, lambda client: client.get_fleet())
         if as_json:
@@ -118,11 +126,11 @@ class Top:
         width, height = screen.size
         colours = has_colours(sys.stdout)
         quiet_s = time.monotonic() - self._seen_s
-        trouble = f"no leader has answered for {quiet_s:.0f}s" if quiet_s > QUIET_S else ""
+        trouble = f"no response from the leader for {quiet_s:.0f}s" if quiet_s > QUIET_S else ""
         if trouble and self._trouble:
             trouble += f": {self._trouble}"
         if self._fleet is None:
-            screen.draw([trouble or "looking at the cluster …"])
+            screen.draw([trouble or "connecting to the cluster …"])
             return
         lines = page(self._fleet, self._choice, width=width, height=height, trouble=trouble)
         screen.draw(painted(tuple(line), colours=colours) for line in lines)

@@ -36,13 +36,13 @@ class Order(NamedTuple):
 
 
 RUN_ORDERS: Final = (
-    Order("what goes on"),
+    Order("activity"),
     Order("running jobs", lambda run: -run.jobs.get("RUNNING", 0)),
     Order("failed jobs", lambda run: -sum(run.jobs.get(state, 0) for state in _BAD)),
     Order("name", lambda run: run.name),
 )
 WORKER_ORDERS: Final = (
-    Order("what is wrong, then busy"),
+    Order("problems, then load"),
     Order("name", lambda worker: worker.name or worker.id),
     Order("free slots", lambda worker: worker.running - worker.slots),
 )
@@ -95,15 +95,13 @@ def page(
     """Lines that fill `width` and `height` at most. Without these: everything, for a pipe."""
     overview = fleet.overview
     if overview is None:
-        return [
-            [Styled("the leader is of an older version: upgrade it for this picture", "yellow")]
-        ]
+        return [[Styled("the leader is too old for this view: upgrade it", "yellow")]]
     if choice.is_open:
         body = _one_run(overview, choice, width=width, height=height)
         keys = "Esc back   ↑↓ scroll   q quit"
     else:
         body = _cluster(fleet, overview, choice, width=width, height=height)
-        keys = "q quit   ↑↓ choose   Enter open   s sort runs   w sort workers"
+        keys = "q quit   ↑↓ select   Enter open   s sort runs   w sort workers"
     if width is None or height is None:
         return body
     body = body[: height - 1]
@@ -156,7 +154,7 @@ def _head(fleet: FleetStatus, overview: Overview) -> list[Line]:
 def _pulse(beats: Sequence[Beat]) -> list[Text]:
     """The last minute."""
     if not beats:
-        return [Styled("the leader has just begun to count", "dim")]
+        return [Styled("no statistics yet", "dim")]
     ended, failed = sum(beat.attempts for beat in beats), sum(beat.failed for beat in beats)
     waits = [beat.wait_p95_ms for beat in beats if beat.wait_p95_ms is not None]
     commits = [beat.commit_p95_ms for beat in beats if beat.commit_p95_ms is not None]
@@ -164,7 +162,7 @@ def _pulse(beats: Sequence[Beat]) -> list[Text]:
     if failed:
         parts.append(Styled(f", {failed} failed", "bold red"))
     if waits:
-        parts.append(f"   95 % waited below {output.took(1, 1 + max(waits))}")
+        parts.append(f"   p95 wait under {output.took(1, 1 + max(waits))}")
     if commits:
         parts.append(f"   commits below {max(commits)} ms")
     return parts
@@ -173,8 +171,8 @@ def _pulse(beats: Sequence[Beat]) -> list[Text]:
 def _queues(fleet: FleetStatus) -> list[Line]:
     queues = fleet.queues
     words = [f"{queues.ready} ready", f"{queues.held} held", f"{queues.placed} on workers"]
-    words += [f"{queues.waiting} waiting for people"] if queues.waiting else []
-    words += [f"{queues.unpaid} without a budget"] if queues.unpaid else []
+    words += [f"{queues.waiting} awaiting approval"] if queues.waiting else []
+    words += [f"{queues.unpaid} over budget"] if queues.unpaid else []
     lines = [_line(Styled("Jobs", "bold"), "  ", ", ".join(words))]
     for one in queues.requirements[:_QUEUES_MAX]:
         is_wrong = one.code not in _USUAL

@@ -32,7 +32,16 @@ async def _addresses(client: AsyncClient) -> str:
 
 @click.group(cls=Group)
 def triggers() -> None:
-    """Start saved pipelines by what happens: a web hook, another pipeline, files, a key."""
+    """Manage webhook and event triggers.
+
+    A trigger runs a saved pipeline in response to a webhook, another pipeline, files or a store
+    key. Define triggers in the pipeline file and apply them with `titan deploy`.
+
+    \b
+    Examples:
+      titan triggers list etl
+      titan triggers test etl.push --event event.json
+    """
 
 
 @triggers.command("list")
@@ -40,7 +49,7 @@ def triggers() -> None:
 @masters_option()
 @json_option()
 def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None:
-    """List the triggers, or those of PIPELINE: what they wait for, and their last event."""
+    """List triggers with their sources and latest events."""
 
     async def work(client: AsyncClient) -> tuple[list[TriggerView], str]:
         found = await client.list_triggers(pipeline)
@@ -52,7 +61,7 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
-        ("name", "on", "address", "last event", "led to", "problem", "owner"),
+        ("name", "on", "address", "last event", "result", "problem", "owner"),
         [
             (
                 one.name,
@@ -65,7 +74,7 @@ def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None
             )
             for one in found
         ],
-        empty="no triggers; write triggers: into a pipeline's file, then: titan deploy FILE",
+        empty="no triggers; add triggers: to a pipeline file, then run: titan deploy FILE",
     )
 
 
@@ -82,7 +91,7 @@ def _led_to(event: EventView) -> str:
 @masters_option()
 @json_option()
 def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
-    """Show a trigger: its newest events, and what each has started or why not."""
+    """Show a trigger's recent events and their results."""
 
     async def work(client: AsyncClient) -> tuple[TriggerView, str]:
         found = await client.get_trigger(name)
@@ -118,21 +127,26 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
             )
             for each in sorted((*one.events, *one.rejected), key=lambda event: event.at_ms)
         ],
-        empty="no events" if one.problem else "no event has come yet",
+        empty="no events" if one.problem else "no events yet",
     )
 
 
 @triggers.command("test")
 @click.argument("name")
 @click.option("--event", "file", type=click.File("rb"), required=True, metavar="FILE",
-              help="The event as JSON; - reads it here.")  # fmt: skip
-@click.option("--kind", default="", help="As its sender calls it: push, payment_intent.succeeded.")
+              help="A JSON file with the event; - for stdin.")  # fmt: skip
+@click.option(
+    "--kind", default="", help="The sender's event type, such as push or payment_intent.succeeded."
+)
 @masters_option()
 @json_option()
 def try_trigger(
     *, name: str, file: BinaryIO, kind: str, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Say what an event would start, without starting anything; exits with 1 when it is no run."""
+    """Test an event against a trigger without starting a run.
+
+    Exits with 1 if the event would not start a run.
+    """
     event = read_stream(file).encode()
 
     async def work(client: AsyncClient) -> TrialView:
@@ -155,35 +169,41 @@ def try_trigger(
 @click.argument("name")
 @masters_option()
 def pause(*, name: str, masters: ask.Masters) -> None:
-    """Let a trigger rest: what happens meanwhile starts nothing."""
+    """Pause a trigger.
+
+    Events that occur while it is paused do not start runs.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.pause_trigger(name)
 
     done = ask.run(masters, among(name, _all, work))
-    output.say(f"{name} is paused" if done else f"{name} was paused already")
+    output.say(f"{name} is paused" if done else f"{name} is already paused")
 
 
 @triggers.command()
 @click.argument("name")
 @masters_option()
 def resume(*, name: str, masters: ask.Masters) -> None:
-    """Let a trigger go on with what happens from now on."""
+    """Resume a trigger for new events."""
 
     async def work(client: AsyncClient) -> bool:
         return await client.resume_trigger(name)
 
     done = ask.run(masters, among(name, _all, work))
-    output.say(f"{name} goes on" if done else f"{name} was not paused")
+    output.say(f"{name} is resumed" if done else f"{name} was not paused")
 
 
 @triggers.command()
 @click.argument("name")
 @masters_option()
 def delete(*, name: str, masters: ask.Masters) -> None:
-    """Forget a trigger. Runs that it started go on."""
+    """Delete a trigger.
+
+    Active runs continue.
+    """
 
     async def work(client: AsyncClient) -> bool:
         return await client.delete_trigger(name)
 
-    output.say(f"{name} is deleted" if ask.run(masters, work) else f"there is no trigger {name}")
+    output.say(f"{name} is deleted" if ask.run(masters, work) else f"trigger {name} not found")

@@ -25,7 +25,7 @@ StartLimitIntervalSec=0
 Type=notify
 ExecStart={command}
 {lines}
-# 2: the command cannot be right, 78: this machine no longer belongs to the cluster.
+# 2: invalid command line, 78: this machine no longer belongs to the cluster.
 RestartPreventExitStatus=2 78
 Restart={restart}
 RestartSec=2
@@ -34,18 +34,18 @@ RestartSec=2
 WantedBy={target}
 """
 _NODE: Final = """\
-# A master may start workers (`local` pools) that go on without it.
+# A master may start workers (`local` pools) that outlive it.
 KillMode=process
 TimeoutStartSec=infinity
 TimeoutStopSec=30
 LimitNOFILE=65536"""
 _WORKER: Final = """\
-# Stopping tells the worker alone; it lets its jobs end, for as long as --drain-timeout says.
+# Stopping signals only the worker, which drains its jobs for up to --drain-timeout.
 KillMode=process
 # Restarting leaves the jobs running, and the next worker adopts them.
 RestartKillSignal=SIGUSR2
 TimeoutStopSec={stop_s:.0f}
-# Limits of jobs are control groups below this one. A job without memory ends alone.
+# Job limits use child cgroups, so an out-of-memory kill affects only that job.
 Delegate=yes
 # Keeps those limits in force during a restart. Ignored before systemd 254.
 DelegateSubgroup=titan-self

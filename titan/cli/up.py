@@ -41,38 +41,48 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 
 @click.command()
 @click.option("--masters", type=click.IntRange(1, 9), default=None,
-              help="How many masters; an odd number.  [default: those of --data, or 3]")  # fmt: skip
+              help="Number of masters; must be odd.  [default: as in --data, or 3]")  # fmt: skip
 @click.option("--workers", type=click.IntRange(0, 64), default=2, show_default=True,
-              help="How many workers.")  # fmt: skip
+              help="Number of workers.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, 4096), default=max(2, (os.cpu_count() or 2) // 2),
-              show_default=True, help="Jobs at once on each worker.")  # fmt: skip
+              show_default=True, help="Number of concurrent jobs per worker.")  # fmt: skip
 @click.option("--data", default=".titan", show_default=True, metavar="DIR",
-              help="Where everything is kept; start again with the same to go on.",
+              help="Data directory. Reuse it to restart the same cluster.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--port", type=_PORT, default=None, metavar="N",
-              help="Of the first master; others take N+2, …  [default: 9090 or free ones]")  # fmt: skip
+              help="Port of the first master; the others use N+2, N+4, …  [default: 9090 or a "
+              "free port]")  # fmt: skip
 @click.option("--http-port", type=_PORT, default=None, metavar="N",
-              help="The same for HTTP and the dashboard.  [default: 10 below --port]")  # fmt: skip
+              help="HTTP and dashboard port of the first master; the others use N+2, N+4, …  "
+              "[default: --port minus 10]")  # fmt: skip
 @click.option("--env-file", "env_file", metavar="FILE",
-              help="Variables for all jobs: NAME=value, a line each.",
+              help="File of environment variables for all jobs, one NAME=value per line.",
               type=EXISTING_FILE)  # fmt: skip
 @click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
-              help="A folder for all jobs, as $TITAN_SHARED; scripts of v1 run in it.")  # fmt: skip
+              help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
 @log_format_option()
 @json_option()
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
     http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str, as_json: bool,
 ) -> None:  # fmt: skip
-    """Start a whole cluster on this machine, as separate processes. Ctrl-C stops all of them.
+    """Start a local cluster.
 
-    Masters take ports 9090, 9092, 9094 and, for HTTP, 9080, 9082, 9084, or the next free ones; with the
-    data of an earlier cluster, its own.
+    Runs masters and workers as separate processes and restarts any that crash. Ctrl-C or SIGTERM
+    stops them all.
+
+    Masters use ports 9090, 9092 and 9094 (HTTP: 9080, 9082 and 9084), or the next free ports. An
+    existing cluster keeps its ports.
+
+    \b
+    Examples:
+      titan up
+      titan up --masters 1 --workers 4 --data ./cluster
     """
     process.require_linux("titan up")
     if masters and masters % 2 == 0:
         raise UserError(
-            f"{masters} masters survive no more losses than {masters - 1}",
+            f"{masters} masters tolerate no more failures than {masters - 1}",
             hint=f"use --masters {masters - 1} or --masters {masters + 1}",
         )
     env = {} if env_file is None else read_env_file(env_file, around=os.environ)
@@ -120,14 +130,15 @@ def remembered_ports(
             )
         if (port or known[0][0], http_port or known[0][1]) != known[0]:
             raise UserError(
-                f"the cluster in {home} was made with port {known[0][0]} and HTTP port {known[0][1]}",
-                hint="leave the options out, or use another --data",
+                f"the cluster in {home} was created with port {known[0][0]} and HTTP port "
+                f"{known[0][1]}",
+                hint="omit these options, or use another --data",
             )
         taken = [one for pair in known for one in pair if not is_free(one)]
         if taken:
             raise UserError(
-                f"port {taken[0]}, which the cluster in {home} was made with, is taken",
-                hint="stop who has it (another titan up?), or use another --data",
+                f"port {taken[0]}, which the cluster in {home} needs, is in use",
+                hint="stop the process that uses it (another titan up?), or use another --data",
             )
         return known
     if port or http_port:
@@ -200,7 +211,7 @@ async def watch(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
             if told := restarts.look(member, now_s=time.monotonic()):
                 output.say(f"{member.name} {told}; log: {member.log}", err=True)
         if all(restarts.has_left(member) for member in cluster.members):
-            raise Fatal("every process of the cluster has ended", hint=f"logs: {cluster.data}")
+            raise Fatal("all cluster processes have exited", hint=f"logs: {cluster.data}")
         await pause(stop, timeout_s=WATCH_EVERY_S)
 
 

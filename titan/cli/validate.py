@@ -20,9 +20,14 @@ from titan.spec.problems import Problem, Problems
 @click.argument("files", nargs=-1, required=True, type=EXISTING_FILE, metavar="FILE...")
 @json_option()
 def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
-    """Say everything that is wrong with pipeline files, by line and column. Asks no cluster.
+    """Check pipeline files for errors.
 
-    The exit code is 2 when one of them cannot run.
+    Reports every error with its line and column, and exits with 2 if a file is invalid. Does not
+    need a cluster.
+
+    \b
+    Examples:
+      titan validate pipeline.yaml
     """
     found = [_looked_at(file) for file in files]
     if as_json:

@@ -23,7 +23,14 @@ if TYPE_CHECKING:
 @masters_option()
 @json_option()
 def why(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
-    """Say why JOB does not run, and the smallest change that would start it."""
+    """Explain why a job is not running.
+
+    Also suggests the smallest change that would start it.
+
+    \b
+    Examples:
+      titan why RUN train
+    """
     target = read_target(job, in_run=in_run)
 
     async def work(client: AsyncClient) -> tuple[Why, str, dict[str, str]]:
@@ -44,16 +51,16 @@ def _print(answer: Why, command: str, names: dict[str, str]) -> None:
     say = output.say
     say(f"{answer.run} {answer.job}: ", output.styled(answer.state), f", {answer.code}")
     if command:
-        say(f"  runs: {command}")
+        say(f"  command: {command}")
     say(f"  {answer.text}")
     if (
         answer.ahead
         and not answer.starts_in_ms
         and answer.code not in ("quota", "rate", "concurrency")
     ):
-        say(f"  more urgent: {output.counted(answer.ahead, 'ready job')}")
+        say(f"  ahead in the queue: {output.counted(answer.ahead, 'ready job')}")
     if answer.change.text:
-        say(Styled("would start it: ", "bold"), answer.change.text)
+        say(Styled("to start it: ", "bold"), answer.change.text)
     for one in answer.workers:
         name = f" ({names[one.worker]})" if one.worker in names else ""
         say(f"  worker {one.worker}{name} {one.text}")

@@ -98,7 +98,7 @@ def _memory(_ctx: click.Context, _param: click.Parameter, text: str | None) -> i
     found = _MEMORY.fullmatch(text.strip())
     mib = float(found[1]) * _MIB_BY_UNIT[found[2].upper()] if found else 0
     if mib < 1:
-        raise UserError(f"--memory {text!r} is no amount of memory", hint="e.g. 4G or 500M")
+        raise UserError(f"--memory: invalid size {text!r}", hint="e.g. 4G or 500M")
     return round(mib)
 
 
@@ -106,35 +106,45 @@ def work_options() -> Decorator:
     """The options of `Asked`."""
     count = click.FloatRange(min=0)
     options = (
-        click.option("--gpus", type=count, metavar="N", help="Graphics cards that it needs."),
-        click.option("--cpus", type=count, metavar="N", help="Processors that it takes."),
+        click.option("--gpus", type=count, metavar="N", help="Number of GPUs to reserve."),
+        click.option("--cpus", type=count, metavar="N", help="Number of CPUs to reserve."),
         click.option("--memory", metavar="SIZE", callback=_memory,
-                     help="Memory that it takes, and is held to: 4G, 500M."),
+                     help="Memory reservation and limit, such as 4G or 500M."),
         click.option("--requirement", default="", metavar="TAG,…",
-                     help="Capabilities that the worker must offer."),
+                     help="Required worker capabilities.  [default: GENERAL]"),
         click.option("--env", multiple=True, metavar="NAME=VALUE",
-                     help="A variable of its environment; NAME alone takes yours. May be repeated."),
+                     help="Set an environment variable; NAME alone copies your value. May be repeated."),
         click.option("--retries", type=click.IntRange(0, 1000), default=0, metavar="N",
-                     help="Further attempts when it fails.  [default: 0]"),
-        click.option("--timeout", default="", metavar="TIME", help="End it after 10m, 2h, 1d."),
+                     help="Number of retries after a failure.  [default: 0]"),
+        click.option("--timeout", default="", metavar="TIME",
+                     help="Timeout per attempt, such as 10m or 2h.  [default: 1d]"),
         click.option("--lost-after", default="", metavar="TIME",
-                     help="Wait this long for a disconnected worker before rerunning it."),
-        click.option("--name", default="", metavar="NAME", help="Call the job so."),
-        click.option("-i", "--stdin", is_flag=True, help="Give it the standard input of this command."),
+                     help="How long to wait for a disconnected worker before rerunning the "
+                     "job.  [default: based on run time]"),
+        click.option("--name", default="", metavar="NAME",
+                     help="Job name.  [default: the script or program name]"),
+        click.option("-i", "--stdin", is_flag=True,
+                     help="Read all of standard input and send it to the job."),
         click.option("--out", multiple=True, metavar="PATTERN",
-                     help="Download these files when it ends, also after a failure: model.pkl, "
-                          "'plots/*.png'. Of a pipeline: matching artifacts. May be repeated."),
+                     help="Download matching files to the same local paths when the job "
+                     "finishes, even if it fails: model.pkl, 'plots/*.png'. For a "
+                     "pipeline, selects artifacts. May be repeated."),
         click.option("--each", default="", metavar="FILE",
-                     help="Once for every line of FILE, or of standard input with -; {} is the line."),
+                     help="Run one job per non-blank line of FILE (- for stdin), or per file "
+                     "that matches a glob. {} is the item; for in/a.png, {.} is in/a, {/} "
+                     "is a.png, {//} is in and {/.} is a."),
         click.option("--array", default="", metavar="A-B",
-                     help="Once for every number of 1-100, 0-90:10 or 1,5,9; {} is the number."),
+                     help="Run a job array, one job per number: 1-100, 0-90:10, 1,5,9 or "
+                     "008-010. The number is in {} and $TITAN_ITEM."),
         click.option("--service/--no-service", default=None,
-                     help="Keep it alive, and come back once it answers at its port.  "
-                          "[default: scripts that are told a --port to listen on]"),
+                     help="Keep the job running as a service until you stop it, and return "
+                     "once its port is ready.  [default: on for scripts with a --port "
+                     "argument and no remote --host]"),
         click.option("--port", type=click.IntRange(1, PORT_MAX), metavar="N",
-                     help="The port of a service.  [default: the --port in its arguments, or $TITAN_PORT]"),
+                     help="Service port.  [default: the script's --port argument, or an "
+                     "allocated port passed as $TITAN_PORT]"),
         click.option("--no-files", is_flag=True,
-                     help="Take along the script alone, not the folder you are in."),
+                     help="Upload only the script, if any, instead of the current folder."),
     )  # fmt: skip
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -196,7 +206,7 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
     if not given.words:
         near = next((one for one in ("pipeline.yaml", "pipeline.yml") if Path(one).is_file()), "")
         raise UserError(
-            "say what to run",
+            "specify what to run",
             hint=f"{ctx.command_path} {near or 'train.py'}, or {ctx.command_path} -- python train.py",
         )
     file = given.pipeline
@@ -205,7 +215,7 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
     _must_exist(given.words[0])
     if file.suffix not in PIPELINES and (by := _runs_by(file)):
         raise UserError(
-            f"{file} is neither a pipeline nor a script that says who runs it",
+            f"{file} is neither a pipeline nor a script with a shebang (#!)",
             hint=f"{ctx.command_path} -- {by} {file}",
         )
     option = replace(asked, out=()).given()
@@ -263,7 +273,9 @@ def work_of(given: Words, asked: Asked) -> Work:
         how["artifacts"] = {"out": list(asked.out)}
     how["retries"] = asked.retries
     if asked.stdin and asked.each == "-":
-        raise UserError("--stdin and --each - want the same input", hint="give --each a file")
+        raise UserError(
+            "--stdin and --each - cannot both read standard input", hint="pass a file to --each"
+        )
     if asked.lost_after:
         how["lost_after"] = asked.lost_after
     if asked.timeout:
@@ -289,13 +301,15 @@ def _tags(text: str) -> list[str] | str:
 def _variable(pair: str) -> tuple[str, str]:
     name, is_set, value = pair.partition("=")
     if not _VARIABLE.fullmatch(name):
-        raise UserError(f"--env {pair!r} names no variable", hint="--env NAME=VALUE")
+        raise UserError(
+            f"--env {pair!r}: invalid environment variable name", hint="--env NAME=VALUE"
+        )
     if is_set:
         return name, value
     if name not in os.environ:
         near = nearest(name, os.environ)
         hint = f"did you mean {near}?" if near else f"--env {name}=VALUE"
-        raise UserError(f"--env {name}: it is not set here", hint=hint)
+        raise UserError(f"--env {name}: the environment variable is not set", hint=hint)
     return name, os.environ[name]
 
 

@@ -35,41 +35,46 @@ if TYPE_CHECKING:
 @click.command()
 @masters_option(with_namespace=False)
 @click.option("--capability", "capabilities", multiple=True, metavar="TAG",
-              help=f"What it can do besides {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
+              help=f"A capability in addition to {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
-              help="How many jobs at once.  [default: one per CPU that it may use]")  # fmt: skip
+              help="Number of concurrent jobs.  [default: one per available CPU]")  # fmt: skip
 @click.option("--resource", "resources", multiple=True, metavar="NAME=N", callback=amounts,
-              help="What it offers, in place of what is detected: cpus, memory_mb, gpus, …")  # fmt: skip
+              help="A resource to offer, such as cpus, memory_mb or gpus; overrides the "
+              "detected amount. May be repeated.")  # fmt: skip
 @click.option("--data", required=True, metavar="DIR",
-              help="Its id, its outbox, logs and workspaces.",
+              help="Data directory for the worker's ID, unsent results, logs and workspaces. "
+              "The --keep-… options limit its logs and caches.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--env", "env", multiple=True, metavar="NAME",
-              help="Hand this variable of its own to its jobs; may be repeated.")  # fmt: skip
+              help="Pass this environment variable through to jobs; may be repeated.")  # fmt: skip
 @click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
-              help="A folder for all jobs, as $TITAN_SHARED; scripts of v1 run in it.")  # fmt: skip
+              help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
 @click.option("--advertise", default="127.0.0.1", show_default=True, metavar="HOST",
-              help="Where others reach the services that run here.")  # fmt: skip
+              help="Host at which clients reach this worker's services.")  # fmt: skip
 @service_ports_option()
 @seconds_option("--checkpoint-every", "checkpoint_s", default=CHECKPOINT_PERIOD_S, least=0.1,
                 about="How often changed checkpoints are published.")  # fmt: skip
-@click.option("--name", default="", help="For people.  [default: the host's name]")
+@click.option("--name", default="", help="Display name.  [default: the hostname]")
 @click.option("--python", default=sys.executable, metavar="PATH",
-              help="Runs .py files of jobs that name none.  [default: Titan's own]",
+              help="Python interpreter for .py jobs that do not specify one.  [default: "
+              "Titan's own]",
               type=click.Path(exists=True, dir_okay=False))  # fmt: skip
 @isolation_options()
 @keeping_options()
 @click.option("--check", is_flag=True,
-              help="Say what this machine can do for jobs, and exit.")  # fmt: skip
-@click.option("--ephemeral", is_flag=True, help="Leave when it has been idle for long.")
+              help="Report which job features this machine supports, and exit.")  # fmt: skip
+@click.option("--ephemeral", is_flag=True, help="Shut down after being idle for --idle-timeout.")
 @click.option("--idle-timeout", "idle_s", type=click.FloatRange(min=0), default=0, metavar="SECONDS",
-              help="How long, for --ephemeral.  [default: its pool's, or 300]")  # fmt: skip
+              help="Idle time before an --ephemeral worker shuts down.  [default: the pool's "
+              "setting, or 300]")  # fmt: skip
 @seconds_option("--drain-timeout", "drain_s", default=20.0,
-                about="After SIGTERM, how long jobs may take to end.")  # fmt: skip
+                about="How long running jobs have to finish after SIGTERM.")  # fmt: skip
 @seconds_option("--stop-timeout", "stop_s", default=5.0, least=0.1,
-                about="How long a job may take to end when it is told to; then it is killed.")  # fmt: skip
+                about="Grace period for a job to stop before it is killed.")  # fmt: skip
 @restart_options()
 @click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
-              help="By which it joins a safe cluster, once.  [default: $TITAN_TOKEN]")  # fmt: skip
+              help="Join token for a secure cluster; needed only on the first start.  "
+              "[default: $TITAN_TOKEN]")  # fmt: skip
 @own_files_options()
 @click.option("--launch", default="", hidden=True)
 @click.option("--launched-in", hidden=True, type=click.Path(file_okay=False, path_type=Path))
@@ -108,17 +113,20 @@ def worker(
     bundles_mb: int,
     **isolation: Any,
 ) -> None:
-    """Start one worker. It dials the masters; nothing dials it.
+    """Start a worker.
 
-    SIGTERM drains it: it takes nothing more and leaves when its jobs have ended, or have been killed
-    after --drain-timeout; those run elsewhere. Ctrl-C kills its jobs at once.
+    The worker connects to the masters and needs no inbound port.
 
-    SIGUSR2 is for restarts and upgrades: the worker exits, its jobs and services keep running, and the
-    next worker with the same --data adopts them.
+    SIGTERM drains the worker: it stops accepting jobs and exits when they finish. Jobs still
+    running after --drain-timeout are killed and rescheduled. Ctrl-C kills them immediately.
+
+    Use SIGUSR2 for restarts and upgrades: the worker exits, its jobs and services keep running,
+    and the next worker with the same --data adopts them.
 
     \b
-    titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --capability GPU --slots 4 \\
-                 --data /var/lib/titan-worker
+    Examples:
+      titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --capability GPU \\
+          --slots 4 --data /var/lib/titan-worker
     """
     process.require_linux("titan worker")
     log.set_up()
@@ -173,7 +181,7 @@ def _show_what_it_can(config: WorkerConfig) -> None:
 
     techniques = detect(config, worker="check", data_dir=config.data_dir)
     techniques.cgroups.close()
-    output.print_table(("for jobs", "available", "how, or why not"), report(techniques), empty="")
+    output.print_table(("feature", "available", "details"), report(techniques), empty="")
 
 
 def _work(config: WorkerConfig, *, drain_s: float) -> None:

@@ -20,24 +20,26 @@ _ISOLATION: Final[tuple[Decorator, ...]] = (
     click.option("--require-isolation", "requires_isolation", is_flag=True,
                  help="Accept only jobs that run in a sandbox or container."),
     click.option("--run-as", default="", metavar="USER",
-                 help="Run jobs as another user of this machine; needs root."),
+                 help="Run jobs as this Unix user; requires root.  [default: the worker's user]"),
     click.option("--sandbox-bind", "sandbox_binds", multiple=True, metavar="PATH",
-                 help="Show this to sandboxes too, read-only; may be repeated.",
+                 help="Mount this path read-only in sandboxes; may be repeated.",
                  type=click.Path(exists=True, resolve_path=True, path_type=Path)),
     click.option("--container-engine", default="", metavar="COMMAND",
-                 help="Engine with its own options, or none.  [default: podman, else docker]"),
+                 help="Container engine command (Docker or Podman) with its global options, or "
+                 "none.  [default: podman, else docker]"),
     click.option("--container-option", "container_options", multiple=True, metavar="OPTION",
-                 help="One word for the engine's run; may be repeated."),
+                 help="An extra argument for the engine's run command; may be repeated."),
     click.option("--container-network", default="", metavar="NAME",
-                 help="Network of containers that ask for one.  [default: the engine's]"),
+                 help="Network for containers that request network access.  [default: the engine's]"),
     click.option("--container-pull", default="missing", show_default=True,
-                 help="When to fetch an image.", type=click.Choice(["missing", "always", "never"])),
+                 help="When to pull container images.", type=click.Choice(["missing", "always", "never"])),
     click.option("--container-pull-timeout", "container_pull_timeout_s", default=300.0,
+                 help="Timeout for pulling a container image.",
                  show_default=True, metavar="SECONDS", type=click.FloatRange(min=0.1)),
     click.option("--environments", "environments_max", default=ENVIRONMENTS_MAX, show_default=True,
-                 help="How many virtual environments to keep.", type=click.IntRange(min=1)),
+                 help="Number of virtual environments to cache.", type=click.IntRange(min=1)),
     click.option("--build-timeout", "build_timeout_s", default=900.0, show_default=True,
-                 metavar="SECONDS", help="For building one of them.",
+                 metavar="SECONDS", help="Timeout for building a virtual environment.",
                  type=click.FloatRange(min=0.1)),
 )  # fmt: skip
 
@@ -54,10 +56,15 @@ def isolation_options() -> Decorator:
 
 
 _KEEPING: Final = (
-    ("--keep-logs", "logs_max", LOGS_KEPT, "Logs of ended attempts; masters keep them as well."),
-    ("--keep-logs-mb", "logs_mb", 16_384, "The same bound in MiB."),
-    ("--keep-files-mb", "files_mb", 16_384, "Artifacts and checkpoints kept for reuse, in MiB."),
-    ("--keep-bundles-mb", "bundles_mb", 8_192, "Unpacked bundles kept for reuse, in MiB."),
+    (
+        "--keep-logs",
+        "logs_max",
+        LOGS_KEPT,
+        "Number of finished attempts whose logs are kept locally. Masters also store them.",
+    ),
+    ("--keep-logs-mb", "logs_mb", 16_384, "Size limit for those local logs, in MiB."),
+    ("--keep-files-mb", "files_mb", 16_384, "Cache size for artifacts and checkpoints, in MiB."),
+    ("--keep-bundles-mb", "bundles_mb", 8_192, "Cache size for unpacked bundles, in MiB."),
 )
 
 
@@ -76,12 +83,12 @@ def restart_options() -> Decorator:
     """What happens to running jobs while the worker is disconnected or restarting."""
     made = (
         click.option("--lost-after", "lost_after_ms", metavar="DURATION", callback=duration_ms(),
-                     help="How long its jobs wait for it when it is disconnected, unless they set "
-                          "lost_after.  [default: half their run time, up to 10m]"),
+                     help="How long jobs wait for this worker when it is disconnected, unless "
+                     "they set lost_after.  [default: half their run time, up to 10m]"),
         click.option("--restart-timeout", "restart_ms", metavar="DURATION", show_default=True,
                      default=f"{RESTART_TIMEOUT_S}s",
                      callback=duration_ms(max_ms=RESTART_TIMEOUT_S_MAX * 1000),
-                     help="How long jobs keep running between two worker processes."),
+                     help="How long jobs keep running while the worker restarts."),
         click.option("--keep-jobs", is_flag=True,
                      help="Keep jobs running after SIGTERM or a crash too, as after SIGUSR2."),
     )  # fmt: skip

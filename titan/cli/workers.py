@@ -32,7 +32,15 @@ SHUTDOWN_TIMEOUT_S: Final = 60.0
 @json_option()
 @click.pass_context
 def workers(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
-    """List workers; drain, cordon, open, shut down or launch them."""
+    """List, drain, launch and shut down workers.
+
+    You can use a worker's name in place of its ID.
+
+    \b
+    Examples:
+      titan workers list
+      titan workers drain gpu-1 --timeout 600
+    """
     ctx.obj = masters
     if ctx.invoked_subcommand is None:
         show(masters, as_json=as_json)
@@ -93,7 +101,7 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     )
     for worker in found:
         if worker.id in resting:
-            output.say(f"{worker.id} ({worker.name}) takes no jobs: {resting[worker.id]}")
+            output.say(f"{worker.id} ({worker.name}) is not accepting jobs: {resting[worker.id]}")
         if worker.policy is not None:
             output.say(f"{worker.id} ({worker.name}) accepts only {worker.policy}")
     for worker in found:
@@ -151,7 +159,9 @@ def _by_id_or_name(found: list[WorkerView], wanted: str) -> WorkerView:
         near = like(wanted, [worker.name for worker in found if worker.name])
         raise NotFound(f"no worker {wanted}", hint=meant(near) or "titan workers lists them")
     if len(matching) > 1:
-        raise UserError(f"{len(matching)} workers are called {wanted}", hint="give the id instead")
+        raise UserError(
+            f"{len(matching)} workers are named {wanted}", hint="use the worker ID instead"
+        )
     return matching[0]
 
 
@@ -169,33 +179,41 @@ def _set_mode(
 @workers.command()
 @click.argument("worker", metavar="ID")
 @click.option("--timeout", "timeout_s", type=click.FloatRange(min=0), metavar="SECONDS",
-              help="Then what still runs is killed and runs elsewhere.  [default: no limit]")  # fmt: skip
+              help="Kill and reschedule jobs that are still running after this time.  "
+              "[default: no limit]")  # fmt: skip
 @masters_option()
 @click.pass_obj
 def drain(
     outer: ask.Masters, *, worker: str, timeout_s: float | None, masters: ask.Masters
 ) -> None:
-    """Take no more work, end what runs, then leave."""
+    """Stop assigning jobs to a worker and shut it down when idle."""
     found = _set_mode(masters or outer, worker, "draining", timeout_s=timeout_s)
     limit = "" if timeout_s is None else f", for {timeout_s:g} s at most"
     output.say(
-        f"worker {found.id} is draining now{limit}; on it: {output.counted(found.running, 'job')}"
+        f"worker {found.id} is draining{limit}; running: {output.counted(found.running, 'job')}"
     )
 
 
 @workers.command()
 @click.argument("worker", metavar="ID")
-@click.option("--now", is_flag=True, help="Kill what runs; it runs elsewhere and spends no retry.")
+@click.option(
+    "--now", is_flag=True, help="Kill running jobs and reschedule them without using a retry."
+)
 @seconds_option("--timeout", "timeout_s", default=SHUTDOWN_TIMEOUT_S,
-                about="How long jobs may take to end.")  # fmt: skip
+                about="How long running jobs have to finish.")  # fmt: skip
 @masters_option()
 @click.pass_obj
 def shutdown(
     outer: ask.Masters, *, worker: str, now: bool, timeout_s: float, masters: ask.Masters
 ) -> None:
-    """Let a worker leave soon: a drain with a time limit, or with --now at once."""
+    """Shut down a worker.
+
+    Drains the worker with a timeout, or stops it immediately with --now.
+    """
     found = _set_mode(masters or outer, worker, "draining", timeout_s=0 if now else timeout_s)
-    output.say(f"worker {found.id} leaves" + (" now" if now else f" within {timeout_s:g} s"))
+    output.say(
+        f"worker {found.id} is shutting down" + (" now" if now else f" within {timeout_s:g} s")
+    )
 
 
 @workers.command()
@@ -203,7 +221,7 @@ def shutdown(
 @masters_option()
 @click.pass_obj
 def cordon(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
-    """Take no more work, but stay."""
+    """Stop assigning jobs to a worker, but keep it running."""
     output.say(f"worker {_set_mode(masters or outer, worker, 'cordoned').id} is cordoned now")
 
 
@@ -224,9 +242,12 @@ def _bar(masters: ask.Masters, wanted: str, *, lift: bool) -> str:
 @masters_option()
 @click.pass_obj
 def bar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
-    """Shut a worker out at once, whatever its certificate says. Its jobs run elsewhere."""
+    """Revoke a worker's access immediately.
+
+    Applies even if its certificate is valid. Its jobs are rescheduled.
+    """
     found = _bar(masters or outer, worker, lift=False)
-    output.say(f"worker {found} is shut out; titan workers unbar {found} takes that back")
+    output.say(f"revoked access for worker {found}; to undo: titan workers unbar {found}")
 
 
 @workers.command()
@@ -234,9 +255,12 @@ def bar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
 @masters_option()
 @click.pass_obj
 def unbar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
-    """Let a worker in again that was shut out. It has to be started again."""
+    """Restore a barred worker's access.
+
+    You must then restart the worker.
+    """
     found = _bar(masters or outer, worker, lift=True)
-    output.say(f"worker {found} may come back")
+    output.say(f"restored access for worker {found}")
 
 
 @workers.command("open")
@@ -244,24 +268,32 @@ def unbar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
 @masters_option()
 @click.pass_obj
 def open_worker(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
-    """Take work again. `uncordon` is the same."""
-    output.say(f"worker {_set_mode(masters or outer, worker, 'open').id} is open now")
+    """Resume assigning jobs to a worker.
+
+    `open` and `uncordon` are aliases.
+    """
+    output.say(f"worker {_set_mode(masters or outer, worker, 'open').id} is accepting jobs")
 
 
 workers.add_command(open_worker, name="uncordon")
 
 
 @workers.command()
-@click.option("--pool", default="", metavar="POOL", help="Of which pool.  [default: the only one]")
+@click.option(
+    "--pool",
+    default="",
+    metavar="POOL",
+    help="The pool to launch workers in.  [default: the only pool]",
+)
 @click.option("-n", "count", type=click.IntRange(1, LAUNCHES_PER_COMMAND_MAX), default=1,
-              show_default=True, help="How many.")  # fmt: skip
+              show_default=True, help="Number of workers to launch.")  # fmt: skip
 @masters_option()
 @json_option()
 @click.pass_obj
 def launch(
     outer: ask.Masters, *, pool: str, count: int, masters: ask.Masters, as_json: bool
 ) -> None:
-    """Start workers of a pool now, whatever the autoscaler thinks."""
+    """Launch workers in a pool without waiting for autoscaling."""
 
     async def work(client: AsyncClient) -> tuple[str, list[str]]:
         chosen = pool or _only_pool(await client.list_pools())
@@ -272,7 +304,8 @@ def launch(
         output.print_json({"pool": chosen, "launches": launches})
     else:
         output.say(
-            f"pool {chosen} starts {output.counted(len(launches), 'worker')}: {', '.join(launches)}"
+            f"pool {chosen} is launching {output.counted(len(launches), 'worker')}: "
+            f"{', '.join(launches)}"
         )
 
 
@@ -280,7 +313,8 @@ def _only_pool(found: list[PoolView]) -> str:
     active = [pool.name for pool in found if pool.state == "active"]
     if not active:
         raise NotFound(
-            "there is no pool", hint="make one, e.g.: titan pools set here --max 4 --slots 2"
+            "no pools are configured",
+            hint="create one, e.g.: titan pools set here --max 4 --slots 2",
         )
     if len(active) > 1:
         raise UserError(f"there are {len(active)} pools", hint=f"--pool {' or '.join(active)}")

@@ -82,7 +82,7 @@ def shortened(parts: Iterable[str], *, more: str) -> str:
     left = ANSWER_CHARS_MAX
     for part in parts:
         if len(part) > left:
-            taken.append(f"… cut here. {more}")
+            taken.append(f"… truncated. {more}")
             break
         taken.append(part)
         left -= len(part) + 1

@@ -56,7 +56,8 @@ class Plans:
         plan = self._known.pop(name, None)
         if plan is None:
             raise NotFound(
-                f"there is no plan {name!r}", hint="plan_change makes one; each applies once"
+                f"plan {name!r} not found",
+                hint="create one with plan_change; a plan can be applied only once",
             )
         return plan
 
@@ -70,36 +71,38 @@ class ChangeTools(Tools):
 
     @tool
     async def plan_change(self, run: str, changes: list[dict[str, Any]]) -> str:
-        """Say what a change of a run would do, without doing it. Show the answer to your user, then
+        """Preview changes to a run without applying them. Show the plan to your user, then call
         apply_change.
 
         Each change is one of: {"set": JOB, and any of "args", "env", "priority", "requirement",
-        "resources", "parents", "retries", "timeout"} for a job that has not started; {"skip": JOB};
-        {"cancel": JOB}; {"rerun": JOB}; {"reroute": JOB, "requirement": …, "restart": true};
-        {"add_yaml": "jobs: …"}, new jobs as in a pipeline file; {"cancel_run": true}.
-        To repair a failed job: rerun it, then set what is to differ. "env" replaces all its variables.
+        "resources", "parents", "retries", "timeout"} for a job that has not started; {"skip":
+        JOB}; {"cancel": JOB}; {"rerun": JOB}; {"reroute": JOB, "requirement": …, "restart":
+        true}; {"add_yaml": "jobs: …"} to add jobs in pipeline file syntax; {"cancel_run": true}.
+
+        To fix a failed job, put a rerun before the set. "env" replaces all its environment
+        variables.
         """
         if not changes:
-            raise InvalidSpec("no change is asked for", hint=", ".join(_ACTIONS))
+            raise InvalidSpec("no changes specified", hint=", ".join(_ACTIONS))
         view, jobs = await self.client.get_run(run), await self.client.list_jobs(run)
         cancels = "cancel_run" in map(_action, changes)
         if cancels and changes != [{"cancel_run": True}]:
-            raise InvalidSpec('{"cancel_run": true} stands alone')
+            raise InvalidSpec('{"cancel_run": true} cannot be combined with other changes')
         edits = RunEdits()
         said = [f"run {run}, revision {view.revision}:"]
         said += [await self._plan(edits, change, view, jobs) for change in changes]
-        said.append("Nothing has happened yet.")
+        said.append("No changes have been applied yet.")
         name = self._plans.keep(Plan(run, view.revision, edits, cancels))
-        return "\n".join(said) + f" To do it: apply_change(plan={name!r})"
+        return "\n".join(said) + f" To apply them: apply_change(plan={name!r})"
 
     @tool
     async def apply_change(self, plan: str) -> str:
-        """Do what plan_change has shown, all of it or nothing. Refused when the run has changed since."""
+        """Apply a plan from plan_change atomically. Fails if the run has changed since."""
         run, revision, edits, cancels = self._plans.take(plan)
         if (now := (await self.client.get_run(run)).revision) != revision:
             raise Conflict(
-                f"run {run} is at revision {now} by now; the plan is for {revision}",
-                hint="plan it anew",
+                f"run {run} is now at revision {now}; the plan is for {revision}",
+                hint="call plan_change again",
             )
         if cancels:
             await self.client.cancel(run)
@@ -129,7 +132,7 @@ class ChangeTools(Tools):
         spec = await self.client._read(GetJobSpec(run=job.run, job=job.id), JobSpec)
         if spec.type == "gate" or "skip" in change or "parents" in change:
             raise InvalidSpec(
-                "gates are left to people here, and so are skips and changes of parents",
+                "approvals are disabled on this server, as are skips and dependency changes",
                 hint="ask your user to make this change",
             )
 
@@ -151,9 +154,7 @@ class ChangeTools(Tools):
 def _action(change: dict[str, Any]) -> str:
     found = [name for name in _ACTIONS if name in change]
     if len(found) != 1:
-        raise InvalidSpec(
-            f"cannot tell what {change} asks for", hint=f"one of {', '.join(_ACTIONS)}"
-        )
+        raise InvalidSpec(f"invalid change {change}", hint=f"one of {', '.join(_ACTIONS)}")
     return found[0]
 
 
@@ -183,10 +184,10 @@ def _edit(edits: RunEdits, action: str, view: JobView, rest: dict[str, Any]) -> 
         edits.reroute(job, **rest)
         return f"- {job} ({state}) runs elsewhere: {wanted}"
     if rest:
-        raise InvalidSpec(f"{action} takes nothing else, not {wanted}")
+        raise InvalidSpec(f"{action} takes no other fields; got {wanted}")
     getattr(edits, action)(job)
     does = {
-        "skip": "does not run; its children decide by their triggers",
+        "skip": "is skipped; its children follow their trigger rules",
         "cancel": "is cancelled, with its descendants",
         "rerun": "runs again, with its descendants",
     }

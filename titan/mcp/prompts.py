@@ -13,24 +13,26 @@ def add(server: MCPServer[Any]) -> None:
 
     @server.prompt(title="What failed last night?")
     def last_night() -> str:
-        """Every failure of the last 16 hours, by cause."""
+        """Group the failures of the last 16 hours by cause."""
         return (
-            'Look with find_runs(state="FAILED", hours=16). For each run ask why_did_it_fail. '
-            "Group the runs by their cause, say for each what you would do, and change nothing."
+            'Call find_runs(state="FAILED", hours=16), then why_did_it_fail for each run. '
+            "Group the runs by cause and suggest a fix for each group. Do not change "
+            "anything."
         )
 
-    @server.prompt(title="Why does my job not start?")
+    @server.prompt(title="Why is my job not starting?")
     def not_starting(job: str) -> str:
-        """What a job waits for."""
+        """Explain why a job is waiting."""
         return (
-            f"Ask why_does_it_wait for the job {job!r}. Say in one sentence what it waits for, and "
-            "propose the smallest change that would start it."
+            f"Call why_does_it_wait for the job {job!r}. Explain in one sentence what it "
+            "is waiting for, and propose the smallest change that would start it."
         )
 
     @server.prompt(title="Repair a failed run")
     def repair(run: str) -> str:
-        """From the failure to a change that waits for a yes."""
+        """Diagnose a failed run and propose a fix for confirmation."""
         return (
-            f"Find out with why_did_it_fail why {run} failed. Make a plan with plan_change that "
-            "repairs it and runs again only what has to. Show me the plan, and apply it only after my yes."
+            f"Use why_did_it_fail to find out why {run} failed. Use plan_change to plan a "
+            "fix that reruns only the necessary jobs. Show me the plan, and apply it only "
+            "after I confirm."
         )

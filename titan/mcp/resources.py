@@ -42,19 +42,19 @@ class Resources:
         self._client = client
 
     async def log(self, run: str, job: str) -> str:
-        """The end of what a job has written."""
+        """The last lines of a job's log."""
         with _refusals():
             lines = lines_of(await self._client.fetch_logs(job, run))
         return str(answers.part_of(lines, first=-1000, size=1000))[-_BYTES_MAX:]
 
     async def artifacts(self, run: str, job: str) -> str:
-        """The files that a job has left, with their sizes."""
+        """A job's artifacts and their sizes."""
         with _refusals():
             found = await self._client.job_artifacts(job, run)
         return answers.as_json([{"name": one.path, "bytes": one.size} for one in found])
 
     async def job_file(self, run: str, job: str, path: str) -> str | bytes:
-        """A file that a job has left, of at most 1 MiB."""
+        """The contents of a job's artifact, up to 1 MiB."""
         with _refusals():
             found = await self._client.job_artifacts(job, run)
             file = _small(path, {one.path: one for one in found})
@@ -76,9 +76,11 @@ class Resources:
 def _small(name: str, known: dict[str, _File]) -> _File:
     """The file of that name, if a model can be given it."""
     if name not in known:
-        raise NotFound(f"no artifact is called {name!r}")
+        raise NotFound(f"artifact {name!r} not found")
     if (size := known[name].size) > _BYTES_MAX:
-        raise ResourceError(f"{name!r} has {size} bytes; `titan artifacts get` brings it")
+        raise ResourceError(
+            f"{name!r} is too large ({size} bytes); download it with `titan artifacts get`"
+        )
     return known[name]
 
 

@@ -29,30 +29,33 @@ class RunTools(Tools):
     async def find_runs(
         self, name: str = "", state: str = "", label: str = "", hours: float = 0, limit: int = 20
     ) -> str:
-        """List runs, newest first: of that exact pipeline `name`, in that `state` (such as FAILED or
-        RUNNING), with that `label` (key=value), begun in the last `hours`."""
+        """List runs, newest first.
+
+        Filter by exact pipeline `name`, `state` (such as FAILED or RUNNING), `label`
+        (key=value), or start time within the last `hours`.
+        """
         wanted = min(max(1, limit), _RUNS_MAX)
         labels = [label] if label else []
         found = await self.client.list_runs(wanted, name=name, state=state.upper(), labels=labels)
         since_ms = (time.time() - hours * 3600) * 1000 if hours else 0
         rows = [_run_line(run) for run in found if run.created_ms >= since_ms]
         if not rows:
-            return "no such run"
-        return answers.shortened(rows, more="Ask for fewer by name, state, label or hours.")
+            return "no matching runs"
+        return answers.shortened(rows, more="Filter by name, state, label or hours.")
 
     @tool
     async def show_run(self, run: str) -> str:
-        """A run with its jobs: those that failed, run or wait first."""
+        """Show a run and its jobs, with failed, running and waiting jobs first."""
         view, jobs = await asyncio.gather(self.client.get_run(run), self.client.list_jobs(run))
         order = ("DEAD", "FAILED", "RUNNING", "WAITING", "PENDING")
         rank = {state: at for at, state in enumerate(order)}
         jobs.sort(key=lambda job: rank.get(job.state, len(order)))
         rows = [_run_line(view), *map(_job_line, jobs)]
-        return answers.shortened(rows, more="get_job_status tells of one job.")
+        return answers.shortened(rows, more="Use get_job_status for a single job.")
 
     @tool
     async def why_did_it_fail(self, run: str) -> str:
-        """Why a run failed: each job that failed by itself, its reason, and the lines around the error."""
+        """Explain a failed run: the jobs that caused it, their reasons and log excerpts."""
         view = await self.client.get_run(run)
         jobs = await self.client.list_jobs(run)
         failed = [job for job in jobs if job.state in _FAILED and job.attempts]
@@ -70,28 +73,32 @@ class RunTools(Tools):
     async def _failure(self, job: JobView) -> str:
         found = answers.around_error(lines_of(await self.client.fetch_logs(job.id, job.run)))
         told = f"its log, lines {found.start} to {found.start + len(found.lines) - 1} of {found.total}:"
-        return f"{_job_line(job)}\n" + (f"{told}\n{found}" if found.total else "it wrote nothing")
+        return f"{_job_line(job)}\n" + (f"{told}\n{found}" if found.total else "its log is empty")
 
     @tool
     async def read_log(
         self, job: str, run: str = "", first_line: int = -100, lines: int = 100, text: str = ""
     ) -> str:
-        """What a job has written: `lines` lines from `first_line` on; negative counts from the end.
+        """Read `lines` lines of a job's log from `first_line`; negative counts from the end.
 
-        With `text` only the lines that hold it. Without a `run`: of the newest one that has the job.
+        `text` selects lines that contain it. `run` defaults to the latest run with that job.
         """
         whole = await self.client.fetch_logs(job, run or None, grep=text or None)
         found = answers.part_of(lines_of(whole), first=first_line, size=max(1, lines))
         if not found.lines:
-            return "nothing there" if found.total else "it has written nothing"
+            return "no matching lines" if found.total else "the log is empty"
         head = f"lines {found.start} to {found.start + len(found.lines) - 1} of {found.total}"
         rows = [head, *str(found).split("\n")]
-        return answers.shortened(rows, more="Ask for fewer lines from that one on.")
+        return answers.shortened(
+            rows, more="Request fewer lines, starting from the last one shown."
+        )
 
     @tool
     async def wait_for_run(self, run: str, context: Context, timeout_s: float = 300) -> str:
-        """Wait until a run has ended, and say how. Progress is told meanwhile. It goes on when the time
-        is over: ask again."""
+        """Wait for a run to finish, reporting progress, and return its result.
+
+        If the wait times out, the run continues; call this tool again.
+        """
         try:
             async with asyncio.timeout(min(timeout_s, _WAIT_S_MAX)):
                 async for change in self.client.watch_run(run, jobs=False):
@@ -111,9 +118,9 @@ def _progress(run: RunView) -> tuple[int, int]:
 
 def _run_line(run: RunView) -> str:
     jobs = ", ".join(f"{many} {state}" for state, many in run.jobs.items())
-    ended = f"ended {answers.ago(run.ended_ms)}" if run.over else "goes on"
+    ended = f"ended {answers.ago(run.ended_ms)}" if run.over else "in progress"
     begun = answers.ago(run.created_ms)
-    return f"run {run.id} {run.name!r} {run.state}: begun {begun}, {ended}; jobs: {jobs}"
+    return f"run {run.id} {run.name!r} {run.state}: started {begun}, {ended}; jobs: {jobs}"
 
 
 def _job_line(job: JobView) -> str:

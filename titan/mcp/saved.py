@@ -47,7 +47,7 @@ async def run(service: Service, name: str, arguments: dict[str, Any]) -> str:
             pipeline, parameters=parameters, agent_run_id=agent
         )
     )
-    return f"run {begun} of {pipeline!r} has begun; wait_for_run tells how it ends"
+    return f"run {begun} of {pipeline!r} has started; call wait_for_run for the result"
 
 
 async def _views(service: Service) -> list[PipelineView]:

@@ -38,7 +38,7 @@ class ReadTools(Tools):
 
     @tool
     async def ping_master(self) -> str:
-        """Check that the cluster answers, and who leads it. Ask this first."""
+        """Check that the cluster is reachable and return its leader. Call this first."""
         info = await self.client.cluster_info()
         online = [one for one in await self.client.list_workers() if one.state == "online"]
         host, _, port = (info.leader or first_masters(None)[0]).rpartition(":")
@@ -53,9 +53,10 @@ class ReadTools(Tools):
 
     @tool
     async def get_job_status(self, job_id: str) -> str:
-        """The state of a job, in the newest run that has it, or of a run by its id.
+        """Return the state of a run by ID, or of a job in the latest run that has it.
 
-        PENDING, RUNNING, WAITING, COMPLETED, FAILED, DEAD, CANCELLED, SKIPPED; UNKNOWN when there is none.
+        One of PENDING, RUNNING, WAITING, COMPLETED, FAILED, DEAD, CANCELLED or SKIPPED; UNKNOWN
+        if not found.
         """
         try:
             status = await self.client.get_job_status(job_id)
@@ -65,7 +66,7 @@ class ReadTools(Tools):
 
     @tool
     async def get_job_logs(self, job_id: str) -> str:
-        """The end of what a job has written, in the newest run that has it. `read_log` shows the rest."""
+        """Return the end of a job's log in the latest run that has it. Use `read_log` for more."""
         lines = lines_of(await self.client.fetch_logs(job_id))
         shown = lines[-_LOG_LINES:]
         while sum(map(len, shown)) > answers.ANSWER_CHARS_MAX and len(shown) > 1:
@@ -78,11 +79,11 @@ class ReadTools(Tools):
 
     @tool
     async def store_get(self, key: str, offset: int = 0) -> str:
-        """Read a value of the key-value store that all jobs share; "NULL" when there is none."""
+        """Read a value from the shared key-value store. Returns "NULL" for a missing key."""
         value = await self.client.store_get(key)
         text = "NULL" if value is None else str(value)
         end = max(0, offset) + answers.ANSWER_CHARS_MAX
-        more = {"left_out": f"ask again with offset={end}"} if len(text) > end else {}
+        more = {"left_out": f"call again with offset={end}"} if len(text) > end else {}
         return answers.as_json({"key": key, "value": text[max(0, offset) : end], **more})
 
 
@@ -98,9 +99,9 @@ class SubmitTools(Tools):
         requirement: str = "GENERAL",
         priority: int = 1,
     ) -> str:
-        """Run one Python script on the cluster. `args` are separated by blanks.
+        """Run a Python script on the cluster. `args` are separated by spaces.
 
-        `requirement` is what the worker must offer, such as GPU; a higher `priority` goes first.
+        `requirement` is a required worker capability, such as GPU. Higher `priority` runs first.
         """
         job = _job(
             {
@@ -118,11 +119,12 @@ class SubmitTools(Tools):
     async def submit_dag_pipeline(
         self, dag_name: str, jobs_json: str, agent_run_id: str = ""
     ) -> str:
-        """Run several jobs that depend on one another.
+        """Run a DAG of jobs.
 
-        `jobs_json` is a JSON list; a job is {"job_id", "script_content", "args", "requirement", "priority",
-        "parents": ["job_id", …], "hitl_message"}. `command`, a line for bash, may stand instead of
-        `script_content`. With a `hitl_message` people have to approve before the jobs after it begin.
+        `jobs_json` is a JSON list of {"job_id", "script_content", "args", "requirement",
+        "priority", "parents": ["job_id", …], "hitl_message"}. Use `command` instead of
+        `script_content` for a bash command. `hitl_message` requires human approval before
+        downstream jobs start.
         """
         jobs = _jobs(jobs_json)
         run = await self.service.started(
@@ -137,7 +139,7 @@ class SubmitTools(Tools):
 
     @tool
     async def submit_yaml_pipeline(self, yaml_path: str, agent_run_id: str = "") -> str:
-        """Run a pipeline file that lies on the machine of this server, with the files beside it."""
+        """Run a pipeline file stored on this server's machine, uploading its folder."""
         run = await self.service.started(
             lambda agent: self.client.submit_yaml(yaml_path, agent), agent_run_id
         )
@@ -145,15 +147,15 @@ class SubmitTools(Tools):
 
     @tool
     async def store_put(self, key: str, value: str) -> str:
-        """Write a text into the key-value store that all jobs share."""
+        """Write a string to the shared key-value store."""
         await self.client.store_put(key, value)
         return answers.as_json({"status": "ok", "key": key, "master_response": "OK"})
 
     @tool
     async def deploy_script(self, script_name: str, script_content: str) -> str:
-        """Keep a Python script in the cluster under its name, which must end with .py. It does not run."""
+        """Store a Python script in the cluster without running it. Its name must end in .py."""
         if not script_name.endswith(".py") or "/" in script_name:
-            raise InvalidSpec("script_name is a file's name that ends with .py")
+            raise InvalidSpec("script_name must be a file name ending in .py")
         with TemporaryDirectory() as folder:
             path = Path(folder, script_name)
             path.write_text(script_content, encoding="utf-8")
@@ -184,20 +186,20 @@ class GateTools(Tools):
         done = await self.client.approve(gate, comment=comment, answers=given, seen=seen)
         self.service.gates_seen.pop((gate.run, gate.id), None)
         if done.state == "WAITING":
-            said = f"{done.approvals} of {done.wanted} approvals; it still waits"
+            said = f"{done.approvals} of {done.wanted} approvals; still pending"
         else:
-            said = "the jobs after it go on"
+            said = "downstream jobs continue"
         return answers.as_json(
             {"status": "approved", "gate_id": gate_id, "run_id": done.run, "message": said}
         )
 
     @tool
     async def reject_hitl_gate(self, gate_id: str, comment: str = "", run_id: str = "") -> str:
-        """Reject a gate: it fails, and what follows it does not run."""
+        """Reject a gate. The gate fails, and downstream jobs do not run."""
         gate = await self.service.gate_as_seen(gate_id, run_id)
         self.service.gates_seen.pop((gate.run, gate.id), None)
         done = await self.client.reject(gate, comment=comment)
-        said = "the jobs after it do not run"
+        said = "downstream jobs do not run"
         return answers.as_json(
             {"status": "rejected", "gate_id": gate_id, "run_id": done.run, "message": said}
         )
@@ -213,7 +215,7 @@ def _parsed(text: str, *, name: str) -> Any:
     try:
         return json.loads(text)
     except ValueError as error:
-        raise InvalidSpec(f"{name} is no JSON: {error}") from None
+        raise InvalidSpec(f"{name} is not valid JSON: {error}") from None
 
 
 def _jobs(text: str) -> list[TitanJob]:
@@ -223,14 +225,14 @@ def _jobs(text: str) -> list[TitanJob]:
         or not listed
         or not all(isinstance(one, dict) for one in listed)
     ):
-        raise InvalidSpec("jobs_json must be a list of objects, with at least one")
+        raise InvalidSpec("jobs_json must be a non-empty list of objects")
     return [_job(one) for one in listed]
 
 
 def _job(given: dict[str, Any]) -> TitanJob:
     """Raises `InvalidSpec` for a field that is not known."""
     if "job_id" not in given:
-        raise InvalidSpec("each job has a job_id")
+        raise InvalidSpec("each job requires a job_id")
     if unknown := sorted(given.keys() - set(_JOB_KEYS)):
         raise InvalidSpec(
             f"job {given['job_id']!r}: unknown field {unknown[0]!r}", hint=", ".join(_JOB_KEYS)

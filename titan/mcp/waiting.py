@@ -13,28 +13,28 @@ class WaitTools(Tools):
 
     @tool
     async def why_does_it_wait(self, job: str, run: str = "") -> str:
-        """Why a job does not run, and the smallest change that would start it."""
+        """Explain why a job is not running and suggest the smallest change that would start it."""
         found = await self.client.why(job, run or None)
-        change = f"\nwould start it: {found.change.text}" if found.change.text else ""
+        change = f"\nto start it: {found.change.text}" if found.change.text else ""
         return f"{found.job} of {found.run} is {found.state}: {found.text}{change}"
 
     @tool
     async def list_gates(self, run: str = "") -> str:
-        """What waits for people: gates with their questions and the fields of their forms."""
+        """List pending approval gates with their messages and form fields."""
         found = await self.client.pending_gates(run or None)
         self.service.gates_seen = {(gate.run, gate.id): gate for gate in found}
         rows = [_gate_text(gate) for gate in found]
-        return answers.shortened(rows or ["nothing waits"], more="Name a run.")
+        return answers.shortened(rows or ["no pending approvals"], more="Filter by run.")
 
     @tool
     async def list_workers(self) -> str:
-        """The workers: what they offer, and how busy they are."""
+        """List workers with their capabilities and load."""
         rows = [
             f"{one.name or one.id} {one.state}: {one.running} of {one.slots} slots are busy"
             f"{', ' + ' '.join(one.capabilities) if one.capabilities else ''}"
             for one in await self.client.list_workers()
         ]
-        return answers.shortened(rows or ["there is none"], more="")
+        return answers.shortened(rows or ["no workers"], more="")
 
 
 def _gate_text(gate: GateView) -> str:

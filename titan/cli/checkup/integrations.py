@@ -86,7 +86,7 @@ def finding(item: ChannelView | TriggerView, *, namespace: str) -> Finding:
     if isinstance(item, TriggerView):
         noun, healthy, remedy = "trigger", "no errors", "see its events: titan triggers show"
     else:
-        healthy = "its last message arrived" if item.told_ms else "no errors"
+        healthy = "last notification delivered" if item.told_ms else "no errors"
         noun, remedy = "channel", "send a test message: titan channels test"
     return judged(
         f"{noun} {item.name}"
@@ -120,15 +120,13 @@ async def _storage(connection: Connection, namespace: str) -> list[Finding]:
 def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Finding]:
     for one in plans:
         late_ms = now_ms - one.next_ms if one.next_ms else 0
-        found = (
-            f"the last one was made {output.ago(one.done_ms)} ago" if one.done_ms else "none yet"
-        )
+        found = f"last backup {output.ago(one.done_ms)} ago" if one.done_ms else "none yet"
         if one.problem:
             found = f"{found}; {one.problem}"
         elif late_ms > BACKUP_LATE_MS:
             found = f"{found}; the next was due {output.ago(one.next_ms)} ago"
         elif one.left_out_count:
-            found = f"{found}, without {one.left_out_count} files that no master has any more"
+            found = f"{found}, without {one.left_out_count} files that are missing on all masters"
         elif one.last_error:
             found += "; " + output.last_error("", error=one.last_error, at_ms=one.failed_ms)
         yield judged(
@@ -138,5 +136,8 @@ def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Findin
             note=bool(one.left_out_count),
             remedy="titan cluster backups show"
             if not one.problem
-            else "see to that; it is tried again by itself, and at once after `titan cluster backups set`",
+            else (
+                "fix the cause; the backup is retried automatically, or immediately after "
+                "`titan cluster backups set`"
+            ),
         )

@@ -36,13 +36,13 @@ ENGINE_TIMEOUT_S: Final = 10.0
 SYNC_SLOW_S: Final = 0.02  # every commit waits for a majority of disks
 SYNC_WRONG_S: Final = 0.2  # near the time after which masters doubt their leader
 
-_LOOK: Final = "name the folder of the process by --data"
+_LOOK: Final = "pass the process's data directory with --data"
 _REMEDIES: Final = {
     errno.EACCES: "run this as the user of the process, or as root",
-    errno.EROFS: "a disk with errors becomes read-only: dmesg says so; else mount it with rw",
-    errno.ENOSPC: "it has room but takes no more files: df -i",
-    errno.EDQUOT: "its user may write no more: quota",
-    errno.EIO: "the disk fails: take this machine out, and replace the disk",
+    errno.EROFS: "check dmesg for disk errors, which make a disk read-only; otherwise remount it with rw",
+    errno.ENOSPC: "the disk may be out of inodes: df -i",
+    errno.EDQUOT: "the user's disk quota is exceeded: quota",
+    errno.EIO: "the disk is failing: remove this machine from the cluster and replace the disk",
 }
 
 
@@ -72,7 +72,8 @@ def _files(process: Process | None) -> Finding:
         "no limit" if is_unlimited else f"{most:,} at most",
         wrong=not is_unlimited and most < FILES_WRONG,
         note=not is_unlimited and most < FILES_FEW,
-        remedy=f"a master of a large cluster wants {WANTED:,}: LimitNOFILE= in its unit, or ulimit -Hn",
+        remedy=f"a master in a large cluster needs {WANTED:,}: set LimitNOFILE= in its unit, or "
+        "ulimit -Hn",
     )
 
 
@@ -85,7 +86,8 @@ def _folder(process: Process) -> Iterator[Finding]:
             f"{usage.free / GIB:.1f} GiB of {usage.total / GIB:.1f} GiB free",
             wrong=usage.free < 2 * DISK_RESERVE_BYTES,
             note=usage.free < low_bytes(usage.total),
-            remedy=f"make room: below {DISK_RESERVE_BYTES // MIB} MiB a master accepts nothing new",
+            remedy=f"free up disk space: below {DISK_RESERVE_BYTES // MIB} MiB a master rejects "
+            "new work",
         )
         sync_s = _sync_s(process.data)
     except OSError as error:
@@ -100,7 +102,7 @@ def _folder(process: Process) -> Iterator[Finding]:
             f"{sync_s * 1000:.1f} ms",
             wrong=sync_s > SYNC_WRONG_S,
             note=sync_s > SYNC_SLOW_S,
-            remedy="every change waits for it: put --data on a local disk, best an SSD",
+            remedy="every write waits for fsync: put --data on a local disk, preferably an SSD",
         )
 
 
@@ -127,9 +129,12 @@ def _certificate(process: Process) -> Iterator[Finding]:
         f"until {valid[1]:%Y-%m-%d %H:%M} UTC",
         wrong=now >= valid[1],
         note=ends_soon(valid, now=now),
-        remedy="it renews itself while the masters are reached; afterwards a new --token is needed"
+        remedy=(
+            "it renews automatically while the masters are reachable; once it expires, you "
+            "need a new --token"
+        )
         if held.own_files is None
-        else f"renew it where it came from: {held.own_files.certificate}",
+        else f"renew it with its issuer: {held.own_files.certificate}",
     )
 
 
@@ -145,7 +150,8 @@ def _engines(workers: list[Process], chosen: str) -> Iterator[Finding]:
         if engine and (why := _silent(engine)):
             yield Finding(
                 "container engine", WRONG, why,
-                "jobs in containers fail here: start the engine, or name another by --container-engine",
+                "container jobs fail here: start the engine, or select another with "
+                "--container-engine",
             )  # fmt: skip
 
 
@@ -167,7 +173,7 @@ def _for_jobs(engine: str) -> Iterator[Finding]:
             how or "there",
             ""
             if is_there
-            else "jobs that ask for it go to other workers, or wait: docs/isolation.md",
+            else "jobs that require it run on other workers or wait: docs/workflows/containers.md",
         )
 
 
@@ -180,7 +186,7 @@ def _silent(engine: Sequence[str]) -> str:
             words, capture_output=True, text=True, timeout=ENGINE_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
-        return f"{asked} has not answered in {ENGINE_TIMEOUT_S:.0f} s"
+        return f"{asked} timed out after {ENGINE_TIMEOUT_S:.0f} s"
     except OSError as error:
         return f"{asked}: {error.strerror}"
     said = done.stderr.strip().splitlines()

@@ -128,7 +128,10 @@ async def _ask(
             connection.close()
     except TitanError as error:
         if not error.hint and await ask.anyone_listens((address,)):
-            error.hint = "it hangs, or another program has its port: ss -ltnp there"
+            error.hint = (
+                "the master is hung, or another program is using its port: run ss -ltnp on "
+                "its machine"
+            )
         return error
     now_ms = its_own.now_ms if its_own is not None else 0
     ahead_ms = now_ms - (asked_ms + answered_ms) / 2 if now_ms else 0.0
@@ -144,16 +147,16 @@ def _findings(seen: dict[str, Seen | TitanError], *, is_client: bool = False) ->
             continue
         yield judged(
             f"master {address}",
-            f"answers in {answer.took_s * 1000:.0f} ms",
+            f"responds in {answer.took_s * 1000:.0f} ms",
             note=answer.took_s > SLOW_S,
-            remedy="it is busy or far away",
+            remedy="the master is overloaded or network latency is high",
         )
         yield judged(
             "its clock",
             f"{abs(answer.ahead_ms) / 1000:.1f} s {'ahead of' if answer.ahead_ms > 0 else 'behind'} ours",
             wrong=abs(answer.ahead_ms) > CLOCK_WRONG_MS,
             note=abs(answer.ahead_ms) > CLOCK_NOTE_MS,
-            remedy="let chrony or systemd-timesyncd set the clocks of both machines",
+            remedy="synchronize both clocks with chrony or systemd-timesyncd",
         )
     views = {address: one.info for address, one in seen.items() if isinstance(one, Seen)}
     if views:
@@ -174,18 +177,21 @@ def _silent(address: str, error: TitanError, *, is_up: bool, is_client: bool) ->
             f"{error}; other masters reach it",
             wrong=not is_client,
             note=True,
-            remedy="commands go through the others"
+            remedy="commands use the other masters"
             if is_client
-            else "look at names, routes and firewalls between this machine and it",
+            else "check DNS, routes and firewalls between this machine and the master",
         )
     if error.hint:
         remedy = error.hint
     elif isinstance(error, TimedOut):
-        remedy = "is its machine up, and does a firewall let this one in?"
+        remedy = "check that its machine is up and that no firewall blocks the connection"
     elif is_client:
-        remedy = "name yours by --masters or TITAN_MASTERS; titan up starts a cluster here"
+        remedy = "set --masters or TITAN_MASTERS, or start a local cluster with titan up"
     else:
-        remedy = "is it running, and the name right? journalctl -u titan-node there says why not"
+        remedy = (
+            "check the address and that the master is running: journalctl -u titan-node on "
+            "its machine"
+        )
     return Finding(f"master {address}", WRONG, str(error), remedy)
 
 
@@ -207,9 +213,9 @@ def _workers(seen: dict[str, Seen | TitanError], here: Iterable[Process]) -> Ite
             state,
             wrong=state != "online" and not is_out,
             note=is_out,
-            remedy=f"it takes no new jobs: titan workers uncordon {own}"
+            remedy=f"it accepts no new jobs: titan workers uncordon {own}"
             if is_out
-            else "its log says why: journalctl -u titan-worker -n 20",
+            else "check its log: journalctl -u titan-worker -n 20",
         )
 
 
@@ -232,7 +238,7 @@ def _together(views: dict[str, ClusterInfo]) -> Iterator[Finding]:
         "leader",
         " and ".join(sorted(leaders)) or "none",
         wrong=len(leaders) != 1,
-        remedy="a majority of the masters has to run and to reach one another",
+        remedy="a quorum (a majority of the masters) must be running and connected",
     )
     for address, info in sorted(views.items()):
         lost = [
@@ -243,13 +249,14 @@ def _together(views: dict[str, ClusterInfo]) -> Iterator[Finding]:
         if lost:
             yield Finding(
                 f"from {address}", WRONG, f"cannot reach {', '.join(lost)}, which this machine can",
-                "masters dial one another at their --listen addresses: look at firewalls and routes",
+                "masters connect to each other at their --listen addresses: check "
+                "firewalls and routes",
             )  # fmt: skip
     masters = max(views.values(), key=lambda info: len(info.masters)).masters
     for each in masters:
         if each.impostor:
             yield Finding(
-                f"data of {each.address}", WRONG, "lost or swapped: it is not the member that it was",
+                f"data of {each.address}", WRONG, "lost or swapped: its member ID has changed",
                 "start it with its old data; or titan cluster remove "
                 f"{each.address}, then start it with an empty folder and --join",
             )  # fmt: skip
@@ -263,14 +270,14 @@ def _together(views: dict[str, ClusterInfo]) -> Iterator[Finding]:
         if each.untraced:
             yield Finding(
                 f"traces of {each.address}", WRONG, each.untraced,
-                "OTEL_EXPORTER_OTLP_… of the masters say where to and how: docs/traces.md",
+                "check OTEL_EXPORTER_OTLP_… on the masters: docs/operate/tracing.md",
             )  # fmt: skip
     voters = [each for each in masters if not each.is_learner]
     yield judged(
         "masters",
         f"{len(voters)}: {'none' if len(voters) < 3 else (len(voters) - 1) // 2} may fail",
         note=len(voters) % 2 == 0,
-        remedy="an even number survives no more than one fewer does: add or remove one",
+        remedy="an even number of masters adds no fault tolerance: add or remove one",
     )
 
 
@@ -279,17 +286,17 @@ def _versions(masters: tuple[MasterInfo, ...]) -> Iterator[Finding]:
     if held := [each.address for each in masters if each.holds_version]:
         yield judged(
             "versions",
-            f"version {min(versions)} is held by {', '.join(held)}: older masters can come back",
+            f"version {min(versions)} is held by {', '.join(held)} to allow a rollback",
             note=True,
-            remedy="when nobody wants to go back, restart them one by one without --hold-version",
+            remedy="to finish the upgrade, restart them one at a time without --hold-version",
         )
     elif len(versions) > 1:
         old = [each.address for each in masters if each.version == min(versions)]
         yield judged(
             "versions",
-            f"{', '.join(old)} cannot do what the others can",
+            f"older than the other masters: {', '.join(old)}",
             note=True,
-            remedy="the cluster works as the oldest one does: upgrade it",
+            remedy="the cluster is limited to the features of its oldest master: upgrade it",
         )
     elif versions:
         yield Finding("versions", OK, "the same on all masters")

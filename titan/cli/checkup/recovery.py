@@ -49,7 +49,8 @@ def _keys(status: KeyringStatus) -> Iterator[Finding]:
             if lost
             else "all can be decrypted",
             wrong=bool(lost),
-            remedy="restore again with --recovery-key or a fitting --keyring, or remove and set them again",
+            remedy="restore again with --recovery-key or the matching --keyring, or remove and "
+            "set them again",
         )
     if status.has_keys:
         yield judged(

@@ -42,7 +42,7 @@ def _finding(unit: Mapping[str, str], option: str) -> Finding:
         f"ended with exit code {unit['ExecMainStatus']}" if is_wrong else state,
         wrong=is_wrong,
         note=is_off,
-        remedy=f"it says why: journalctl {option} {name} -n 20"
+        remedy=f"check its log: journalctl {option} {name} -n 20"
         if is_wrong
-        else "it starts with the machine, and was stopped since: systemctl start starts it",
+        else "it is enabled but stopped: start it with systemctl start",
     )
