@@ -61,7 +61,7 @@ def test_a_token_that_the_provider_made_for_us_now_counts() -> None:
         {"exp": None},
         {"iat": int(time.time()) + 3600},
     ],
-    ids=str,
+    ids="-".join,
 )
 def test_any_other_word_of_the_provider_does_not(changed: dict[str, Any]) -> None:
     with pytest.raises(AccessDenied):

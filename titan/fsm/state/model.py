@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, ClassVar, Final, NamedTuple
 
 import msgspec
 
@@ -228,6 +228,7 @@ class Attempt(msgspec.Struct, kw_only=True):
 class LostAttempt(msgspec.Struct, kw_only=True):
     """An attempt that may still be running on a lost worker; see `titan/fsm/workers/adoption.py`."""
 
+    since: ClassVar[int] = 7
     attempt: Attempt
     inputs: bytes  # digest of its job's spec and inputs
 

@@ -62,7 +62,7 @@ def why_not_yet(state: State, worker: Worker) -> Rejected | None:
     for number in worker.adoptable:
         lost = state.lost_attempts[number]
         job = state.job(lost.attempt.run, lost.attempt.job)
-        refusal = job and pending.why_not_job(state, state.runs[lost.attempt.run], job)
+        refusal = pending.why_not_job(state, state.runs[lost.attempt.run], job) if job else None
         if refusal is not None:
             return refusal
     return None
