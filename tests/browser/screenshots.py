@@ -243,9 +243,11 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     await shoot(page, folder, "runs")
     await page.goto(f"{base}/runs/{run}?job=fetch-eu")
     await page.get_by_text("part 40 of 40").wait_for()
+    await page.get_by_role("button", name="Close").click()
+    # The minimap is shown only while part of the graph is out of view.
+    await page.locator(".react-flow__minimap").wait_for(state="detached")
     await shoot(page, folder, "run")
     await page.get_by_role("tab", name="gantt").click()
-    await page.get_by_role("button", name="Close").click()
     await shoot(page, folder, "gantt")
     await page.goto(f"{base}/dags/new?run={run}")
     await page.locator(".react-flow__node[data-id=check]").click()

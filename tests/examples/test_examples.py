@@ -231,7 +231,7 @@ def check_diamond(said: list[str]) -> None:
 
 @checks("fanout")
 def check_fanout(said: list[str]) -> None:
-    pages = sorted((ROOT / "docs").glob("*.md"))
+    pages = sorted((ROOT / "docs/run").glob("*.md"))
     total = 0
     for page in pages:
         prose = re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)

@@ -1,0 +1,98 @@
+"""Follows each tutorial in an empty folder, changing only its ports.
+
+A block that starts with `# NAME` is a file, an `sh` block is run, and a `text` block lists output
+expected from the block before it.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from titan.cli.local import quiet_ports
+from titan.sdk import TitanClient
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+
+PAGES = Path(__file__).parents[2] / "docs/get-started"
+READ_ONLY = ("cat ", "titan why ", "titan store get ")
+TIMEOUT_S = 60
+
+
+class Reader:
+    def __init__(self, folder: Path, terminals: ExitStack) -> None:
+        (self.port, self.http_port), (self.alert_port, _) = quiet_ports(2)
+        self.folder, self.terminals = folder, terminals
+        self.masters = f"127.0.0.1:{self.port}"
+        env = {name: value for name, value in os.environ.items() if not name.startswith("TITAN_")}
+        env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
+        env["TITAN_MASTERS"] = self.masters
+        self.options = {"cwd": folder, "env": env, "text": True, "stdin": subprocess.DEVNULL}
+
+    def follow(self, page: Path) -> None:
+        text = page.read_text().replace("8099", str(self.alert_port))
+        commands = output = ""
+        for language, block in re.findall(r"```(\w+)\n(.*?)```", text, re.DOTALL):
+            if file := re.match(r"# (\w+\.\w+)\n", block):
+                (self.folder / file[1]).write_text(block)
+            elif language == "text":
+                self.expect(block, commands, output)
+            elif block.startswith("titan up"):
+                self.serve(f"{block} --port {self.port} --http-port {self.http_port}")
+            elif block == "python3 alerts.py\n":
+                self.serve(block)
+            else:
+                commands, output = block, "".join(map(self.run, block.splitlines()))
+
+    def serve(self, line: str) -> None:
+        process = subprocess.Popen(shlex.split(line), stdout=subprocess.PIPE, **self.options)
+        self.terminals.enter_context(process)
+        self.terminals.callback(process.terminate)
+        assert process.stdout.readline(), f"{line} exited before it was ready"
+
+    def run(self, line: str) -> str:
+        done = subprocess.run(
+            ["bash", "-c", line],
+            capture_output=True,
+            timeout=TIMEOUT_S,
+            check=False,
+            **self.options,
+        )
+        if not line.startswith(READ_ONLY):  # those can come too early; `expect` polls them
+            expected = 1 if line.endswith("# exit code 1") else 0
+            assert done.returncode == expected, f"{line}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def expect(self, expected: str, commands: str, output: str) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
+        while missing := [line for line in expected.splitlines() if line not in output]:
+            can_poll = commands.startswith(READ_ONLY) and time.monotonic() < deadline
+            assert can_poll, f"{commands}did not print {missing}:\n{output}"
+            time.sleep(0.5)
+            output = self.run(commands)
+
+
+@pytest.mark.parametrize(
+    ("page", "states", "job", "attempts"),
+    [
+        ("tutorial-etl.md", ["FAILED", "COMPLETED"], "extract", 2),
+        ("tutorial-agent.md", ["COMPLETED"], "agent", 3),
+    ],
+)
+def test_a_tutorial_works_as_written(
+    page: str, states: list[str], job: str, attempts: int, tmp_path: Path
+) -> None:
+    with ExitStack() as terminals:
+        reader = Reader(tmp_path, terminals)
+        reader.follow(PAGES / page)
+        with TitanClient(reader.masters) as client:
+            for run in client.list_runs():
+                client.wait(run.id, timeout=TIMEOUT_S)
+            assert [run.state for run in client.list_runs()] == states
+            assert client.get_job(job).attempts == attempts
