@@ -95,6 +95,7 @@ nav:
       - operate/deployment.md
       - operate/masters.md
       - operate/workers.md
+      - operate/long-jobs.md
       - operate/autoscaling.md
       - operate/namespaces.md
       - operate/storage.md

@@ -1,4 +1,4 @@
-"""Writes who may do what into `docs/security.md`, from `Can` in `titan/api/rules.py`.
+"""Writes the role table into `docs/security/rbac.md`, from `Can` in `titan/api/rules.py`.
 
 python -m tools.generate_permissions
 """
@@ -11,13 +11,13 @@ from typing import Final
 from titan.api.rules import Can
 from titan.security.permissions import NOBODY, OWN, OWN_RUN, ROLES, START
 
-PAGE: Final = Path(__file__).parents[1] / "docs/security.md"
+PAGE: Final = Path(__file__).parents[1] / "docs/security/rbac.md"
 _BEGINS: Final = "<!-- begin: tools.generate_permissions -->\n"
 _ENDS: Final = "<!-- end -->\n"
 _JOBS: Final = {
     OWN: "yes",
-    OWN_RUN: "its own run, and those that its jobs have submitted",
-    START: "if whoever submitted its run may",
+    OWN_RUN: "its own run and runs submitted from it",
+    START: "if its run's owner can",
 }
 
 

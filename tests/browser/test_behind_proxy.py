@@ -1,4 +1,4 @@
-"""The dashboard of a safe cluster through nginx and Caddy, set up as `docs/proxy.md` says."""
+"""The dashboard behind nginx and Caddy, configured as in `docs/operate/reverse-proxy.md`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(bool(why_not()), reason=why_not()),
 ]
 TEMPORARY = ("proxy", "client_body", "fastcgi", "uwsgi", "scgi")  # folders that nginx wants
-GUIDE = Path(__file__).parents[2] / "docs/proxy.md"
+GUIDE = Path(__file__).parents[2] / "docs/operate/reverse-proxy.md"
 
 
 def configuration(kind: str, changes: dict[str, str]) -> str:

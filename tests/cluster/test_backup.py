@@ -20,7 +20,7 @@ from titan.sdk import AsyncClient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
-DRILL = Path(__file__).parents[2] / "docs/backups.md"
+DRILL = Path(__file__).parents[2] / "docs/operate/backups.md"
 NIGHTLY = """
 name: nightly
 schedule: "*/10 * * * * *"
@@ -37,7 +37,7 @@ jobs:
 
 async def drill(place: Path, tmp_path: Path) -> None:
     """What the manual has people type, while the cluster itself goes on."""
-    text = DRILL.read_text().partition("## An hour's drill")[2]
+    text = DRILL.read_text().partition("## Restore drill")[2]
     lines = "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL)).splitlines()
     [(port, http_port)] = quiet_ports(1)
     for old, new in (

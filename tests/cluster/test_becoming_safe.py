@@ -1,4 +1,4 @@
-"""An open cluster becomes a safe one while a run goes on, by the steps of docs/security.md."""
+"""Enables TLS on an insecure cluster during a run, following docs/security/tls.md."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ from titan.cli.local import quiet_ports
 
 machines = _machines
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(170)]
-GUIDE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
+GUIDE = (Path(__file__).parents[2] / "docs/security/tls.md").read_text()
 JOBS = 40
 
 

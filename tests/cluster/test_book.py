@@ -26,9 +26,10 @@ from tests.cluster.receiver import receiving
 from titan.cli.local import quiet_ports
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
-PAGE = Path(__file__).parents[2] / "docs/operations.md"
+ROOT = Path(__file__).parents[2]
+PAGES = ROOT / "docs/operate"
 LAPTOP = "laptop"
-TROUBLES = "When something goes wrong"
+TROUBLES = "Common problems"
 TITAN = """#!{python}
 import sys, pathlib
 from titan.cli import install
@@ -132,7 +133,7 @@ class Book:
         return given | {
             "HOME": str(home),
             "PATH": f"{self._tools}:{os.environ['PATH']}",
-            "PYTHONPATH": str(PAGE.parents[1]),
+            "PYTHONPATH": str(ROOT),
             "XDG_CONFIG_HOME": str(home / "config"),
             "XDG_DATA_HOME": str(home / "data"),
         }
@@ -203,7 +204,9 @@ BEFORE: dict[str, Callable[[Book], Awaitable[None]]] = {
 
 async def test_every_command_of_the_book_works(book: Book) -> None:
     about, begun_s = "", time.monotonic()
-    page = PAGE.read_text()
+    troubleshooting = (PAGES / "troubleshooting.md").read_text()
+    page = (PAGES / "deployment.md").read_text()
+    page += troubleshooting[troubleshooting.index(f"## {TROUBLES}") :]
     for name, text in re.findall(r"```yaml\n# (\S+)\n(.*?)```", page, re.DOTALL):
         (book.home(LAPTOP) / name).write_text(text)
     typed = list(blocks(page))

@@ -273,8 +273,9 @@ async def test_the_doctor_asks_in_the_chosen_namespace(
 
 
 async def test_the_manual_brings_a_new_member_to_a_terminal(place: Place, tmp_path: Path) -> None:
-    page = (ROOT / "docs/namespaces.md").read_text().replace("10.0.0.1:9090", place.address)
-    of_admin, of_ann = re.findall(r"```sh\n(.*?)```", page.partition("## A new member")[2], re.S)
+    page = (ROOT / "docs/operate/namespaces.md").read_text()
+    section = page.partition("## Adding a team member")[2].replace("10.0.0.1:9090", place.address)
+    of_admin, of_ann = re.findall(r"```sh\n(.*?)```", section, re.S)
     signed_in = {
         "TITAN_CREDENTIALS": str(place.credentials("client", "admin").folder),
         "TITAN_MASTERS": place.address,
