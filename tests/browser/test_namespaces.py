@@ -52,6 +52,6 @@ async def test_pages_show_the_namespace_that_was_chosen(cluster: Cluster, page: 
                 f"{base(cluster)}/api/v1/runs/{run}/{route}namespace={namespace}"
             )
             assert answer.status == status, (route, namespace)
-            assert status == 404 or "there is no" not in await answer.text()
+            assert status == 404 or not re.search("there is no|not found", await answer.text())
     await page.get_by_label("Namespace").select_option("default")
     await shown(page, "main", "invoices")

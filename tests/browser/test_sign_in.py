@@ -29,7 +29,7 @@ async def test_somebody_signs_in_at_the_page_of_a_provider(signing: Signing) -> 
         page = await context.new_page()
         page.set_default_timeout(20_000)
         for who, told in (
-            ("carl", "nothing gives carl@example.org a role"),
+            ("carl", "carl@example.org has no role"),
             ("bob", "by the provider"),
         ):
             await context.clear_cookies()

@@ -27,7 +27,7 @@ def test_a_schedule_in_an_unknown_time_zone(monkeypatch, capsys):
     monkeypatch.setattr(ask, "run", lambda *_: read(machine.state, ListSchedules()))
     assert cli_main.run(["schedules", "list"]) == 0
     _, far, near = capsys.readouterr().out.splitlines()
-    assert "no time zone" in far
+    assert "unknown time zone" in far
     assert "00:00:00 UTC" in near
 
 

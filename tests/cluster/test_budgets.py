@@ -97,7 +97,7 @@ async def test_fifty_submitters_and_a_dead_leader_stop_at_exactly_the_limit(
     assert min(count for count, _ in by_tasks) >= 3
     for _, said in [*by_clients, *by_tasks]:
         assert said.startswith("budget_exhausted: ")
-        assert f"budget agent:x: {LIMIT} of {LIMIT} jobs are spent, 1 more were asked for" in said
+        assert f"budget agent:x: {LIMIT} of {LIMIT} jobs are spent, 1 more were requested" in said
     view = await client.agent_run("x")
     assert sum(view.jobs.values()) == LIMIT
     assert view.budget is not None

@@ -95,7 +95,9 @@ async def test_a_large_output_is_a_blob_that_is_fetched(single: Cluster) -> None
     assert await single.client.get_output("python", run) == "y" * 300_000
     found = await single.jobs(run)
     assert (found["shell"].state, found["python"].state) == ("COMPLETED", "COMPLETED")
-    assert found["asks"].reason == "when: the output of 'shell' is too large to be asked about"
+    assert (
+        found["asks"].reason == "when: the output of 'shell' is too large to use in an expression"
+    )
 
 
 async def test_a_large_fan_out_joins(single: Cluster) -> None:

@@ -127,7 +127,7 @@ async def test_a_script_as_for_v1_waits_at_the_gate_after_a_job(
         assert [(one["run"], one["id"], one["message"]) for one in shown] == [
             (run, "hitl-gate-build", "Deploy it?")
         ]
-        assert "waits for approval: Deploy it?" in await call(single, "jobs", run)
+        assert "waiting for approval: Deploy it?" in await call(single, "jobs", run)
         said = await call(single, "approve", "build", "--comment", "good", "--by", "ann")
         assert said.startswith(f"hitl-gate-build of run {run} is COMPLETED\n")
         assert "are unverified" in said
@@ -164,7 +164,7 @@ async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
     assert "region*, copies" in table
     ops = ("--role", "ops")
     denied = await call(single, "approve", "ask", "--by", "eve", code=77)
-    assert "is decided by roles ops" in denied
+    assert "can only be decided by roles ops" in denied
     wrong = await call(
         single, "approve", "ask", *ops, "--by", "ann", "--answer", "region=mars", code=2
     )
@@ -180,7 +180,7 @@ async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
     view = await single.wait_over(run, timeout_s=30)
     assert view.state == "FAILED"  # of the gate that nobody decided
     jobs_now = await single.jobs(run)
-    assert jobs_now["slow"].reason == "nobody decided within 0.5 s"
+    assert jobs_now["slow"].reason == "no decision within 0.5 s"
     assert jobs_now["use"].state == "COMPLETED", jobs_now["use"].reason
     answers: Any = await client.get_output("ask", run)
     assert answers == {"region": "eu", "copies": 3}

@@ -170,7 +170,7 @@ async def _refusals(browser: Browser, run: str) -> None:
     assert headers["Access-Control-Allow-Origin"] == sister
 
     for path, wanted, words in (
-        ("/api/v1/runs/nope", 404, "no run nope"),
+        ("/api/v1/runs/nope", 404, "run nope not found"),
         ("/api/v1/runs?colour=red", 400, "'colour'"),
         ("/api/v1/runs?limit=many", 400, "limit"),
         ("/api/v1/nothing", 404, "/api/v1/nothing"),

@@ -56,7 +56,7 @@ async def test_labels_are_given_shown_kept_and_found(single: Cluster, tmp_path: 
     )
     assert "labels: cli=, team=data, v=2" in shown
     assert [run["id"] for run in json.loads(listed)] == [again, by_cli]
-    assert "label: '' is no key of a label" in refused
+    assert "label: invalid label key ''" in refused
     assert json.loads(status)["labels"] == {"team": "web", "v": "1"}
     page = await ask(single, "GET", "/api/v1/runs?label=team=data&label=v=2")
     assert [run["id"] for run in page["items"]] == [again, by_cli]

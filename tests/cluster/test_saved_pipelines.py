@@ -99,7 +99,7 @@ async def test_scripts_and_tasks_start_them_and_recursion_ends(
     assert await handle.get_output("leaf") == {"x": 5}
     with pytest.raises(InvalidSpec, match="x must be a whole number"):
         await client.submit_saved_dag("p", parameters={"x": "five"})
-    with pytest.raises(NotFound, match="no saved pipeline 'q'"):
+    with pytest.raises(NotFound, match="saved pipeline 'q' not found"):
         await client.submit_saved_dag("q")
 
     task = "import titan.sdk as s; print('started', s.current().submit_saved_dag('p', wait=True))"
@@ -121,7 +121,7 @@ async def test_scripts_and_tasks_start_them_and_recursion_ends(
     runs = await client.list_runs(name="loop")
     assert len(runs) == 17
     reason = (await client.get_job("again", runs[0].id)).reason
-    assert reason.startswith("runs are nested at most 16 deep: … → loop → loop")
+    assert reason.startswith("runs can be nested at most 16 deep: … → loop → loop")
 
 
 async def start_over_http(single: Cluster) -> None:
@@ -164,7 +164,7 @@ async def test_a_sub_run_gets_what_its_parents_have_put_out(
     assert (await single.wait_over(run, timeout_s=30)).state == "FAILED"
     assert await client.get_output("load", run) == {"hello": "7 on monday\n"}
     bad = (await single.jobs(run))["bad"]
-    assert bad.reason == "with: rows: ${{ outputs.measure.lines }}: there is no 'lines' in (rows)"
+    assert bad.reason == "with: rows: ${{ outputs.measure.lines }}: key 'lines' not found in (rows)"
     sub = TitanJob(
         "sdk",
         job_type="pipeline",

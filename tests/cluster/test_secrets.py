@@ -51,9 +51,11 @@ async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
     assert await client.fetch_logs("a", run) == "***\nwhole\n"
     assert await client.fetch_logs("b", run) == "***\n" * 20_000
 
-    with pytest.raises(Conflict, match=r"job 'a': the secret PW is for etl-\*, not for 'other'"):
+    with pytest.raises(
+        Conflict, match=r"job 'a': the secret PW is restricted to etl-\*, which excludes 'other'"
+    ):
         await client.submit_dag("other", [job])
-    with pytest.raises(Conflict, match="there is no secret NO; set it: titan secrets set NO"):
+    with pytest.raises(Conflict, match="secret NO not found; set it: titan secrets set NO"):
         await client.submit_dag("x", [TitanJob("a", command="true", env={"A": "${{secrets.NO}}"})])
 
     assert await client.rotate_secrets() == 1
@@ -81,7 +83,7 @@ async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
     await cluster.wait_over(held.id, timeout_s=20)
     late = (await cluster.jobs(held.id))["late"]
     assert late.state == "FAILED"
-    assert late.reason == "could not start: there is no secret PW; set it: titan secrets set PW"
+    assert late.reason == "could not start: secret PW not found; set it: titan secrets set PW"
 
     await client.set_secret("PW", VALUE)
     backup = tmp_path / "backup" / "state"
@@ -110,7 +112,7 @@ async def test_without_its_key_ring_a_cluster_says_what_to_do_and_loses_nothing(
 ) -> None:
     client, (master,) = single.client, single.masters
     await client.set_secret("PW", VALUE)
-    with pytest.raises(UserError, match="a secret is not empty"):
+    with pytest.raises(UserError, match="a secret cannot be empty"):
         await client.set_secret("PW", "")
     ring, kept = single.data / master.name / "keyring.json", tmp_path / "keyring.json"
     job = TitanJob("a", command='echo "$PW"', secrets=["PW"])

@@ -90,7 +90,7 @@ async def test_whom_the_provider_knows_gets_in_as_the_claims_say(signing: Signin
     assert (ann["name"], ann["role"], ann["how"]) == ("ann@example.org", "admin", "sso")
     assert (await signing.arrives("bob"))["role"] == "submitter"
     for who, problem in (
-        ("carl", "nothing gives carl@example.org a role"),
+        ("carl", "carl@example.org has no role"),
         ("eve", "not verified the address eve@example.org"),
         ("", "nobody signed in"),
     ):
@@ -98,7 +98,7 @@ async def test_whom_the_provider_knows_gets_in_as_the_claims_say(signing: Signin
 
     # A name that an admin gave to somebody is theirs, until the admin says that it is the same person.
     await signing.titan("users", "set", "carl@example.org", "--role", "viewer")
-    assert "is somebody else" in (await signing.arrives("carl"))["problem"]
+    assert "has a different identity" in (await signing.arrives("carl"))["problem"]
     await signing.titan("users", "set", "carl@example.org", "--sso")
     assert (await signing.arrives("carl"))["role"] == "viewer"
 

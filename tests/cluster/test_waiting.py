@@ -64,13 +64,13 @@ async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(narrow):
     client = narrow.client
     task = TitanJob("task", script_content=LENDS, args=[sys.executable], retries=0)
     run = await client.submit_job(task)
-    await until(narrow, run, "task", "waits for signal 'go'; its slot is lent")
+    await until(narrow, run, "task", "waiting for signal 'go'; its slot is lent")
     other = await client.submit_job(
         TitanJob("other", script_content=KEEPS, env={"TITAN_LEND": "0"})
     )
     await narrow.wait_until(other.status, lambda state: state == "RUNNING", timeout_s=30)
     await run.signal("go")
-    await until(narrow, run, "task", "waits to get its slot back")
+    await until(narrow, run, "task", "waiting to get its slot back")
     await narrow.kill_leader()
     (worker,) = await client.list_workers()
     assert (worker.running, worker.waiting, await client.store_get("went on")) == (1, 1, None)
@@ -82,11 +82,11 @@ async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(narrow):
 async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(narrow):
     client = narrow.client
     run = await client.submit_job(TitanJob("task", script_content=LEAVES, retries=0))
-    await until(narrow, run, "task", "suspended: waits for key 'key'")
+    await until(narrow, run, "task", "suspended: waiting for key 'key'")
     await narrow.kill_leader()
     await run.signal("go", "first")
     await client.store_put("key", "then")
-    left = await until(narrow, run, "task", "suspended: waits for signal 'go'")
+    left = await until(narrow, run, "task", "suspended: waiting for signal 'go'")
     await client.store_put("key", "now")
     await run.signal("go", "second")
     assert await client.wait_job("task", run, 60) == "COMPLETED"

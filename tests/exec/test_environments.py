@@ -306,7 +306,7 @@ def test_lines_of_a_file() -> None:
     "line", ["-r x", "-e .", "-c c.txt", "./a.whl", "../a", "/a.whl", "a @ file:///a.whl", "."]
 )
 def test_a_line_that_names_a_file_is_refused(line: str) -> None:
-    with pytest.raises(ValueError, match="names a file"):
+    with pytest.raises(ValueError, match="refers to a local file"):
         check([line])
 
 

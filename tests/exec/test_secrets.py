@@ -126,7 +126,7 @@ async def test_a_worker_hands_on_the_variables_that_it_is_told_to(
     assert holding(running.data) == []
     with pytest.raises(UserError, match="NOPE is not set where this worker starts"):
         await start(env=("NOPE",))
-    with pytest.raises(UserError, match="cannot be handed to jobs"):
+    with pytest.raises(UserError, match="the prefix TITAN_ is reserved"):
         await start(env=("TITAN_X",))
 
 

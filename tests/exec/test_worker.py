@@ -278,9 +278,9 @@ async def test_a_worker_whose_id_is_taken_gives_up_with_the_reason(
 async def test_a_worker_whose_launch_is_over_leaves_at_once(
     master: FakeMaster, start: StartWorker
 ) -> None:
-    master.refusal = Conflict("launch l-1 has its worker already", reason="launch_over")
+    master.refusal = Conflict("launch l-1 already has a registered worker", reason="launch_over")
     running = await start(launch="l-1", ephemeral=True)
-    with pytest.raises(Fatal, match="has its worker already"):
+    with pytest.raises(Fatal, match="already has a registered worker"):
         await running.task
     (register,) = master.registers
     assert (register.launch, register.ephemeral) == ("l-1", True)

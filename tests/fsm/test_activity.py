@@ -87,7 +87,7 @@ def test_a_row_says_where_its_run_failed_or_what_it_waits_for(machine: MachineDr
     machine.run_job(machine.submit(ETL), "fetch", exit_code=3)
     machine.run_job(machine.submit([job("a"), job("train", "a", requirement=("GPU",))]), "a")
     assert [(run.at, run.reason) for run in read(machine.state, SearchRuns()).items] == [
-        (("train",), "waits for a worker with GPU"),
+        (("train",), "waiting for a worker with GPU"),
         (("fetch",), "exit code 3"),
     ]
 

@@ -232,7 +232,7 @@ def test_after_running_out_of_memory_the_retry_asks_for_more(machine: MachineDri
         assert decode_spec(machine.job(run, "a")).resources == {"memory_mb": asked[-1]}
         machine.wait(1)
     assert asked == [1500, 1500, 2000]
-    assert machine.job(run, "a").reason == "ran out of memory; the next try asks for 2000 MiB"
+    assert machine.job(run, "a").reason == "ran out of memory; the next attempt requests 2000 MiB"
     assert not machine.state.workers[WorkerId("w1")].used
     alone = SubmitRun(run=RunId("r-x"), name="x", jobs=(job("a", on_oom=more),))
     assert machine.refuse(alone) == "invalid_job"
@@ -349,7 +349,7 @@ def test_a_job_that_no_worker_took_in_time_fails(machine: MachineDriver) -> None
     assert machine.wait(99) == 0
     machine.wait(1)
     assert machine.states(run) == {"a": "FAILED", "b": "SKIPPED"}
-    assert machine.view(run, "a").reason == "no worker took it within 100 ms"
+    assert machine.view(run, "a").reason == "no worker accepted it within 100 ms"
 
 
 def test_a_job_that_was_assigned_in_time_does_not_time_out(machine: MachineDriver) -> None:

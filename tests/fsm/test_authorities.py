@@ -66,7 +66,7 @@ def test_whoever_is_known_needs_the_old_authority_until_there_is_a_new_certifica
 
 def test_a_repeated_order_to_rotate_changes_nothing(safe):
     assert isinstance(rotate(safe), Applied)
-    assert rotate(safe, digest="third") == Rejected("conflict", "another authority signs already")
+    assert rotate(safe, digest="third") == Rejected("conflict", "another CA is already active")
     assert safe.state.trust.issuer == "new"
 
 

@@ -69,7 +69,7 @@ def test_what_is_beyond_the_limit_is_refused_with_all_figures(machine: MachineDr
     run = machine.submit(jobs(2), budget=BudgetSpec(jobs=4))
     machine.do(add(run, job("a")))
     text = why(machine, add(run, job("b"), job("c")))
-    assert text == f"budget {run}: 3 of 4 jobs are spent, 2 more were asked for"
+    assert text == f"budget {run}: 3 of 4 jobs are spent, 2 more were requested"
     assert len(machine.run(run).jobs) == 3, "nothing of it has happened"
     machine.do(add(run, job("b")))
     assert why(machine, add(run, job("c"))).startswith(f"budget {run}: 4 of 4 jobs")
@@ -127,7 +127,7 @@ def test_runs_nest_as_deep_as_the_budget_says(machine: MachineDriver) -> None:
     machine.do(SubmitRun(run=below, name="o", jobs=jobs(1)), attempt=machine.assign(run, "j0"))
     inside = machine.assign(below, "j0")
     deeper = SubmitRun(run=RunId("r-deeper"), name="o", jobs=jobs(1))
-    assert "nested 1 deep" in why(machine, deeper, attempt=inside)
+    assert "nesting depth limit of 1" in why(machine, deeper, attempt=inside)
 
 
 def test_a_sub_run_that_cannot_be_paid_fails_its_job_with_the_reason(
@@ -151,7 +151,7 @@ def test_the_budget_of_a_saved_pipeline_is_each_of_its_runs(machine: MachineDriv
 def test_jobs_of_a_mutation_are_debited_too(machine: MachineDriver) -> None:
     run = machine.submit(jobs(1), budget=BudgetSpec(jobs=2))
     two = MutateRun(run=run, edits=(Add(jobs=jobs(2, "k")),))
-    assert "2 more were asked for" in why(machine, two)
+    assert "2 more were requested" in why(machine, two)
     machine.do(MutateRun(run=run, edits=(Add(jobs=jobs(1, "k")),)))
     assert budget(machine, run).jobs == 2
 
@@ -221,7 +221,7 @@ def test_jobs_beyond_the_limit_wait_until_it_is_raised(machine: MachineDriver) -
     machine.assign(run, "j1")
     assert machine.state.runs[run].jobs[JobId("j2")].unpaid
     machine.do(raised(run, 4))
-    assert machine.view(run, "j2").reason == "budget: its turn to be paid comes next"
+    assert machine.view(run, "j2").reason == "budget: next in line"
     machine.wait(0)
     assert [one.id for one in machine.run(run).jobs.values() if one.unpaid] == ["j4"]
     machine.assign(run, "j3")
@@ -332,7 +332,7 @@ def test_the_end_of_the_wall_time_cancels_the_whole_tree(machine: MachineDriver)
     machine.wait(0)
     assert machine.states(run) == {"j0": "CANCELLED", "j1": "CANCELLED"}
     assert machine.states(below) == {"j0": "CANCELLED"}
-    assert machine.view(below, "j0").reason == f"budget {run}: 5 s of wall time are over"
+    assert machine.view(below, "j0").reason == f"budget {run}: 5 s of wall time have elapsed"
 
 
 def test_more_wall_time_can_be_given_before_the_end(machine: MachineDriver) -> None:
@@ -367,7 +367,7 @@ def test_units_are_spent_by_tasks_and_can_be_given_back(machine: MachineDriver) 
     run, me = task(machine, units={"tokens": 10})
     assert machine.do(Spend(unit="tokens", amount=7), attempt=me) == 3
     text = why(machine, Spend(unit="tokens", amount=4), attempt=me)
-    assert text == f"budget {run}: 7 of 10 tokens are spent, 4 more were asked for"
+    assert text == f"budget {run}: 7 of 10 tokens are spent, 4 more were requested"
     assert machine.do(Spend(unit="tokens", amount=-2), attempt=me) == 5
     assert machine.do(Spend(unit="other", amount=3), attempt=me) is None
     assert machine.refuse(Spend(unit="tokens", amount=-6), attempt=me) == "invalid"

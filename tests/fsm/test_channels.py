@@ -133,7 +133,7 @@ def test_a_schedule_that_goes_on_failing_is_told_twice_a_day(machine: MachineDri
     machine.do(DeletePipeline(name="etl"))
     machine.now_ms += hour_ms
     machine.do(FireSchedule(name="hourly", revision=revision, nominal_ms=machine.now_ms))
-    assert told(machine)[-1].what == "there is no saved pipeline 'etl'"
+    assert told(machine)[-1].what == "saved pipeline 'etl' not found"
 
 
 def test_rules_of_a_pipeline_name_channels_that_are_there(machine: MachineDriver) -> None:

@@ -32,7 +32,7 @@ def put_out(
 def test_a_condition_that_holds_lets_the_job_start(machine: MachineDriver) -> None:
     run = machine.submit([job("a"), job("b", "a", when="outputs.a.load > 80")])
     put_out(machine, run, "a", {"load": 91})
-    assert machine.view(run, "b").reason == "is about to begin"
+    assert machine.view(run, "b").reason == "about to start"
     machine.wait(0)
     assert [event.job for event in machine.told(JobReady)] == ["b"]
     machine.run_job(run, "b")
@@ -52,10 +52,10 @@ def test_a_condition_that_does_not_hold_skips_the_job_and_says_so(machine: Machi
 @pytest.mark.parametrize(
     ("output", "reason"),
     [
-        ({"n": 1}, "when: there is no 'load' in (n)"),
+        ({"n": 1}, "when: key 'load' not found in (n)"),
         (b"plain text", "when: a text has no 'load'"),
         (b"", "when: null has no 'load'"),
-        ({"load": "high"}, "when: a number is needed, not a text"),
+        ({"load": "high"}, "when: expected a number, not a text"),
         (b"[" * 4000 + b"]" * 4000, "when: a text has no 'load'"),
     ],
 )
@@ -88,7 +88,7 @@ def test_a_root_is_asked_about_parameters_when_the_run_starts(machine: MachineDr
 def test_a_parameter_that_is_not_there_fails_the_job(machine: MachineDriver) -> None:
     run = machine.submit([job("a", when="params.mode == 'x'")], parameters={"day": 1})
     machine.wait(0)
-    assert machine.view(run, "a").reason == "when: there is no 'mode' in (day)"
+    assert machine.view(run, "a").reason == "when: key 'mode' not found in (day)"
 
 
 def test_a_job_may_ask_about_any_that_is_above(machine: MachineDriver) -> None:
@@ -180,17 +180,20 @@ def test_children_of_a_job_that_a_condition_skipped(machine: MachineDriver, trig
 
 
 REFUSED = [
-    ([job("a", when="1 +")], "job 'a': when is no expression"),
-    ([job("a", when="not " * 200 + "1")], "job 'a': when is no expression"),
+    ([job("a", when="1 +")], "job 'a': when is not a valid expression"),
+    ([job("a", when="not " * 200 + "1")], "job 'a': when is not a valid expression"),
     ([job("a", when="x > 1")], "job 'a': when: column 1: unknown name 'x'"),
-    ([job("a", when="outputs.b.n")], "job 'a': its condition: there is no job 'b'"),
+    ([job("a", when="outputs.b.n")], "job 'a': its condition: job 'b' not found"),
     ([job("a"), job("b", when="outputs.a.n")], "does not depend on 'a': add it to depends_on"),
-    ([job("a", when="outputs.a.n")], "cannot ask about itself"),
+    ([job("a", when="outputs.a.n")], "cannot refer to itself"),
     ([job("a", "b"), job("b", when="outputs.a.n")], "does not depend on 'a': add it"),
-    ([job("a"), job("b", "a", when="len(outputs) > 1")], "outputs and states are asked for by"),
-    ([job("a"), job("b", "a", when="states.a == 'DONE'")], "there is no state 'DONE'"),
-    ([job("a"), job("b", "a", when="states.a in ['DEAD']")], "has the state 'FAILED' here"),
-    ([job("a", when="item > 1")], "there is an 'item' in the `when` of a foreach job only"),
+    ([job("a"), job("b", "a", when="len(outputs) > 1")], "outputs and states must be accessed by"),
+    ([job("a"), job("b", "a", when="states.a == 'DONE'")], "unknown state 'DONE'"),
+    (
+        [job("a"), job("b", "a", when="states.a in ['DEAD']")],
+        "has the state 'FAILED' in expressions",
+    ),
+    ([job("a", when="item > 1")], "'item' is only available in the `when` of a foreach job"),
 ]
 
 
@@ -226,7 +229,7 @@ def test_looking_for_ancestors_has_a_bound(
     far = job("z", "j19", when="outputs.j0")
     outcome = machine.apply(SubmitRun(run=RunId("r"), name="n", jobs=(*chained, far)))
     assert isinstance(outcome, Rejected)
-    assert "'j0' is too far above: add it to depends_on" in outcome.why
+    assert "'j0' is too far upstream: add it to depends_on" in outcome.why
     near = job("z", "j19", when="outputs.j17")
     machine.do(SubmitRun(run=RunId("r"), name="n", jobs=(*chained, near)))
 
@@ -238,7 +241,7 @@ def test_one_expression_reads_only_so_much(
     run = machine.submit([job("a"), job("b", "a", when="outputs.a == 'x'")])
     put_out(machine, run, "a", b"y" * 101)
     machine.wait(0)
-    assert machine.view(run, "b").reason == "when: asks about more than 100 bytes of outputs"
+    assert machine.view(run, "b").reason == "when: reads more than 100 bytes of outputs"
 
 
 def test_one_entry_asks_only_so_much(

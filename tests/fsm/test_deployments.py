@@ -119,7 +119,7 @@ def test_a_version_in_a_crash_loop_is_not_waited_for(machine: MachineDriver) -> 
 
 def test_the_first_version_must_become_healthy_too(machine: MachineDriver) -> None:
     run = deploy(machine, 1)
-    with pytest.raises(NotFound, match="no service 'web' runs"):
+    with pytest.raises(NotFound, match="service 'web' is not running"):
         current(machine)
     machine.wait(WAIT_MS)
     assert states(machine, run) == ["FAILED"]
@@ -131,8 +131,8 @@ def test_a_version_that_found_no_room_says_so(machine: MachineDriver) -> None:
     new = deploy(machine, 2, resources={"gpus": 1})
     machine.wait(WAIT_MS)
     assert machine.view(new, "web").reason == (
-        "it was not healthy in time: waits for a worker with GENERAL and 1 gpus, 1 slots; "
-        f"the version of run {old} stays"
+        "it was not healthy in time: waiting for a worker with GENERAL and 1 gpus, 1 "
+        f"slots; the version of run {old} stays"
     )
 
 
@@ -143,7 +143,9 @@ def test_with_a_fixed_port_and_one_machine_the_old_version_makes_room(
     new = deploy(machine, 2, port=8080)
     assert [event.attempt for event in machine.told(AttemptRevoked)] == [old_attempt]
     assert states(machine, old, new) == ["PENDING", "PENDING"]
-    assert machine.view(old, "web").reason.startswith(f"makes room for run {new}; starts again")
+    assert machine.view(old, "web").reason.startswith(
+        f"stopped to make room for run {new}; starts again"
+    )
     healthy(machine, machine.assign(new, "web"))
     assert states(machine, old, new) == ["COMPLETED", "RUNNING"]
 

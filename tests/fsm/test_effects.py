@@ -326,7 +326,7 @@ def test_a_batch_is_bounded_and_says_which_effect_is_at_fault(
     outcome: Any = task.apply(
         CommitEffects(effects=(KvIncr(key="n"), KvPut(key="", value=b""))), attempt=task.attempt
     )
-    assert outcome.why.startswith("effect 2 of 2: a key has")
+    assert outcome.why.startswith("effect 2 of 2: a key must have")
     many = [KvIncr(key="n")] * (limits.EFFECTS_PER_COMMIT_MAX + 1)
     assert task.why_not(*many) == "too_large"
     assert len(task.commit(*many[1:])) == limits.EFFECTS_PER_COMMIT_MAX

@@ -163,7 +163,7 @@ def test_a_success_whose_files_nobody_holds_is_none(machine: MachineDriver) -> N
     machine.do(FinishAttempt(attempt=attempt, exit_code=0, artifacts=files(x=ONE)))
     view = machine.view(run, "a")
     assert view.state == "FAILED"
-    assert view.reason == f"its artifacts are incomplete: no master holds {ONE}"
+    assert view.reason == f"its artifacts are incomplete: blob {ONE} not found on any master"
 
 
 def test_a_retried_job_leaves_its_files_anew(machine: MachineDriver) -> None:
@@ -303,7 +303,10 @@ def test_an_output_in_a_blob_is_kept_as_long_as_the_job_stands(machine: MachineD
     assert machine.job(run, "a").output == left.output_reference
     assert machine.state.blob_refs == {THREE: 1}
     machine.wait(0)
-    assert machine.view(run, "b").reason == "when: the output of 'a' is too large to be asked about"
+    assert (
+        machine.view(run, "b").reason
+        == "when: the output of 'a' is too large to use in an expression"
+    )
     assert machine.states(run)["c"] == "SKIPPED"
     machine.do(RetryJob(run=run, job=JobId("a")))
     assert machine.state.blob_refs == {}

@@ -112,12 +112,12 @@ def test_resources_are_asked_of_workers_as_they_come_out(machine: MachineDriver)
         (
             "args: ['${{ outputs.count.rows }}']",
             {"row": 1},
-            "args: ${{ outputs.count.rows }}: there is no 'rows' in (row)",
+            "args: ${{ outputs.count.rows }}: key 'rows' not found in (row)",
         ),
         (
             "args: ['${{ outputs.count.x }}']",
             {"x": None},
-            "args: ${{ outputs.count.x }} comes to nothing; for an empty text write "
+            "args: ${{ outputs.count.x }} evaluates to null; for an empty string write "
             "${{ outputs.count.x or '' }}",
         ),
     ],
@@ -191,7 +191,7 @@ def test_a_gate_asks_with_values(machine: MachineDriver) -> None:
     machine.wait(0)
     found = read(machine.state, GetGate(run=run, gate="train"))
     assert found.message == "keep 0.93?"
-    assert machine.view(run, found.id).reason == "waits for approval: keep 0.93?"
+    assert machine.view(run, found.id).reason == "waiting for approval: keep 0.93?"
 
 
 def test_each_instance_has_its_own_element(machine: MachineDriver) -> None:
@@ -214,11 +214,11 @@ def test_what_an_older_client_has_sent_is_text(machine: MachineDriver) -> None:
 @pytest.mark.parametrize(
     ("spec", "why"),
     [
-        ({"args": (b"${{ outputs.b }}",)}, "its condition: there is no job 'b'"),
-        ({"args": (b"${{ item }}",)}, "args: there is an 'item' in a job with foreach only"),
+        ({"args": (b"${{ outputs.b }}",)}, "its condition: job 'b' not found"),
+        ({"args": (b"${{ item }}",)}, "args: 'item' is only available in a foreach job"),
         ({"args": (b"${{ 1 +",)}, "args: ${{ without }}"),
-        ({"shell": b"echo \\${{ 1 }}", "argv": ()}, "command: a backslash stands before it"),
-        ({"when": "run.idd == 1"}, "when: there is no run.idd; did you mean 'id'?"),
+        ({"shell": b"echo \\${{ 1 }}", "argv": ()}, "command: it is preceded by a backslash"),
+        ({"when": "run.idd == 1"}, "when: unknown name run.idd; did you mean 'id'?"),
     ],
 )
 def test_what_cannot_be_filled_in_is_refused(
@@ -260,7 +260,7 @@ def test_a_value_beside_a_secret_cannot_ask_for_a_secret(machine: MachineDriver)
     assert "secrets" not in machine.view(run, "use").command
     run = machine.submit(jobs)
     put_out(machine, run, "count", "${{ secrets.PW }}")
-    assert "asks for a secret itself" in machine.view(run, "use").reason
+    assert "cannot itself contain a secret reference" in machine.view(run, "use").reason
 
 
 @pytest.mark.parametrize(("version", "expected"), [(6, b"567"), (7, b"123")])

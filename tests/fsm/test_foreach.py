@@ -46,7 +46,7 @@ def test_every_element_has_an_instance_that_knows_it(machine: MachineDriver) -> 
         {"A": "b", "TITAN_ITEM": '{"n":1}', "TITAN_ITEM_INDEX": "1"},
     ]
     assert machine.job(run, "each.0").parents == ("split",)
-    assert machine.view(run, "each").reason == "waits for each.0, each.1"
+    assert machine.view(run, "each").reason == "waiting for each.0, each.1"
 
 
 def test_the_job_ends_with_the_outputs_of_all_in_order(machine: MachineDriver) -> None:
@@ -212,9 +212,9 @@ def test_cancelling_the_run_cancels_all(machine: MachineDriver) -> None:
 @pytest.mark.parametrize(
     ("items", "reason"),
     [
-        ("text", "foreach: outputs.split.items is no list"),
-        ({"a": 1}, "foreach: outputs.split.items is no list"),
-        (["y" * 66_000], "foreach: outputs.split.items is no list"),
+        ("text", "foreach: outputs.split.items is not a list"),
+        ({"a": 1}, "foreach: outputs.split.items is not a list"),
+        (["y" * 66_000], "foreach: outputs.split.items is not a list"),
     ],
 )
 def test_what_is_no_list_fails_the_job(machine: MachineDriver, items: Any, reason: str) -> None:
@@ -237,7 +237,7 @@ def test_bounds_fail_the_job_before_there_is_any_instance(
         (
             [job("b"), job("each", "split", "b", foreach="outputs.split")],
             "[1,2]",
-            "put a joining job",
+            "add an intermediate join job",
         ),
         (
             [job("each", "split", foreach="outputs.split")],
@@ -249,7 +249,7 @@ def test_bounds_fail_the_job_before_there_is_any_instance(
             "[1,2]",
             "'each.1' of an instance",
         ),
-        ([job(long, "split", foreach="outputs.split")], "[1]", "the id of the job is too long"),
+        ([job(long, "split", foreach="outputs.split")], "[1]", "the job id is too long"),
     ]:
         run = machine.submit([job("split"), *jobs])
         for name in [*machine.states(run)]:
@@ -275,16 +275,16 @@ def test_outputs_that_are_too_large_together_are_left_out(machine: MachineDriver
     machine.wait(0)
     view = machine.view(run, "each")
     assert (view.state, machine.job(run, "each").output) == ("COMPLETED", b"")
-    assert view.reason.startswith("has no output: those of its instances take more than")
+    assert view.reason.startswith("has no output: the outputs of its instances exceed")
 
 
 REFUSED = [
-    ([job("a", foreach="outputs.b")], "there is no job 'b'"),
-    ([job("a", foreach="item")], "there is an 'item' in the `when`"),
+    ([job("a", foreach="outputs.b")], "job 'b' not found"),
+    ([job("a", foreach="item")], "'item' is only available in the `when`"),
     ([job("a", foreach="[1]", foreach_items=b"[1]")], "not both"),
-    ([job("a", foreach_items=b"3")], "is no list"),
-    ([job("a", foreach_items=b"[3")], "is no JSON"),
-    ([call("a", "p", foreach="[1]")], "foreach belongs to a job of type run, not pipeline"),
+    ([job("a", foreach_items=b"3")], "is not a list"),
+    ([job("a", foreach_items=b"[3")], "is not valid JSON"),
+    ([call("a", "p", foreach="[1]")], "foreach requires a job of type run, not pipeline"),
 ]
 
 
@@ -435,7 +435,7 @@ def test_a_branch_that_was_not_taken_has_no_list_and_fails_nobody(machine: Machi
     machine.wait(0)
     assert set(machine.states(run).values()) == {"SKIPPED", "PENDING"}
     assert machine.states(run)["report"] == "PENDING"
-    why = "foreach: job 'find' was skipped and has put out nothing"
+    why = "foreach: job 'find' was skipped and has no output"
     assert machine.view(run, "each").reason == why
 
 

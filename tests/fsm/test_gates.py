@@ -46,7 +46,7 @@ def test_a_gate_waits_for_its_trigger_then_for_people_and_for_no_worker(
     machine.run_job(run, "a")
     machine.wait(0)
     assert machine.run(run).state is RunState.WAITING
-    assert machine.view(run, "ok").reason == "waits for approval: Ship?"
+    assert machine.view(run, "ok").reason == "waiting for approval: Ship?"
     assert machine.view(run, "ok").attempts == 0
     assert machine.job(run, "b").state is JobState.PENDING
     assert machine.do(decide(run)) == ["COMPLETED", 1, 1]
@@ -91,13 +91,13 @@ def test_a_gate_that_nobody_decides_fails_by_committed_time(machine: MachineDriv
     assert machine.states(run)["ok"] == "WAITING"
     machine.wait(1)
     assert machine.states(run) == {"ok": "FAILED", "after": "SKIPPED"}
-    assert machine.view(run, "ok").reason == "nobody decided within 60 s"
+    assert machine.view(run, "ok").reason == "no decision within 60 s"
     assert machine.run(run).state is RunState.FAILED
     late = machine.apply(decide(run))
     assert isinstance(late, Rejected)
     assert late.code == "gate_decided"
     assert "FAILED" in late.why
-    assert "nobody decided within 60 s" in late.why
+    assert "no decision within 60 s" in late.why
 
 
 def test_a_rejection_fails_the_gate_and_is_not_retried(machine: MachineDriver) -> None:
@@ -145,7 +145,7 @@ def test_k_different_people_have_to_approve_and_one_can_reject(machine: MachineD
     run = waiting(machine, approvers=Approvers(count=3))
     machine.do(decide(run, "ann"))
     machine.do(decide(run, "bob"))
-    assert machine.view(run, "ok").reason == "waits for approval, has 2 of 3"
+    assert machine.view(run, "ok").reason == "waiting for approval, has 2 of 3"
     assert machine.do(decide(run, "ann", "reject")) == ["FAILED", 1, 3]  # she changed her mind
     words = [(one.by, one.decision) for one in machine.view(run, "ok").decisions]
     assert words == [("bob", "approve"), ("ann", "reject")]
@@ -178,7 +178,7 @@ def test_only_those_who_are_named_may_decide(
         return
     outcome = machine.apply(command)
     assert outcome == Rejected(
-        "not_an_approver", "gate 'ok' is decided by users ann and roles lead, ops"
+        "not_an_approver", "gate 'ok' can only be decided by users ann and roles lead, ops"
     )
     assert machine.states(run)["ok"] == "WAITING"
 

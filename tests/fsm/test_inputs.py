@@ -299,7 +299,7 @@ def test_an_ancestor_behind_a_skipped_job_is_waited_for_and_followed(machine):
     reader = job("b", "m", trigger="none_failed", when="outputs.a == 1")
     run = machine.submit([job("a"), job("off", when="False"), job("m", "a", "off"), reader])
     tick(machine)
-    assert machine.view(run, "b").reason == "waits for a, whose result it reads"
+    assert machine.view(run, "b").reason == "waiting for a, whose result it reads"
     assert play(machine, run, a=out(1)) == ["a", "b"]
     change(machine, run, Rerun(job="a"))
     play(machine, run, a=out(2))

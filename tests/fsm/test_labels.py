@@ -40,7 +40,7 @@ def test_runs_are_found_by_their_labels_page_by_page(machine: MachineDriver) -> 
     assert ids(machine, "team", limit=2) == ["r-3", "r-2"]
     assert ids(machine, "team", limit=2, before="r-2") == ["r-1"]
     assert machine.run_view(RunId("r-1")).labels == {"team": "data", "nightly": ""}
-    with pytest.raises(UserError, match="label: '' is no key"):
+    with pytest.raises(UserError, match="label: invalid label key ''"):
         ids(machine, "=x")
 
 

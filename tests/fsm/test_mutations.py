@@ -91,7 +91,7 @@ def test_what_has_not_started_gets_other_fields_and_the_planner_hears_of_it(
     assert {name: getattr(spec, name) for name in fields} == fields
     assert (spec.env, spec.args, spec.argv) == ({"X": "1"}, (b"v",), (b"true",))
     assert machine.job(run, "a").priority == 9
-    assert machine.view(run, "a").reason == "waits for a worker with GPU"
+    assert machine.view(run, "a").reason == "waiting for a worker with GPU"
     machine.join("w1")
     machine.join("gpu", capabilities=("GPU",), resources={"gpus": 1})
     machine.assign(run, "a", "gpu")
@@ -106,7 +106,7 @@ def test_a_failed_job_runs_again_with_other_fields_in_one_change(machine: Machin
     assert refuse(machine, run, again, change("a", depends_on=("c",))) == "already_over"
     mutate(machine, run, again, mended)
     assert decode_spec(machine.job(run, "a")).env == {"X": "1"}
-    assert machine.view(run, "a").reason == "waits for a worker with GPU"
+    assert machine.view(run, "a").reason == "waiting for a worker with GPU"
     assert machine.view(run, "b").state == "PENDING"
 
 
@@ -193,7 +193,7 @@ def test_a_ready_job_with_a_new_parent_waits_for_it(machine: MachineDriver) -> N
     mutate(machine, run, change("b", depends_on=("a",)))
     assert [event.job for event in machine.told(JobWithdrawn)] == ["b"]
     assert machine.job(run, "a").children == ("b",)
-    assert machine.view(run, "b").reason == "waits for a"
+    assert machine.view(run, "b").reason == "waiting for a"
     machine.run_job(run, "a")
     assert [event.job for event in machine.told(JobReady)] == ["b"]
 
@@ -458,7 +458,7 @@ def test_every_revision_can_be_looked_at(machine: MachineDriver) -> None:
         ["added c"],
         ["b: priority 1 → 4", "b: depends_on a → none"],
     ]
-    with pytest.raises(NotFound, match="is known from revision"):
+    with pytest.raises(NotFound, match="has revisions"):
         graph(machine, run, at[0] - 1)
 
 

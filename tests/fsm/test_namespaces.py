@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 import typing
 from typing import Any
 
@@ -221,7 +222,7 @@ def test_a_run_reaches_no_secret_pipeline_channel_or_stage_of_another(
     assert machine.refuse(tells, **inside(other)) == "unknown_channel"
     machine.do(SubmitRun(run="r-3", name="n", jobs=(call("a", name),)), **inside(other))
     machine.wait(1)
-    assert "there is no saved pipeline" in machine.job("r-3", "a").reason
+    assert re.search("saved pipeline '.*' not found", machine.job("r-3", "a").reason)
     machine.do(StageJobs(run="r-4", part=0, jobs=(job("a"),)), **inside(owner))
     last = SubmitRun(run="r-4", name="n", jobs=(), parts=1)
     assert machine.refuse(last, **inside(other)) == "unknown_run"

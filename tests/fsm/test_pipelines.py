@@ -96,7 +96,7 @@ def test_parameters_are_filled_in_and_everything_wrong_is_said_at_once(
 def test_what_is_unknown_is_named(machine: MachineDriver) -> None:
     machine.do(save("a"))
     assert machine.apply(submit(name="q")) == Rejected(
-        "unknown_pipeline", "there is no saved pipeline 'q'"
+        "unknown_pipeline", "saved pipeline 'q' not found"
     )
     assert machine.apply(submit(version=2)) == Rejected(
         "unknown_pipeline", "pipeline 'p' has no version 2; kept: 1"

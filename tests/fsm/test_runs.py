@@ -31,7 +31,7 @@ def test_only_jobs_without_parents_are_ready_at_first(machine: MachineDriver) ->
 
 def test_a_duplicate_id_rejects_the_whole_submission(machine: MachineDriver) -> None:
     outcome = machine.apply(submit(job("a"), job("b"), job("a")))
-    assert outcome == Rejected("duplicate_job", "there are two jobs 'a'")
+    assert outcome == Rejected("duplicate_job", "duplicate job id 'a'")
     assert not machine.state.runs
 
 

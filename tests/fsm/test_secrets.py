@@ -65,7 +65,7 @@ def test_a_job_gets_in_only_with_secrets_that_are_there_for_it(machine: MachineD
 
 
 def test_the_words_of_a_refusal_have_the_command_that_helps(machine: MachineDriver) -> None:
-    with pytest.raises(AssertionError, match="there is no secret PG; set it: titan secrets set PG"):
+    with pytest.raises(AssertionError, match="secret PG not found; set it: titan secrets set PG"):
         machine.submit([using("a", "PG")])
 
 

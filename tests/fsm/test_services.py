@@ -63,7 +63,7 @@ def test_a_service_that_nobody_can_reach_is_taken_as_it_was_by_every_version(
 
 def test_a_dependant_starts_when_the_service_is_healthy(machine: MachineDriver) -> None:
     run, attempt = start(machine, job("user", "web"))
-    assert machine.view(run, "user").reason == "waits for web"
+    assert machine.view(run, "user").reason == "waiting for web"
     assert machine.refuse(AssignAttempt(run=run, job=JobId("user"), worker=WorkerId("w1")))
     healthy(machine, attempt)
     assert machine.told(JobReady) == [JobReady(run, JobId("user"))]

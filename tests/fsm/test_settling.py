@@ -234,7 +234,7 @@ def test_a_run_is_cancelled_piece_by_piece_and_seen_as_such_at_once(machine: Mac
     assert machine.do(CancelRun(run=run)) == 8
     assert machine.run(run).counts == {"CANCELLED": 3, "PENDING": 5}
     assert machine.run(run).cancelled
-    assert machine.view(run, "j7").reason == "waits until the cancelling of its run is carried out"
+    assert machine.view(run, "j7").reason == "waiting for the cancelling of its run to be processed"
     assert machine.settle() == 2
     assert machine.told(RunSettled) == [RunSettled(run)]
     assert machine.told(RunChanged)[-1].over
@@ -332,7 +332,7 @@ def test_timers_of_a_run_that_nothing_may_touch_wait_for_it(machine: MachineDriv
     assert machine.state.unsettled[other].parked
     machine.settle()
     machine.do(AdvanceTime())
-    assert machine.job(other, "slow").reason == "no worker took it within 500 ms"
+    assert machine.job(other, "slow").reason == "no worker accepted it within 500 ms"
     assert machine.run(run).counts == {"PENDING": 3}
 
 

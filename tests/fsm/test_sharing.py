@@ -116,7 +116,7 @@ def test_a_key_without_a_value_says_why(machine: MachineDriver) -> None:
     run = limited(machine, CUSTOMER, None)
     machine.wait(0)
     assert machine.states(run) == {"a": "FAILED"}
-    assert "comes to nothing" in machine.job(run, "a").reason
+    assert "evaluates to null" in machine.job(run, "a").reason
     keys = read_concurrency(CUSTOMER)
     unknown = SubmitRun(run=RunId("r-x"), name="x", jobs=(job("a"),), concurrency=keys)
     assert machine.refuse(unknown) == "invalid"
@@ -212,7 +212,7 @@ def test_no_minute_has_more_starts_than_its_rate(machine: MachineDriver) -> None
     assert refusal(machine, run, "c") == "over_limit"
     machine.wait(1)
     machine.run_job(run, "c")
-    assert machine.view(run, "d").reason == "waits: rate 'api' of 2/m is used up"
+    assert machine.view(run, "d").reason == "waiting: rate limit 'api' of 2/m is reached"
     machine.wait(60_000)
     assert not machine.state.rates
 
@@ -254,7 +254,9 @@ def test_a_quota_counts_what_runs_already_and_is_given_back(machine: MachineDriv
     machine.assign(run, "b")
     machine.assign(run, "d")
     assert refusal(machine, run, "c") == "over_limit"
-    assert "default has 1.5 of its 2 gpus, and it needs 1" in machine.view(run, "c").reason
+    assert (
+        "default is using 1.5 of its 2 gpus, and the job needs 1" in machine.view(run, "c").reason
+    )
     machine.do(FinishAttempt(attempt=first, exit_code=0))
     machine.assign(run, "c")
     machine.do(CancelRun(run=run))

@@ -207,9 +207,9 @@ def test_parameters_owner_and_agent_run_go_down(machine: MachineDriver) -> None:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
-        ({"pipeline": "absent"}, "there is no saved pipeline 'absent'"),
+        ({"pipeline": "absent"}, "saved pipeline 'absent' not found"),
         ({"pipeline_version": 9}, "pipeline 'p' has no version 9; kept: 1"),
-        ({"parameters": {"x": 1}}, "pipeline 'p': 'x' is unknown; there is: none"),
+        ({"parameters": {"x": 1}}, "pipeline 'p': 'x' is unknown; available: none"),
     ],
 )
 def test_what_cannot_start_fails_with_the_reason(
@@ -243,7 +243,7 @@ def test_a_pipeline_that_runs_itself_ends(machine: MachineDriver) -> None:
     deepest = max(machine.state.runs.values(), key=lambda one: one.depth)
     assert deepest.depth == limits.SUBRUN_DEPTH_MAX
     reason = machine.view(deepest.id, "again").reason
-    assert reason == "runs are nested at most 16 deep: … → p → p → p → p → p"
+    assert reason == "runs can be nested at most 16 deep: … → p → p → p → p → p"
     assert all(one.ended_ms for one in machine.state.runs.values())
 
 
@@ -260,7 +260,7 @@ def test_a_pipeline_that_runs_itself_twice_ends(
     reasons = {
         machine.view(one.id, "two").reason for one in machine.state.runs.values() if one.depth
     }
-    assert f"run {run} has 20 sub-runs, which is as many as there may be" in reasons
+    assert f"run {run} has reached the limit of 20 sub-runs" in reasons
 
 
 def test_one_entry_begins_only_so_many_sub_runs(
@@ -461,7 +461,7 @@ def test_parameters_come_from_outputs_and_parameters_of_the_run_with_their_types
     [
         (
             "${{ outputs.measure.lines }}",
-            "with: rows: ${{ outputs.measure.lines }}: there is no 'lines' in (all, name)",
+            "with: rows: ${{ outputs.measure.lines }}: key 'lines' not found in (all, name)",
         ),
         ("${{ outputs.measure.name }}", "pipeline 'p': rows must be a whole number, not 'x'"),
         ("${{ outputs.measure.all }}", "must be text, a number, true, false or null, not a list"),
@@ -483,9 +483,9 @@ def test_an_expression_that_cannot_be_a_parameter_fails_the_job_with_the_reason(
     ("value", "why"),
     [
         ("${{ outputs.other }}", "does not depend on 'other'"),
-        ("${{ outputs.nobody }}", "there is no job 'nobody'"),
-        ("${{ 1 + }}", "with: rows: is no expression"),
-        ("${{ item }}", "with: rows: there is no 'item' here"),
+        ("${{ outputs.nobody }}", "job 'nobody' not found"),
+        ("${{ 1 + }}", "with: rows: is not a valid expression"),
+        ("${{ item }}", "with: rows: 'item' is not available here"),
         ("${{ params.x", "with: rows: ${{ without }}"),
     ],
 )

@@ -118,19 +118,19 @@ def test_only_so_many_events_are_remembered(machine: MachineDriver) -> None:
     for number in range(TRIGGER_EVENTS_KEPT + 5):
         machine.do(event(machine, str(number), outcome="skipped"))
     assert len(trigger.events) == TRIGGER_EVENTS_KEPT
-    assert machine.do(event(machine, "0")) == ["skipped", "", "it came before", True]
+    assert machine.do(event(machine, "0")) == ["skipped", "", "duplicate event", True]
     assert len(trigger.seen) == TRIGGER_EVENTS_KEPT + 5 < TRIGGER_REMEMBERED_MAX
 
 
 @pytest.mark.parametrize(
     ("changed", "said"),
     [
-        ({"secret": "NONE"}, "there is no secret NONE"),
-        ({"secret": ""}, "needs one"),
+        ({"secret": "NONE"}, "secret NONE not found"),
+        ({"secret": ""}, "is required to verify"),
         ({"what": "gitub"}, "is not one of github"),
-        ({"when": "params.x"}, "unknown name 'params'; known are event, kind"),
+        ({"when": "params.x"}, "unknown name 'params'; available names: event, kind"),
         ({"parameters": {"commit": "${{ outputs.a }}"}}, "unknown name 'outputs'"),
-        ({"parameters": {"nobody": 1}}, "there is no parameter 'nobody'"),
+        ({"parameters": {"nobody": 1}}, "unknown parameter 'nobody'"),
     ],
 )
 def test_a_trigger_that_cannot_work_is_refused(
@@ -149,7 +149,7 @@ def test_a_trial_says_what_would_happen_and_does_nothing(machine: MachineDriver)
     assert (trial.outcome, trial.parameters) == ("started", {"commit": "f00"})
     trial = read(machine.state, TryTrigger(name="build.push", event=b"{}", kind="push"))
     assert trial.outcome == "failed"
-    assert "there is no 'after'" in trial.why
+    assert "key 'after' not found" in trial.why
     assert read(machine.state, TryTrigger(name="build.push", event=b"{}")).outcome == "skipped"
     assert (machine.state.index, machine.state.runs) == (index, {})
 
@@ -200,7 +200,7 @@ def test_pipelines_that_start_each_other_come_to_an_end(machine: MachineDriver) 
                 answer = machine.do(command_for(machine.state, trigger, subject))
                 started += [answer[1]] if answer[1] else []
     assert len(machine.state.runs) == TRIGGER_HOPS_MAX + 1
-    assert "one after the other" in answer[2]
+    assert "chained triggers" in answer[2]
 
 
 def test_a_key_that_changes_starts_one_run_for_its_last_value(machine: MachineDriver) -> None:

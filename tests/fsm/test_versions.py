@@ -93,7 +93,7 @@ def test_what_an_older_master_cannot_read_is_refused_by_name() -> None:
         Unavailable, match=r"jobs\.b\.type needs version 2 on every master"
     ) as caught:
         commands.refuse_unreadable(submit(PLAIN, GATE), version=1)
-    assert "upgrade the masters" in caught.value.hint
+    assert "upgrade the older masters" in caught.value.hint
 
 
 def test_what_may_be_left_out_is_left_out_for_older_masters() -> None:

@@ -19,15 +19,15 @@ from titan.spec.model import Call, JobSpec
 
 def test_a_waiting_job_names_its_parents(machine: MachineDriver) -> None:
     run = machine.submit([job("a"), job("b"), job("c", "a", "b")])
-    assert machine.view(run, "c").reason == "waits for a, b"
+    assert machine.view(run, "c").reason == "waiting for a, b"
     machine.run_job(run, "a")
-    assert machine.view(run, "c").reason == "waits for b"
+    assert machine.view(run, "c").reason == "waiting for b"
 
 
 def test_many_parents_are_summed_up(machine: MachineDriver) -> None:
     names = [f"p{i}" for i in range(8)]
     run = machine.submit([*map(job, names), job("join", *names)])
-    assert machine.view(run, "join").reason == "waits for p0, p1, p2, p3, p4 and 3 more"
+    assert machine.view(run, "join").reason == "waiting for p0, p1, p2, p3, p4 and 3 more"
 
 
 def test_a_held_job_says_until_when_and_why(machine: MachineDriver) -> None:
@@ -48,16 +48,16 @@ def test_a_ready_job_says_what_is_missing(machine: MachineDriver) -> None:
             job("z", resources={"slots": 0}),
         ]
     )
-    assert machine.view(run, "g").reason == "waits for a worker with GPU"
-    assert machine.view(run, "a").reason == "waits for a worker with GENERAL"
+    assert machine.view(run, "g").reason == "waiting for a worker with GPU"
+    assert machine.view(run, "a").reason == "waiting for a worker with GENERAL"
     machine.join("w1", capabilities=("GENERAL", "GPU"), resources={"gpus": 1})
-    assert machine.view(run, "g").reason == "waits for a worker with GPU and 2 gpus, 1 slots"
+    assert machine.view(run, "g").reason == "waiting for a worker with GPU and 2 gpus, 1 slots"
     machine.join("w1", capabilities=("GENERAL", "GPU"), resources={"gpus": 2})
-    assert machine.view(run, "g").reason == "waits for 2 gpus, 1 slots to be free"
-    assert machine.view(run, "a").reason == "waits for a slot"
-    assert machine.view(run, "z").reason == "waits for a slot"
+    assert machine.view(run, "g").reason == "waiting for 2 gpus, 1 slots to be free"
+    assert machine.view(run, "a").reason == "waiting for a slot"
+    assert machine.view(run, "z").reason == "waiting for a slot"
     machine.do(SetWorkerMode(worker=WorkerId("w1"), mode="cordoned"))
-    assert machine.view(run, "a").reason == "waits for a worker with GENERAL"
+    assert machine.view(run, "a").reason == "waiting for a worker with GENERAL"
 
 
 def test_a_running_or_completed_job_needs_no_words(machine: MachineDriver) -> None:
@@ -157,9 +157,12 @@ def test_results_come_in_the_order_asked_and_in_pages(machine: MachineDriver) ->
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ({"call": Call(module="", name="f")}, "names a module"),
-        ({"call": Call(module="m", name="f", serializer="x")}, "no serializer"),
-        ({"call": Call(module="m", name="f", inputs=(JobId("z"),))}, "results of parents only"),
+        ({"call": Call(module="", name="f")}, "must name a module"),
+        ({"call": Call(module="m", name="f", serializer="x")}, "unknown serializer"),
+        (
+            {"call": Call(module="m", name="f", inputs=(JobId("z"),))},
+            "only use the results of its parents",
+        ),
         ({"call": Call(module="m", name="f"), "isolation": "sandbox"}, "without isolation"),
         ({"call": Call(module="m", name="f"), "file": "a.py"}, "exactly one of"),
     ],

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import titan.fsm.machine
+from titan.fsm.effects import BATCHABLES
 from titan.fsm.kernel.handlers import HANDLERS
 
 Name = tuple[str, str]  # a module, and a name at its top level
@@ -41,6 +42,7 @@ def reachable() -> dict[Name, ast.stmt]:
     """Every definition that apply may use. A class counts as a whole."""
     todo = [("titan.fsm.machine", "Machine")]
     todo += [(handler.__module__, handler.__name__) for handler in HANDLERS.values()]
+    todo += [(step.__module__, step.__name__) for steps in BATCHABLES.values() for step in steps]
     found: dict[Name, ast.stmt] = {}
     while todo:
         module, name = todo.pop()

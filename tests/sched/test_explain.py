@@ -39,7 +39,7 @@ def test_parents(world: World) -> None:
     run = world.submit(*[job(f"p{n}") for n in range(5)], job("j", *[f"p{n}" for n in range(5)]))
     answer = ask(world, run, "j")
     assert answer.code == "parents"
-    assert answer.change.text == "the end of p0, p1, p2 and 2 more"
+    assert answer.change.text == "completion of p0, p1, p2 and 2 more"
     assert answer.change.jobs == tuple(f"p{n}" for n in range(5))
 
 
@@ -84,7 +84,7 @@ def test_a_back_off(world: World) -> None:
 def test_hours_are_told_as_hours(world: World) -> None:
     run = world.submit(job("j", delay_ms=3 * 3_600_000))
     answer = ask(world, run, "j")
-    assert (answer.text, answer.change.text) == ("its delay ends in 3h", "3h of time")
+    assert (answer.text, answer.change.text) == ("its delay ends in 3h", "waiting 3h")
 
 
 def test_a_running_and_an_ended_job(world: World) -> None:
@@ -157,8 +157,8 @@ def test_a_resource_that_nobody_offers_and_that_has_nearly_the_name_of_another(
     world.join("a", gpus=1)
     run = world.submit(job("j", resources={"gpu": 1}), job("k", resources={"licence": 1}))
     assert ask(world, run, "j").text == (
-        "it needs 1 gpu; the largest capable worker has 0 "
-        "(gpu is a resource of your own making; the cards are called gpus)"
+        "it needs 1 gpu; the largest capable worker has 0 (gpu is a custom resource; the "
+        "GPUs are called gpus)"
     )
     assert ask(world, run, "k").text == "it needs 1 licence; the largest capable worker has 0"
     world.join("b", gpu=1)
@@ -172,7 +172,7 @@ def test_resources_that_are_taken_name_the_job_that_has_them(world: World) -> No
     assert answer.code == "resources"
     assert answer.change.kind == "free"
     assert answer.change.jobs == ("i",)
-    assert answer.change.text == "1 slot and 2 gpus free on worker a: so it is when 'i' ends"
+    assert answer.change.text == "1 slot and 2 gpus free on worker a, which happens when 'i' ends"
     assert answer.workers[0].text == "has 1 of 2 gpus free, 2 needed"
 
 
@@ -189,11 +189,11 @@ def test_slots_that_are_taken(world: World) -> None:
     run = world.submit(job("i"), job("j"), job("k"))
     first = ask(world, run, "j")
     assert (first.code, first.ahead) == ("slots", 0)
-    assert first.change.text == "1 slot free on worker a: so it is when 'i' ends"
+    assert first.change.text == "1 slot free on worker a, which happens when 'i' ends"
     second = ask(world, run, "k")
     assert (second.code, second.ahead) == ("slots", 1)
     assert second.change.kind == "worker"
-    assert "1 more urgent jobs go there first" in second.change.text
+    assert "1 higher-priority jobs go there first" in second.change.text
 
 
 @pytest.mark.parametrize("mode", ["cordoned", "draining"])
@@ -267,7 +267,7 @@ def gpu_pool(world: World, *, workers_max: int) -> None:
 def test_a_pool_at_its_maximum_is_to_be_raised(world: World) -> None:
     gpu_pool(world, workers_max=0)
     run = world.submit(job("j", requirement=("GPU",)))
-    answer = ask(world, run, "j", cards=Standing(AT_MAX, "it has its maximum of 0"))
+    answer = ask(world, run, "j", cards=Standing(AT_MAX, "at its maximum of 0"))
     assert (answer.change.kind, answer.change.pool) == ("raise_max", "cards")
     assert answer.change.text == "raise the maximum of pool cards above 0"
     assert [(one.pool, one.serves, one.code) for one in answer.pools] == [("cards", True, AT_MAX)]
@@ -277,7 +277,7 @@ def test_a_pool_that_is_starting_a_worker_says_so(world: World) -> None:
     gpu_pool(world, workers_max=1)
     world.must(RecordLaunch(pool="cards", launches=("l-1",)))
     run = world.submit(job("j", requirement=("GPU",)), job("k", requirement=("MOON",)))
-    standing = Standing(STARTING, "what is on its way will do")
+    standing = Standing(STARTING, "pending launches cover the demand")
     assert ask(world, run, "j", cards=standing).change.kind == "launch"
     other = ask(world, run, "k", cards=standing)
     assert other.change.kind == "worker"

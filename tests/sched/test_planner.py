@@ -241,7 +241,7 @@ def test_jobs_of_a_run_that_has_to_be_settled_first_keep_no_worker_from_others(
         run = world.state.runs[large]
         answer = why(world.state, world.planner, run, run.jobs[JobId("apart")], now_ms=0)
         assert answer.code == "settling"
-        assert answer.text == "it waits until the cancelling of 'root' is carried out"
+        assert answer.text == "it is waiting for the cancelling of 'root' to be processed"
         successor = world.rebuilt()
         while world.state.unsettled:
             result = world.apply(AdvanceTime())

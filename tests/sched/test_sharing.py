@@ -356,7 +356,9 @@ def test_why_names_the_quota_the_turn_and_a_time_that_comes_true() -> None:
     run = world.flood("research", ms=300_000, count=30, resources=CARD)
     world.work(360_000)
     why = world.why(run, "j19")
-    assert why.text == "research has its 8 gpus; your turn is after 3 jobs, in about 4 minutes"
+    assert (
+        why.text == "research is using all of its 8 gpus; queued behind 3 jobs, in about 4 minutes"
+    )
     world.work(why.starts_in_ms + 1)
     assert world.job(run, "j19").started_ms == world.now_ms - 1
     large = world.flood("research", count=1, resources={"gpus": 9})
@@ -369,7 +371,7 @@ def test_why_counts_the_turns_of_other_teams_and_not_their_whole_queue() -> None
     mine = world.flood("b", ms=60_000)
     world.work(90_000)
     why = world.why(mine, "j5")
-    assert "b has 1 of 3 busy slots, by a share of 1 in 3; your turn is after" in why.text
+    assert "b has 1 of 3 busy slots, with a share of 1 in 3; queued behind" in why.text
     assert 9 <= why.ahead <= 11
     world.work(why.starts_in_ms + 1)
     assert world.job(mine, "j5").started_ms == world.now_ms - 1
@@ -391,8 +393,8 @@ def test_why_tells_the_place_in_the_line_of_a_key() -> None:
     world.end(runs[0], "a")
     world.plan()
     assert world.why(runs[3], "a").text == (
-        f"its run waits for concurrency key 'acme' (limit 1), held by run {runs[1]}; "
-        "your turn is after 1 run, in about 2 minutes"
+        f"its run is waiting for concurrency key 'acme' (limit 1), held by run {runs[1]}; "
+        "queued behind 1 run, in about 2 minutes"
     )
 
 
@@ -408,4 +410,4 @@ def test_why_tells_that_a_waiting_parent_holds_the_key_of_its_child(wait: Any) -
     world.sleep(0)
     assert world.plan() == []
     assert "held by its parent, job 'parent'" in world.why(run, "child").text
-    assert "'child' waits for concurrency key 'db'" in world.why(run, "parent").text
+    assert "'child' is waiting for concurrency key 'db'" in world.why(run, "parent").text

@@ -307,9 +307,9 @@ def test_why_names_a_circle_through_code_graph_and_locks(world):
     world.begin(job("a"), job("b"), job("c", "b"), job("behind", "a"))
     world.says("a", AcquireLock(name="l", claim="A", ttl_ms=5000))
     world.lends("a", "c")
-    assert world.why("a").text == "it waits for 'c'; its slot is lent"
+    assert world.why("a").text == "it is waiting for 'c'; its slot is lent"
     world.says("b", LendSlot(waits=(Wait(lock="l"),)))
-    circle = "a circle: 'a' waits for 'c', which waits for 'b', which waits for 'a'"
+    circle = "deadlock: 'a' waits for 'c', which waits for 'b', which waits for 'a'"
     assert world.why("a").text == world.why("behind").text == circle
 
 
@@ -318,4 +318,4 @@ def test_why_names_the_task_that_keeps_the_slot_of_its_child(world):
     world.begin(job("task"))
     world.adds("task", job("child"))
     assert world.go() == []
-    assert "'task' has started it and keeps its own place" in world.why("child").text
+    assert "'task' started it and still holds a slot" in world.why("child").text

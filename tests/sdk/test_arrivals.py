@@ -243,9 +243,9 @@ def test_models_of_pydantic_arrive_by_their_annotation() -> None:
     assert found == [question, [question, models.Person(name="Bo")]]
     assert found[0].asked.tzinfo is models.NOON.tzinfo
     assert models.ask.typed_result(encode_result(question)) == question
-    with pytest.raises(TypeError, match="SecretStr cannot travel"):
+    with pytest.raises(TypeError, match="SecretStr cannot be serialized"):
         arrived(models.log_in, models.Login(password="x"))
-    with pytest.raises(TypeError, match=r"Doubled would not arrive equal"):
+    with pytest.raises(TypeError, match=r"Doubled would change when serialized"):
         arrived(models.double, models.Doubled(x=1))
 
 

@@ -51,7 +51,7 @@ async def test_who_may_not_decide_and_what_is_not_there(make_cluster: Make) -> N
 
     def early(client: TitanClient) -> RunHandle:
         run = client.submit_dag("demo", jobs)
-        with pytest.raises(Conflict, match="does not wait"):
+        with pytest.raises(Conflict, match="is not waiting"):
             run.approve("ok")
         return run
 

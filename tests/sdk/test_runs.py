@@ -285,7 +285,7 @@ async def test_runs_have_labels_however_they_are_submitted_and_are_found_by_them
         assert [run.id for run in found] == [runs[2].id]
         assert len(client.list_runs(labels=["by"])) == 5
         assert client.list_runs(labels=["by=dag", "team"]) == []
-        with pytest.raises(UserError, match="'no key' is no key"):
+        with pytest.raises(UserError, match="invalid label key 'no key'"):
             client.list_runs(labels={"no key": "x"})
         with pytest.raises(InvalidSpec, match="labels: by must be text, not a number"):
             client.submit_job(job, labels={"by": 1})  # type: ignore[dict-item]

@@ -44,7 +44,7 @@ def test_a_right_reads_as_it_was_written(text):
     "text", ["", "etl-*", "submit:", "operate:x", "submit:a,b", "submit:prod/etl", "submit:t m=x"]
 )
 def test_what_is_no_right_says_how_to_write_one(text):
-    with pytest.raises(ValueError, match=r"submit:|pattern|key of a label"):
+    with pytest.raises(ValueError, match=r"submit:|pattern|label key"):
         read_scopes([text])
 
 

@@ -25,12 +25,12 @@ def test_a_pipeline_declares_a_budget() -> None:
 @pytest.mark.parametrize(
     ("budget", "says"),
     [
-        ("{job: 3}", "has no limit 'job'; did you mean 'jobs'?"),
-        ("{jobs: -2}", "jobs is 0 to 9007199254740992"),
+        ("{job: 3}", "unknown limit 'job'; did you mean 'jobs'?"),
+        ("{jobs: -2}", "jobs must be 0 to 9007199254740992"),
         ("{jobs: true}", "jobs must be a whole number"),
         ("{wall_s: .nan}", "wall_s must be a number of seconds"),
         ("{units: {tokens: much}}", "units.tokens must be a whole number"),
-        ("{on_limit: explode}", "on_limit is one of fail, queue, gate"),
+        ("{on_limit: explode}", "on_limit must be one of fail, queue, gate"),
         ("5", "must be a mapping of limits"),
     ],
 )
@@ -53,4 +53,4 @@ def test_a_change_leaves_what_it_does_not_name_and_takes_limits_away() -> None:
     after = BudgetSpec(depth=1, wall_ms=9, units={"b": 2, "c": 3}, on_limit="gate")
     assert changed(before, change) == after
     assert problem_of(change, is_change=True) == ""
-    assert problem_of(change) == "jobs is 0 to 9007199254740992"
+    assert problem_of(change) == "jobs must be 0 to 9007199254740992"

@@ -145,7 +145,7 @@ def test_a_log_that_grows_while_it_is_packed_travels(tmp_path: Path) -> None:
 def test_what_may_not_be_read_is_named(tmp_path: Path) -> None:
     make(tmp_path, pgdata__x="x")
     (tmp_path / "pgdata").chmod(0)
-    with pytest.raises(InvalidSpec, match="pgdata may not be read"):
+    with pytest.raises(InvalidSpec, match=r"cannot read .*pgdata: permission denied"):
         bundle_project(tmp_path)
     (tmp_path / "pgdata").chmod(0o700)
 
@@ -245,10 +245,10 @@ def test_who_sends_a_whole_home_or_reads_from_a_pipe_is_told(
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     bundle_project(tmp_path).close()
-    assert "keep projects in folders of their own" in caplog.text
+    assert "keep each project in its own folder" in caplog.text
     loaded = parse_pipeline(b"jobs: [{id: a, command: 'true'}]", path=tmp_path / "pipe")
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(InvalidSpec, match="lies in no project"):
+    with pytest.raises(InvalidSpec, match="has no project folder"):
         loaded.pack()
 
 

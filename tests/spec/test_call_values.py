@@ -147,7 +147,7 @@ def test_numbers_of_numpy_travel_as_numbers() -> None:
         "sum": 45,
         "is": True,
     }
-    with pytest.raises(CannotTravel, match="cannot travel by value"):
+    with pytest.raises(CannotTravel, match="cannot be serialized"):
         encode_result(Scalar(1 << 60, "M"))
 
 
@@ -199,7 +199,7 @@ def test_what_cannot_travel_is_named_with_the_way_to_it() -> None:
 def test_a_list_that_holds_itself_is_refused() -> None:
     loop: list[Any] = []
     loop.append(loop)
-    with pytest.raises(CannotTravel, match="holds itself"):
+    with pytest.raises(CannotTravel, match="contains itself"):
         encode_result(loop)
 
 

@@ -77,21 +77,21 @@ jobs:
 """
     ) == [
         "p.yaml:7:11: jobs[1].when: does not depend on 'a': add it to depends_on",
-        "p.yaml:11:11: jobs[2].when: there is no job 'aa'; did you mean 'a'?",
-        "p.yaml:11:11: jobs[2].when: there is no parameter 'leest'; did you mean 'least'?",
+        "p.yaml:11:11: jobs[2].when: job 'aa' not found; did you mean 'a'?",
+        "p.yaml:11:11: jobs[2].when: unknown parameter 'leest'; did you mean 'least'?",
         "p.yaml:14:11: jobs[3].when: not an expression",
         "p.yaml:15:14: jobs[3].foreach: must be a list, or an expression such as 'outputs.a.files', "
         "not a number",
-        "p.yaml:19:11: jobs[4].when: there is no state 'FAILD'; did you mean 'FAILED'?",
-        "p.yaml:23:14: jobs[5].foreach: job 'f' cannot ask about itself",
+        "p.yaml:19:11: jobs[4].when: unknown state 'FAILD'; did you mean 'FAILED'?",
+        "p.yaml:23:14: jobs[5].foreach: job 'f' cannot refer to itself",
     ]
 
 
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ("when: item > 1", "there is an 'item' in the `when` of a foreach job only"),
-        ("type: service, port: 0, foreach: [1]", "belongs to a job of type run, not service"),
+        ("when: item > 1", "'item' is only available in the `when` of a foreach job"),
+        ("type: service, port: 0, foreach: [1]", "requires a job of type run, not service"),
     ],
 )
 def test_fields_that_do_not_go_together_are_refused(fields: str, why: str) -> None:
@@ -110,9 +110,9 @@ def test_python_says_the_same() -> None:
     for fields, why in [
         ({"when": "x"}, "when: column 1: unknown name 'x'"),
         ({"when": True}, "when: must be an expression such as"),
-        ({"when": "item"}, "there is an 'item' in the `when` of a foreach job only"),
-        ({"foreach": [object()]}, "foreach: has an element that is no JSON"),
-        ({"foreach": "item"}, "foreach: there is no 'item' before the list is known"),
+        ({"when": "item"}, "'item' is only available in the `when` of a foreach job"),
+        ({"foreach": [object()]}, "foreach: has an element that is not valid JSON"),
+        ({"foreach": "item"}, "foreach: 'item' is not available in the foreach expression"),
         ({"foreach": [0] * 10_001}, "foreach: has 10001 elements; at most 10000"),
     ]:
         with pytest.raises(InvalidSpec) as raised:

@@ -131,11 +131,11 @@ def test_seconds_and_nicknames() -> None:
         ("61 * * * *", "UTC", "bad minute"),
         ("* * *", "UTC", "five fields"),
         ("0 0 30 2 *", "UTC", "not a cron expression"),
-        ("@fortnightly", "UTC", "nicknames are @yearly"),
+        ("@fortnightly", "UTC", "aliases are @yearly"),
         ("", "UTC", "five fields"),
         ("0 0 * * *", "Europe/Berlim", "Europe/Berlin"),
-        ("0 0 * * *", "../../etc/passwd", "no time zone"),
-        ("0 0 * * *", "", "no time zone"),
+        ("0 0 * * *", "../../etc/passwd", "unknown time zone"),
+        ("0 0 * * *", "", "unknown time zone"),
     ],
 )
 def test_what_is_wrong_is_said(expression: str, timezone: str, words: str) -> None:
@@ -157,10 +157,10 @@ def test_seconds_in_front_change_nothing_at_a_clock_change(seconds: str) -> None
 @pytest.mark.parametrize(
     ("name", "told"),
     [
-        ("CEST", "write a place, such as 'Europe/Berlin'"),
-        ("PST", "write a place, such as 'America/Los_Angeles'"),
-        ("BST", "write a place, such as 'Europe/London'"),
-        ("ist", "write a place, such as 'Asia/Kolkata'"),
+        ("CEST", "use an IANA name, such as 'Europe/Berlin'"),
+        ("PST", "use an IANA name, such as 'America/Los_Angeles'"),
+        ("BST", "use an IANA name, such as 'Europe/London'"),
+        ("ist", "use an IANA name, such as 'Asia/Kolkata'"),
         ("Z", "did you mean 'UTC'?"),
         ("UTC+2", "or 'Etc/GMT-2' for UTC+2"),
         ("-05:00", "or 'Etc/GMT+5' for -05:00"),
@@ -170,7 +170,7 @@ def test_seconds_in_front_change_nothing_at_a_clock_change(seconds: str) -> None
     ],
 )
 def test_a_wrong_time_zone_never_leads_to_one_that_is_hours_off(name: str, told: str) -> None:
-    with pytest.raises(ValueError, match="there is no time zone") as refused:
+    with pytest.raises(ValueError, match="unknown time zone") as refused:
         Calendar("0 9 * * *", timezone=name)
     assert told in str(refused.value)
 
@@ -178,7 +178,7 @@ def test_a_wrong_time_zone_never_leads_to_one_that_is_hours_off(name: str, told:
 def test_a_question_mark_is_a_day_that_does_not_matter() -> None:
     assert Calendar("0 12 ? * MON-FRI").words() == Calendar("0 12 * * MON-FRI").words()
     assert Calendar("0 0 12 1 * ?").next_after(0) == Calendar("0 12 1 * *").next_after(0)
-    with pytest.raises(ValueError, match="write days by name: MON-FRI"):
+    with pytest.raises(ValueError, match="use day names: MON-FRI"):
         Calendar("0 0 12 ? * 2-6")
 
 
@@ -190,12 +190,12 @@ def test_a_question_mark_is_a_day_that_does_not_matter() -> None:
         ("@every 2h", "did you mean '0 */2 * * *'?"),
         ("every minute", "did you mean '* * * * *'?"),
         ("daily", "did you mean '@daily'?"),
-        ("every 45 minutes", "cron begins anew each hour and cannot fire every 45 minutes"),
+        ("every 45 minutes", "cron restarts each hour and cannot fire every 45 minutes"),
         ("09:00", "did you mean '0 9 * * *'?"),
         ("every day at 9:30", "did you mean '30 9 * * *'?"),
         ("0 9 * * Monday-Friday", "did you mean '0 9 * * Mon-Fri'?"),
         ("0 9 * *", "did you mean '0 9 * * *'?"),
-        ("CRON_TZ=Europe/Berlin 0 9 * * *", "the time zone has a field of its own"),
+        ("CRON_TZ=Europe/Berlin 0 9 * * *", "set the time zone in the timezone field"),
         ("61 * * * *", "five fields"),
     ],
 )
@@ -210,7 +210,7 @@ def test_words_of_other_schedulers_are_taken() -> None:
     assert found == ScheduleSpec(cron="@daily", overlap="skip")
     with pytest.raises(ValueError, match="unknown key 'tz'; did you mean 'timezone'"):
         schedule({"cron": "@daily", "tz": "UTC"})
-    with pytest.raises(ValueError, match="a pipeline has one schedule"):
+    with pytest.raises(ValueError, match="a pipeline can have only one schedule"):
         schedule(["0 9 * * *", "0 17 * * *"])
 
 
@@ -219,7 +219,7 @@ def test_words_of_other_schedulers_are_taken() -> None:
     [
         ("*/45 * * * *", "it means minutes 0, 45, not every 45 minutes"),
         ("0 */5 * * *", "it means hours 0, 5, 10, 15, 20, not every 5 hours"),
-        ("0 0 9 1 * mon", "on the days of the month and on those of the week too"),
+        ("0 0 9 1 * mon", "either the day of the month or the day of the week"),
         ("*/15 */6 * * 1-5", None),
         ("*/20 * * * * *", None),
         ("0 9 ? * MON", None),

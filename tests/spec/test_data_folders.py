@@ -69,7 +69,7 @@ def test_files_beside_the_data_travel_when_they_are_the_project(
     put(tmp_path / "sub" / "notes.txt")
     DataDir(tmp_path / "sub").close()
     assert names(tmp_path) == {"pipeline.yaml"}
-    assert "sub holds Titan's data: other files in it" in caplog.text
+    assert "sub contains Titan's data: other files in it" in caplog.text
     assert names(tmp_path / "sub") == {"notes.txt"}
 
 

@@ -89,10 +89,10 @@ def test_links_are_followed_inside_only(tmp_path: Path) -> None:
     assert [one.source.name for one in find(home, ["good"])] == ["real"]
     for name, target in (("bad", secret), ("gone", "nothing"), ("folder", tmp_path)):
         (home / name).symlink_to(target)
-        with pytest.raises(Incomplete, match=f"'{name}' is a link"):
+        with pytest.raises(Incomplete, match=f"'{name}' is a symlink"):
             find(home, [name])
     (home / "way").symlink_to(tmp_path)
-    with pytest.raises(Incomplete, match=r"leads out|is a link"):
+    with pytest.raises(Incomplete, match=r"points outside|is a symlink"):
         find(home, ["way/secret"])
 
 

@@ -68,7 +68,7 @@ def test_who_may_approve_is_a_number_or_names() -> None:
     assert approvers({"users": "ann", "roles": ["ops", "ops"]}) == Approvers(1, ("ann",), ("ops",))
     assert approvers({"count": 3, "users": ["a"], "roles": "ops"}).count == 3
     for wrong in ("two", {"cuont": 1}, {"count": 2, "users": ["a"]}, {"users": [""]}, 65):
-        with pytest.raises(ValueError, match=r"must|unknown|wanted"):
+        with pytest.raises(ValueError, match=r"must|unknown|required"):
             approvers(wrong)
     with pytest.raises(ValueError, match=r"n: type 'opera'"):
         form({"n": "opera"})
@@ -85,10 +85,10 @@ def test_older_masters_are_not_given_what_they_cannot_read() -> None:
     ("jobs", "message"),
     [
         ("[{id: g, type: gate, command: x}]", "a job of type gate runs nothing itself"),
-        ("[{id: a, command: x, form: {n: int}}]", "form belongs to a gate"),
-        ("[{id: a, command: x, approvers: 2}]", "approvers belongs to a gate"),
-        ("[{id: p, type: pipeline}]", "names no saved pipeline"),
-        ("[{id: a, command: x, pipeline: q}]", "belongs to a job of type pipeline"),
+        ("[{id: a, command: x, form: {n: int}}]", "form requires a gate"),
+        ("[{id: a, command: x, approvers: 2}]", "approvers requires a gate"),
+        ("[{id: p, type: pipeline}]", "needs a saved pipeline"),
+        ("[{id: a, command: x, pipeline: q}]", "requires a job of type pipeline"),
         ("[{id: a, command: x, hitl_message: '?'}, {id: hitl-gate-a, command: x}]", "already"),
         ("[{id: a, command: x, hitl_message: '?', depends_on: hitl-gate-a}]", "cycle"),
         ("[{id: g, type: gate, form: {n: {typ: int}}}]", "did you mean 'type'"),

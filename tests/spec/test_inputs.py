@@ -59,7 +59,7 @@ def test_every_mistake_in_a_declaration_is_told() -> None:
     assert "c: default: must be a whole number, not 'x'" in wrong
     assert any(one.startswith("d: must be text, a number") for one in wrong)
     assert "e: default: must be one of x, not 'z'" in wrong
-    assert sum("is no name" in one for one in wrong) == 2
+    assert sum("invalid name" in one for one in wrong) == 2
     many = {f"n{n}": 1 for n in range(limits.INPUTS_MAX + 1)}
     assert declared(many, plain=True)[1] == ["has 257 names; at most 256"]
     assert declared([1], plain=True)[1] == ["must be a mapping of names, not a list"]
@@ -115,7 +115,7 @@ def test_filling_in_keeps_the_order_and_tells_everything_that_is_wrong() -> None
     assert fill(wanted, {"b": 2}, complete=False) == ({"b": 2}, [])
     _, wrong = fill(wanted, {"b": "x", "d": 1})
     assert wrong == [
-        "'d' is unknown; there is: a, b, c",
+        "'d' is unknown; available: a, b, c",
         "b must be a whole number, not 'x'",
         "c is required",
     ]

@@ -59,13 +59,13 @@ jobs:
         )
     assert [one.removeprefix("/tmp/p.yaml:") for one in raised.value.problems] == [
         "9:16: jobs[1].command: unknown name 'output'; did you mean 'outputs'?",
-        "9:41: jobs[1].command: there is no parameter 'dya'; did you mean 'day'?",
-        "10:16: jobs[1].command: there is no job 'cuont'; did you mean 'count'?",
-        "10:37: jobs[1].command: there is no run.nmae; did you mean 'name'?",
-        "11:17: jobs[1].args: there is an 'item' in a job with foreach only; $${{ writes the text itself",
-        "11:32: jobs[1].args: not an expression; $${{ writes the text itself",
-        "12:43: jobs[2].command: ${{ params.day }}: a backslash stands before it; $${{ writes "
-        "the text itself",
+        "9:41: jobs[1].command: unknown parameter 'dya'; did you mean 'day'?",
+        "10:16: jobs[1].command: job 'cuont' not found; did you mean 'count'?",
+        "10:37: jobs[1].command: unknown name run.nmae; did you mean 'name'?",
+        "11:17: jobs[1].args: 'item' is only available in a foreach job; use $${{ for the literal text",
+        "11:32: jobs[1].args: not an expression; use $${{ for the literal text",
+        "12:43: jobs[2].command: ${{ params.day }}: it is preceded by a backslash; use "
+        "$${{ for the literal text",
         "12:74: jobs[2].env.A: does not depend on 'use': add it to depends_on",
     ]
 
@@ -75,7 +75,7 @@ def test_what_is_for_other_programs_stays_as_it_is() -> None:
     [job] = loaded.spec.jobs
     assert (job.shell, job.expressions) == (b"echo ${{github.sha}} ${{ x }}", False)
     assert needed_version(job) == 1
-    assert "${{ github.sha }} stays as it is" in loaded.notes[0]
+    assert "${{ github.sha }} is left unchanged" in loaded.notes[0]
     both = job_of("args: ['${{github.sha}}', '${{ params.day }}']")
     assert both.args == (b"$${{github.sha}}", b"${{ params.day }}")
 
@@ -108,6 +108,6 @@ def test_a_field_that_is_needed_at_once_takes_no_expression() -> None:
     with pytest.raises(InvalidSpec) as raised:
         job_of("retries: ${{ params.day }}, priority: '${{ 1 }}'")
     assert [one.partition(": ")[2] for one in raised.value.problems] == [
-        "jobs[1].retries: takes no expression: it is needed when the job is submitted",
-        "jobs[1].priority: takes no expression: it is needed when the job is submitted",
+        "jobs[1].retries: cannot be an expression: the value is needed at submission",
+        "jobs[1].priority: cannot be an expression: the value is needed at submission",
     ]

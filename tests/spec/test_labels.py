@@ -35,9 +35,9 @@ def test_wrong_ones_are_told_at_once_where_they_stand() -> None:
         parse(text + 'lines: "a\\nb"\n'.replace("lines", "  lines"))
     assert list(raised.value.problems) == [
         "p.yaml:2:9: labels.team: must be text, not a list",
-        "p.yaml:3:3: labels: 'no key' is no key of a label: 1 to 64 of A-Z a-z 0-9 . _ / -",
+        "p.yaml:3:3: labels: invalid label key 'no key': use 1 to 64 characters of A-Z a-z 0-9 . _ / -",
         "p.yaml:4:8: labels.none: must be text, not nothing",
-        "p.yaml:5:9: labels.long: has at most 256 characters, not 257",
+        "p.yaml:5:9: labels.long: can have at most 256 characters, not 257",
         "p.yaml:6:10: labels.lines: must be one line of text",
     ]
 
@@ -69,12 +69,12 @@ def test_they_are_written_back_and_editors_know_them() -> None:
 @pytest.mark.parametrize(
     ("given", "says"),
     [
-        ({"": "x"}, "is no key"),
-        ({"k" * 65: "x"}, "is no key"),
-        ({"schlüssel": "x"}, "is no key"),
-        ({"k\n": "x"}, "is no key"),
+        ({"": "x"}, "invalid label key"),
+        ({"k" * 65: "x"}, "invalid label key"),
+        ({"schlüssel": "x"}, "invalid label key"),
+        ({"k\n": "x"}, "invalid label key"),
         ({"k": 1}, "k must be text, not a number"),
-        ({"k": "x" * (LABEL_VALUE_CHARS_MAX + 1)}, "k has at most 256 characters"),
+        ({"k": "x" * (LABEL_VALUE_CHARS_MAX + 1)}, "k can have at most 256 characters"),
         ({"k": "\ud800"}, "k must be one line of text"),
         (["k"], "must be a mapping"),
     ],
@@ -114,7 +114,7 @@ def test_a_filter_asks_for_all_of_its_parts(filters: list[str], is_one: bool) ->
 
 
 def test_what_is_no_filter_is_refused() -> None:
-    with pytest.raises(ValueError, match="is no key"):
+    with pytest.raises(ValueError, match="invalid label key"):
         read_filters(["=data"])
     with pytest.raises(ValueError, match="at most 32 labels to filter by"):
         read_filters([f"k{n}" for n in range(LABELS_PER_RUN_MAX + 1)])

@@ -39,10 +39,10 @@ def test_a_file_says_who_is_told_what_and_after_how_long() -> None:
     [
         ("ops", "must be a mapping like"),
         ("{master-down: ops}", "'master-down' is not one of failed, late, waiting"),
-        ("{late: {after: soon, channel: ops}}", "'soon' is no length of time"),
-        ("{late: {channels: ops}}", "there is no 'channels'; it has after and channel"),
-        ("{failed: 'no name'}", "'no name' is no name of a channel"),
-        ("{late: {after: 5m}}", "'None' is no name of a channel"),
+        ("{late: {after: soon, channel: ops}}", "invalid duration 'soon'"),
+        ("{late: {channels: ops}}", "unknown key 'channels'; expected after or channel"),
+        ("{failed: 'no name'}", "invalid channel name 'no name'"),
+        ("{late: {after: 5m}}", "invalid channel name 'None'"),
     ],
 )
 def test_a_wrong_rule_says_what_is_right(text: str, words: str) -> None:
@@ -64,20 +64,20 @@ def test_rules_of_the_cluster_are_a_list_of_kinds() -> None:
 @pytest.mark.parametrize(
     ("address", "words"),
     [
-        ("hooks.example/x", "is no address"),
-        ("https://", "nothing behind https:"),
-        ("https://h:port/", "is no address"),
-        ("https://h/a b", "no spaces"),
-        ("https://h/${{ secrets.A-B }}", "cannot name a secret"),
-        ("mailto:ann@example.org", "say which server"),
-        ("mailto://ann@example.org", "write people first"),
-        (f"{MAIL}&pass=x", "there is no"),
+        ("hooks.example/x", "invalid URL"),
+        ("https://", "nothing after https:"),
+        ("https://h:port/", "invalid URL"),
+        ("https://h/a b", "cannot contain spaces"),
+        ("https://h/${{ secrets.A-B }}", "invalid name"),
+        ("mailto:ann@example.org", "specify the SMTP server"),
+        ("mailto://ann@example.org", "put the recipients first"),
+        (f"{MAIL}&pass=x", "unknown mailto: option"),
         (f"{MAIL}&user=x", "both user and password"),
-        (f"{MAIL}&user=x&password=y&tls=no", "by TLS alone"),
+        (f"{MAIL}&user=x&password=y&tls=no", "requires TLS"),
     ],
 )
 def test_a_wrong_address_says_what_is_wrong(address: str, words: str) -> None:
-    assert words.replace("there is no", "mailto: has no") in why_not_address(address)
+    assert words in why_not_address(address)
 
 
 def test_good_addresses_are_shown_without_what_lets_one_write_there() -> None:

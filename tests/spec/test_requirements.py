@@ -42,5 +42,5 @@ def test_a_file_of_powershell_is_read(tmp_path: Path, encoding: str) -> None:
 
 @pytest.mark.parametrize("line", ["-rbase.txt", "-cbase.txt", "-e.", "--requirement=base.txt"])
 def test_options_without_a_blank_name_files_too(line: str) -> None:
-    with pytest.raises(ValueError, match="names a file"):
+    with pytest.raises(ValueError, match="refers to a local file"):
         check([line])

@@ -50,10 +50,10 @@ def test_a_gate_takes_none_from_the_defaults(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("fields", "told"),
     [
-        ({"secrets": ["A-B"]}, "'A-B' cannot name a secret"),
-        ({"env": {"A": "${{ secrets.1 }}"}}, "'1' cannot name a secret"),
-        ({"secrets": ["PIP_INDEX_URL"], "requirements": ["x"]}, "takes no secret"),
-        ({"env": {"TITAN_X": "${{ secrets.A }}"}}, "TITAN_X is Titan's own"),
+        ({"secrets": ["A-B"]}, "invalid name 'A-B'"),
+        ({"env": {"A": "${{ secrets.1 }}"}}, "invalid name '1'"),
+        ({"secrets": ["PIP_INDEX_URL"], "requirements": ["x"]}, "cannot contain a secret"),
+        ({"env": {"TITAN_X": "${{ secrets.A }}"}}, "TITAN_X is reserved"),
         ({"secrets": [f"S{n}" for n in range(65)]}, "at most 64 secrets"),
     ],
 )

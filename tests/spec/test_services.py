@@ -67,13 +67,13 @@ def test_restarts_have_a_limit_or_none(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("lines", "told"),
     [
-        (["type: service"], "jobs[0].port: a service needs one; 0 means that Titan picks it"),
+        (["type: service"], "jobs[0].port: is required for a service; 0 assigns one automatically"),
         (["port: 80"], "jobs[0].port: only a service has 'port'; set type: service"),
         (["health: tcp"], "jobs[0].health: only a service has 'health'; set type: service"),
         (["type: service", "port: 65536"], "jobs[0].port: must be between 0 and 65535, not 65536"),
         (
             ["type: service", "port: 0", "timeout: 5"],
-            "jobs[0].timeout: a service has none: it runs until it is stopped",
+            "jobs[0].timeout: is not allowed for a service, which runs until it is stopped",
         ),
         (
             ["type: service", "port: 0", "health: {http: up}"],
@@ -81,11 +81,11 @@ def test_restarts_have_a_limit_or_none(tmp_path: Path) -> None:
         ),
         (
             ["type: service", "port: 0", "health: {htp: /}"],
-            "jobs[0].health: has no 'htp'; did you mean 'http'?",
+            "jobs[0].health: unknown key 'htp'; did you mean 'http'?",
         ),
         (
             ["type: service", "port: 0", "health: {path: /up}"],
-            "jobs[0].health: has no 'path'; did you mean 'http'?",
+            "jobs[0].health: unknown key 'path'; did you mean 'http'?",
         ),
         (
             ["type: service", "port: 0", "health: /up"],
@@ -93,20 +93,20 @@ def test_restarts_have_a_limit_or_none(tmp_path: Path) -> None:
         ),
         (
             ["type: service", "port: 0", "restart: {policy: on-failure}"],
-            "jobs[0].restart: has no 'policy'; a service is always started again; "
-            "write {limit: 3} for an end to it",
+            "jobs[0].restart: unknown key 'policy'; a service always restarts; write "
+            "{limit: 3} to limit restarts",
         ),
         (
             ["type: service", "port: '8080:80'"],
-            "jobs[0].port: is one number, the same inside and outside: write 8080",
+            "jobs[0].port: must be a single port, because port mapping is not supported: write 8080",
         ),
         (
             ["type: service", "port: 0", "health: {http: /, tcp: true}"],
-            "jobs[0].health: asks by tcp and http; choose one",
+            "jobs[0].health: has several check types (tcp and http); choose one",
         ),
         (
             ["type: service", "port: 0", "isolation: sandbox"],
-            "jobs[0]: nobody can reach a service in a sandbox without `network: true`",
+            "jobs[0]: a service in a sandbox is unreachable without `network: true`",
         ),
         (
             ["type: service", "port: 0", "restart: {limit: -1}"],

@@ -73,8 +73,11 @@ def test_all_other_values_stay_what_they_are(values: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("value", "why"),
     [
-        ("${{ outputs.a.lines }}", "rows: ${{ outputs.a.lines }}: there is no 'lines' in"),
-        ("n ${{ outputs.a.all }}", "a list, an object or nothing cannot be part of a text"),
+        ("${{ outputs.a.lines }}", "rows: ${{ outputs.a.lines }}: key 'lines' not found in"),
+        (
+            "n ${{ outputs.a.all }}",
+            "a list, an object or null cannot be interpolated into a string",
+        ),
         ("${{ outputs.a.rows + 'x' }}", "rows: ${{ outputs.a.rows + 'x' }}: "),
     ],
 )
@@ -91,9 +94,9 @@ def test_what_has_no_value_is_told_with_its_expression(value: str, why: str) -> 
         ("${{ }}", "rows: not an expression"),
         ("${{ output.a }}", "rows: column 1: unknown name 'output'"),
         ("x ${{ open('f') }}", "rows: column 1: only these functions can be called"),
-        ("${{ item }}", "rows: there is no 'item' here"),
-        ("${{ outputs }}", "asked for by the name of a job"),
-        ("${{ states.a == 'FAILD' }}", "there is no state 'FAILD'"),
+        ("${{ item }}", "rows: 'item' is not available here"),
+        ("${{ outputs }}", "must be accessed by job name"),
+        ("${{ states.a == 'FAILD' }}", "unknown state 'FAILD'"),
     ],
 )
 def test_mistakes_are_told_where_the_job_is_declared(value: str, why: str) -> None:
@@ -138,8 +141,8 @@ jobs:
     found = [problem.split("p.yaml:", 1)[1] for problem in raised.value.problems]
     assert found[:3] == [
         "8:23: jobs[1].with: does not depend on 'a': add it to depends_on",
-        "13:23: jobs[2].with: there is no job 'b'",
-        "13:53: jobs[2].with: there is no parameter 'dai'; did you mean 'day'?",
+        "13:23: jobs[2].with: job 'b' not found",
+        "13:53: jobs[2].with: unknown parameter 'dai'; did you mean 'day'?",
     ]
     assert found[3].startswith("18:7: jobs[3].with: rows: not an expression")
     assert len(found) == 4

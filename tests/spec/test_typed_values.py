@@ -79,12 +79,12 @@ def test_texts_of_digits_stay_texts_among_themselves() -> None:
     assert value_of("params.day + params.more", params=params) == "071"
     assert value_of("params.zip == '1067'", params=params) is False
     assert value_of("len(params.zip) == 5 and '0' in params.zip", params=params) is True
-    with pytest.raises(ExpressionError, match="a number is needed, not a text"):
+    with pytest.raises(ExpressionError, match="expected a number, not a text"):
         value_of("params.word > 1", params={"word": "x"})
 
 
 def test_a_number_beyond_64_bits_is_told_at_once() -> None:
-    with pytest.raises(ExpressionError, match="leaves 64 bits"):
+    with pytest.raises(ExpressionError, match="exceeds 64 bits"):
         value_of("outputs.v * 4", v=b"9223372036854775807")
 
 

@@ -279,7 +279,7 @@ jobs:
         "p.yaml:10:14: jobs[0].retries: must be between 0 and 1000, not -1",
         "p.yaml:11:9: jobs[1].id: 'a b' must be 1 to 128 characters of A-Z a-z 0-9 . _ -; write 'a-b'",
         "p.yaml:13:17: jobs[1].depends_on: unknown parent 'aa'; did you mean 'a'?",
-        "p.yaml:14:11: jobs[1].when: there is no state 'DONE'",
+        "p.yaml:14:11: jobs[1].when: unknown state 'DONE'",
         "p.yaml:16:14: jobs[2].trigger: 'all_sucess' is not one of all_success, all_done, "
         "any_success, any_failed, none_failed; did you mean 'all_success'?",
         "p.yaml:18:17: jobs[2].depends_on: cycle: c → d → c",
@@ -289,10 +289,10 @@ jobs:
         "be anywhere",
         "p.yaml:23:14: jobs[3].timeout: must be a number of seconds, not 'soon'",
         "p.yaml:24:9: jobs[4].id: 'd' is already the id of job 4",
-        "p.yaml:25:5: jobs[4].name: means the same as 'id', which is set too",
+        "p.yaml:25:5: jobs[4].name: is an alias of 'id', which is also set",
         "p.yaml:26:14: jobs[4].command: must be text, not a list",
         "p.yaml:27:5: jobs[5]: must be a mapping",
-        "p.yaml:28:15: jobs[6]: a job has either a file or a command, not both",
+        "p.yaml:28:15: jobs[6]: a job can have either a file or a command, not both",
         "p.yaml:28:43: jobs[6].port: only a service has 'port'; set type: service",
         "p.yaml:29:5: jobs[7]: has nothing to run: give it a file or a command",
     ]
@@ -314,7 +314,10 @@ jobs:
         ("jobs: 1\njobs: 2\n", "p.yaml:2:1: 'jobs' is already set in line 1"),
         ("jobs: *x\n", "p.yaml:1:7: *x is not defined above"),
         ("jobs: &x [*x]\n", "p.yaml:1:11: *x contains itself"),
-        ("a: 1\n---\na: 2\n", "p.yaml:2:1: holds more than one YAML document; split it into files"),
+        (
+            "a: 1\n---\na: 2\n",
+            "p.yaml:2:1: contains more than one YAML document; split it into files",
+        ),
         ("[a]: 1\n", "p.yaml:1:1: a key must be text"),
         ("x: !!int y\n", "p.yaml:1:4: 'y' is not a valid int"),
         (

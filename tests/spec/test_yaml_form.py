@@ -74,5 +74,5 @@ def test_defaults_are_not_written(tmp_path: Path) -> None:
 
 def test_arguments_that_are_no_text_are_refused_by_name() -> None:
     job = JobSpec(id=JobId("a"), argv=(b"echo", b"\xff"))
-    with pytest.raises(UserError, match="no text"):
+    with pytest.raises(UserError, match="binary arguments"):
         pipeline_form("p", (job,), parameters={})

@@ -132,10 +132,10 @@ def test_a_word_that_can_be_read_in_two_ways_is_told() -> None:
     loaded = load(f"parameters: {{dry: no, at: 22:30, ok: 'no', n: 3}}\n{job('foreach: [010]')}")
     assert loaded.notes == (
         "p.yaml:2:19: parameters.dry: no is text; write false if you mean that, or 'no' in quotes",
-        "p.yaml:2:27: parameters.at: 22:30 is kept as it is typed; some read it as a number of base 60: "
-        "put it into quotes",
-        "p.yaml:3:38: jobs[0].foreach: 010 is kept as it is typed; some read it as the number 8: "
-        "put it into quotes",
+        "p.yaml:2:27: parameters.at: 22:30 is kept as written, but some YAML parsers read "
+        "it as a base-60 number: quote it",
+        "p.yaml:3:38: jobs[0].foreach: 010 is kept as written, but some YAML parsers read "
+        "it as the number 8: quote it",
     )
 
 
@@ -152,7 +152,7 @@ def test_a_word_that_can_be_read_in_two_ways_is_told() -> None:
 def test_text_that_a_condition_takes_for_true_is_refused(when: str) -> None:
     told = problems(f"parameters: {{dry: no}}\njobs: [{{id: a, command: x, when: {when}}}]")
     assert (
-        "parameters.dry: is the text 'no', and a condition asks whether it is true: write false"
+        "parameters.dry: is the string 'no', but a condition uses it as a boolean: write false"
         in told
     )
     assert load("parameters: {dry: no}\njobs: [{id: a, command: x, when: params.dry == 'no'}]")
@@ -164,7 +164,7 @@ def test_an_exclamation_mark_in_front_is_no_tag() -> None:
         "command: !grep x",
         "health: {command: ! test -f x}",
     ):
-        assert "put the whole text into quotes" in problems(f"jobs: [{{id: a, {line}}}]")
+        assert "quote the whole value" in problems(f"jobs: [{{id: a, {line}}}]")
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_an_exclamation_mark_in_front_is_no_tag() -> None:
         ("schedule: @daily\n", "a value that begins with @ must be in quotes"),
         ("schedule: */5 * * * *\n", "a value that begins with * must be in quotes"),
         ("name: %X%\n", "a value that begins with % must be in quotes"),
-        ("jobs:\n\t- id: a\n", "there is a tab; indent by blanks"),
+        ("jobs:\n\t- id: a\n", "found a tab; indent with spaces"),
     ],
 )
 def test_what_yaml_cannot_read_is_told_with_the_remedy(text: str, told: str) -> None:
@@ -212,8 +212,8 @@ def test_units_lists_and_texts_are_taken(fields: str, attrs: dict[str, object]) 
 @pytest.mark.parametrize(
     ("fields", "told"),
     [
-        ("resources: {cpu: 0.5}", "there is no 'cpu'; did you mean 'cpus'?"),
-        ("resources: {memory: 2Gi}", "there is no 'memory'; did you mean 'memory_mb'?"),
+        ("resources: {cpu: 0.5}", "unknown resource 'cpu'; did you mean 'cpus'?"),
+        ("resources: {memory: 2Gi}", "unknown resource 'memory'; did you mean 'memory_mb'?"),
         (
             "resources: {memory_mb: 2GB}",
             "memory_mb must be a number such as 2048, which is 2 GB, not '2GB'",
@@ -222,7 +222,7 @@ def test_units_lists_and_texts_are_taken(fields: str, attrs: dict[str, object]) 
         ("timeout: 1:30", "must be a number of seconds, not '1:30'; write 90, 5m or 1h30m"),
         ("priority: 5.5", "must be a whole number, not 5.5"),
         ("priority: high", "must be a whole number, not 'high'"),
-        ("args: [ls, ~]", "must be text, not nothing; put ~ or null into quotes"),
+        ("args: [ls, ~]", "must be text, not nothing; quote ~ or null"),
         ("retries: {limit: 3}", "must be a whole number, not a mapping; write 3"),
     ],
 )
@@ -251,7 +251,7 @@ def test_jobs_may_be_a_mapping_of_ids() -> None:
 def test_a_command_that_is_empty_or_a_list_of_lines_is_told_where_it_stands() -> None:
     assert "jobs[0].command: is empty" in problems("jobs:\n  - id: a\n    command:\n")
     (note,) = load("jobs:\n  - id: a\n    command:\n      - echo one\n      - echo two\n").notes
-    assert "not lines, as 'echo one' seems to be; write a text with |" in note
+    assert "but 'echo one' looks like a command line; use a | block" in note
 
 
 @pytest.mark.parametrize(
@@ -266,10 +266,10 @@ def test_a_command_that_is_empty_or_a_list_of_lines_is_told_where_it_stands() ->
         ("tags", "did you mean 'requirement'?"),
         ("matrix", "did you mean 'foreach'?"),
         ("Depends-On", "did you mean 'depends_on'?"),
-        ("steps", "a job is one step: write each step as a job of its own"),
+        ("steps", "jobs have no steps: write each step as a separate job"),
         ("env_file", "put the values into env"),
-        ("working_dir", "a job begins in the folder of its files; begin the command with"),
-        ("memory", "it is a part of resources: {cpus: 2"),
+        ("working_dir", "a job starts in its project folder; prefix the command with"),
+        ("memory", "set it under resources: {cpus: 2"),
     ],
 )
 def test_words_of_other_systems_are_known(word: str, told: str) -> None:
@@ -279,17 +279,17 @@ def test_words_of_other_systems_are_known(word: str, told: str) -> None:
 def test_fields_at_the_top_that_belong_elsewhere_are_told() -> None:
     told = problems(f"env: {{A: 1}}\nsecrets: [x]\ntimezone: UTC\n{job('retries: 1')}")
     assert (
-        "env: unknown field; it is a field of jobs: for all of them write defaults: {env: …}"
+        "env: unknown field; it is a job field: to set it for all jobs write defaults: {env: …}"
         in told
     )
-    assert "secrets: belongs to jobs: for all of them write defaults: {secrets: …}" in told
-    assert "timezone: unknown field; it is a part of schedule" in told
+    assert "secrets: is a job field: to set it for all jobs write defaults: {secrets: …}" in told
+    assert "timezone: unknown field; set it under schedule" in told
 
 
 def test_fields_of_the_pipeline_in_a_job_are_told() -> None:
     for name in ("schedule", "budget", "project"):
         told = problems(job(f"{name}: 1"))
-        assert f"{name}: unknown field; it is a field of the whole pipeline" in told
+        assert f"{name}: unknown field; it is a pipeline field" in told
 
 
 @pytest.mark.parametrize(
@@ -334,10 +334,10 @@ def test_packages_that_a_script_names_itself_are_not_installed(
 @pytest.mark.parametrize(
     ("name", "told"),
     [
-        ("~/out.txt", "neither ~ nor variables are filled in"),
-        ("$PWD/out.txt", "neither ~ nor variables are filled in"),
+        ("~/out.txt", "~ and environment variables are not expanded"),
+        ("$PWD/out.txt", "~ and environment variables are not expanded"),
         ("'results\\a.csv'", "folders are separated by /"),
-        ("'results/, out.txt'", "several are written as a list"),
+        ("'results/, out.txt'", "for several, use a list"),
         ("'costs $.csv'", ""),
         ("'my file.csv'", ""),
     ],
@@ -353,7 +353,7 @@ def test_names_of_artifacts_are_names_as_they_stand(name: str, told: str) -> Non
     [
         ("go.sh --fast 3", "for go.sh with arguments write args: [--fast, 3]"),
         ("'sub\\go.sh'", "folders are separated by /"),
-        ("~/go.sh", "~ is not filled in here"),
+        ("~/go.sh", "~ is not expanded here"),
         ("og.sh", "did you mean 'go.sh'?"),
     ],
 )
@@ -378,19 +378,21 @@ def test_more_than_the_path_of_a_file_is_told(tmp_path: Path, name: str, told: s
 def test_variables_in_the_environment_are_text(env: str, variable: str) -> None:
     notes = load(job(f"env: {env}")).notes
     assert len(notes) == bool(variable)
-    assert all(f"has the text {variable} in it" in note for note in notes)
+    assert all(f"contains the literal text {variable}" in note for note in notes)
 
 
 def test_a_name_that_only_looks_the_same_is_told(tmp_path: Path) -> None:
     (tmp_path / "gro\N{COMBINING DIAERESIS}ße.sh").write_text("true\n")
-    with pytest.raises(InvalidSpec, match="only looks the same, its accents are stored"):
+    with pytest.raises(
+        InvalidSpec, match="looks the same but uses a different Unicode normalization"
+    ):
         parse_pipeline("jobs: [{id: a, file: größe.sh}]".encode(), path=tmp_path / "p.yaml")
 
 
 def test_a_shell_script_with_a_byte_order_mark_is_told(tmp_path: Path) -> None:
     (tmp_path / "a.sh").write_text("#!/bin/bash -e\nfalse\n", encoding="utf-8-sig")
     (note,) = parse_pipeline(b"jobs: [{id: a, file: a.sh}]", path=tmp_path / "p.yaml").notes
-    assert "a.sh begins with a byte order mark, which shells take for text" in note
+    assert "a.sh begins with a byte order mark, which shells treat as text" in note
 
 
 def test_what_may_not_be_meant_is_noted(tmp_path: Path) -> None:
@@ -408,15 +410,15 @@ jobs:
         "jobs[0].requirement",
     ]
     assert "$TITAN_PARAM_run_date" in notes[0]
-    assert "line ends of Windows" in notes[1]
+    assert "Windows (CRLF) line endings" in notes[1]
 
 
 def test_a_resource_of_ones_own_may_be_called_nearly_as_a_measured_one() -> None:
     loaded = load(f"defaults: {{resources: {{memory: 4}}}}\n{job('resources: {gpu: 1, gpus: 2}')}")
     assert loaded.spec.jobs[0].resources == {"memory": 4, "gpu": 1, "gpus": 2}
     assert [note.split(": ", 1)[1] for note in loaded.notes] == [
-        "defaults.resources: memory is a resource of your own making; the memory is called memory_mb",
-        "jobs[0].resources: gpu is a resource of your own making; the cards are called gpus",
+        "defaults.resources: memory is a custom resource; the memory is called memory_mb",
+        "jobs[0].resources: gpu is a custom resource; the GPUs are called gpus",
     ]
 
 
@@ -442,7 +444,7 @@ def test_a_command_may_end_at_the_first_line_that_fails() -> None:
         "defaults: {shell: strict}\njobs: [{id: a, command: x}, {id: b, command: x, shell: bash}]"
     ).spec
     assert [job.strict for job in spec.jobs] == [True, False]
-    assert "jobs[0].shell: is for a command that is a text" in problems(
+    assert "jobs[0].shell: applies only to a command string" in problems(
         "jobs: [{id: a, command: [x, y], shell: strict}]"
     )
     assert "'python' is not one of bash, strict" in problems(job("shell: python"))
@@ -466,7 +468,7 @@ def test_parameters_may_be_a_list_of_names() -> None:
         ),
         (job("requirements: numpy"), "for a package of that name write [numpy]"),
         (job("artifacts: [a.txt]"), "must be a mapping such as {out: [report.csv]}"),
-        ("```yaml\njobs: []\n```\n", "``` is of Markdown; remove the line"),
+        ("```yaml\njobs: []\n```\n", "``` is a Markdown code fence; remove the line"),
         ("version:\u00a01\n" + job("retries: 1"), "a no-break space (U+00A0)"),
         (f"labels: {{a: 'x\n\n  y'}}\n{job('retries: 1')}", "labels.a: must be one line of text"),
         (
@@ -483,5 +485,5 @@ def test_names_of_people_may_join_their_letters() -> None:
     for name in ("👨‍🔧 repairs", "می‌خواهم", "a b"):
         assert load(f"name: {name}\n{job('retries: 1')}").spec.name == name
     assert "printable characters" in problems(f'name: "a\\u202eb"\n{job("retries: 1")}')
-    with pytest.raises(InvalidSpec, match="the name of the file cannot be it"):
+    with pytest.raises(InvalidSpec, match="the file name is not a valid pipeline name"):
         parse_pipeline(job("retries: 1").encode(), path=Path("a\nb.yaml"))

@@ -11,12 +11,15 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, RUN, Audit, Can, Growth, Rules
+from titan.spec.messages import msg
 
 
 class RotateAuthority(Command, frozen=True, kw_only=True, tag="authority.rotate"):
     """From now on another authority signs. Both are trusted until nobody needs the old one."""
 
-    rules = Rules(Can.INTERNAL, RUN, Audit("authority", "{cmd.digest:.12}", "signs from now on"))
+    rules = Rules(
+        Can.INTERNAL, RUN, Audit("authority", "{cmd.digest:.12}", lambda *_: msg("activated"))
+    )
     since: ClassVar[int] = 4
     digest: str  # of the certificate, 64 hex digits
     certificate: bytes  # PEM
@@ -31,7 +34,7 @@ class RotateAuthority(Command, frozen=True, kw_only=True, tag="authority.rotate"
 class HurryRotation(ClientCommand, frozen=True, kw_only=True, tag="authority.hurry"):
     """Drop the old authorities without waiting for those who are not connected."""
 
-    _audit = Audit("authority", "the old ones", "wait for nobody who is away")
+    _audit = Audit("authority", "the old ones", lambda *_: msg("without waiting for offline nodes"))
     rules = Rules(Can.MANAGE_MASTERS, CLUSTER, _audit)
     since: ClassVar[int] = 4
 

@@ -9,6 +9,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 
@@ -29,7 +30,11 @@ class DropBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.drop"):
     """Make none there any more. Those that are there stay."""
 
     growth = Growth.NONE
-    rules = Rules(Can.MANAGE_MASTERS, CLUSTER, Audit("cluster", "backups", "no more in {cmd.to}"))
+    rules = Rules(
+        Can.MANAGE_MASTERS,
+        CLUSTER,
+        Audit("cluster", "backups", lambda cmd, _: msg("stopped for {}", cmd.to)),
+    )
     since: ClassVar[int] = Since.BACKUPS
     to: str
 

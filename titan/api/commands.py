@@ -143,7 +143,7 @@ def refuse_unreadable(command: Command, *, version: int) -> None:
     if need.version > version:
         raise Unavailable(
             f"{need.part} needs version {need.version} on every master; the cluster is at {version}",
-            hint="upgrade the masters that are older; the cluster goes on by itself then",
+            hint="upgrade the older masters; the cluster version then rises automatically",
         )
 
 

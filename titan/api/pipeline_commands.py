@@ -116,8 +116,9 @@ def save_command(
     size = len(encode_command(command))
     if size > COMMAND_BYTES_MAX:
         raise LimitExceeded(
-            f"pipeline {name!r} takes {size} bytes; one that is saved at most {COMMAND_BYTES_MAX}",
-            hint="put long commands into files, or submit it as it is",
+            f"pipeline {name!r} takes {size} bytes; the limit for a saved pipeline is "
+            f"{COMMAND_BYTES_MAX}",
+            hint="put long commands into files, or submit it directly",
         )
     return command
 
@@ -126,8 +127,8 @@ def check_count(name: str, jobs: int) -> None:
     """Raise `LimitExceeded` for more jobs than a saved pipeline has."""
     if jobs > PIPELINE_JOBS_MAX:
         raise LimitExceeded(
-            f"pipeline {name!r} has {jobs} jobs; one that is saved at most {PIPELINE_JOBS_MAX}",
-            hint="submit it as it is, or split it into pipelines that run one another",
+            f"pipeline {name!r} has {jobs} jobs; the limit for a saved pipeline is {PIPELINE_JOBS_MAX}",
+            hint="submit it directly, or split it into pipelines that run one another",
         )
 
 
@@ -149,7 +150,7 @@ def deploy_command(
     """
     for field in ("budget", "labels", "notify", "concurrency"):
         if getattr(spec, field):
-            why = f"{field}: services that are deployed have none; submit them as a run"
+            why = f"{field}: not supported for deployed services; submit them as a run"
             raise InvalidSpec(problems=(f"{spec.name}: {why}",))
     given = parameters or {}
     declared = {name: value for name, value in given.items() if name in spec.inputs}

@@ -12,6 +12,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, counted, named
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 
@@ -47,7 +48,11 @@ class FinishRotation(Command, frozen=True, kw_only=True, tag="secret.rotate"):
     """Every secret is sealed by this key by now, and others can be dropped; refused when one is not.
     Answers how many there are."""
 
-    _audit = Audit("secret", "all", lambda _, count: f"{counted(count, 'secret')} by a new key")
+    _audit = Audit(
+        "secret",
+        "all",
+        lambda _, count: msg("{} re-encrypted with a new key", counted(count, "secret")),
+    )
     rules = Rules(Can.INTERNAL, RUN, _audit)
     since: ClassVar[int] = Since.SECRETS
     key: str

@@ -8,6 +8,7 @@ import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
+from titan.spec.messages import msg
 from titan.spec.scopes import Scope
 from titan.spec.version_gates import Since
 from titan.spec.versions import Since4, Since6, Since7
@@ -79,7 +80,9 @@ class Bar(ClientCommand, frozen=True, kw_only=True, tag="security.bar"):
     """Shut a machine out at once, whatever its certificate says; or let it in again."""
 
     _audit = Audit(
-        "machine", "{cmd.holder}", lambda cmd, _: "let in again" if cmd.lift else "shut out"
+        "machine",
+        "{cmd.holder}",
+        lambda cmd, _: msg("access restored") if cmd.lift else msg("access revoked"),
     )
     growth = Growth.NONE
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)

@@ -11,6 +11,7 @@ from titan.api.base import ClientCommand, Query
 from titan.api.rules import CLUSTER, Audit, Can, Growth, Rules, had_effect
 from titan.ids import DEFAULT_NAMESPACE
 from titan.security.permissions import role_of
+from titan.spec.messages import msg
 
 
 class Grant(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +38,9 @@ class Provider(msgspec.Struct, frozen=True, kw_only=True):
 class SetSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.set"):
     """Believe this provider from now on, and no other."""
 
-    _audit = Audit("user", "everybody", "signs in by {cmd.provider.issuer}")
+    _audit = Audit(
+        "user", "everybody", lambda cmd, _: msg("SSO enabled with {}", cmd.provider.issuer)
+    )
     rules = Rules(Can.INTERNAL, CLUSTER, _audit)
     since: ClassVar[int] = 4
     provider: Provider
@@ -47,7 +50,7 @@ class RemoveSignIn(ClientCommand, frozen=True, kw_only=True, tag="sign_in.remove
     """Believe no provider. Who has signed in by it is signed out."""
 
     growth = Growth.NONE
-    rules = Rules(Can.INTERNAL, CLUSTER, Audit("user", "everybody", "signs in by no provider"))
+    rules = Rules(Can.INTERNAL, CLUSTER, Audit("user", "everybody", lambda *_: msg("SSO disabled")))
     since: ClassVar[int] = 4
 
 
@@ -55,7 +58,10 @@ class AdmitPerson(ClientCommand, frozen=True, kw_only=True, tag="sign_in.admit")
     """A master has proved who somebody is. Answers what they are called here."""
 
     _audit = Audit(
-        "user", "{result}", lambda cmd, _: f"let in as {cmd.role or 'before'}", when=had_effect
+        "user",
+        "{result}",
+        lambda cmd, _: msg("signed in as {}", cmd.role or "before"),
+        when=had_effect,
     )
     rules = Rules(Can.INTERNAL, CLUSTER, _audit)
     since: ClassVar[int] = 4

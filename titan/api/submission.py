@@ -40,7 +40,9 @@ def split(submit: SubmitRun) -> Submission:
     stays where that allows. The graph must have been checked.
     """
     if len(submit.jobs) > JOBS_PER_RUN_MAX:
-        raise LimitExceeded(f"a run holds at most {JOBS_PER_RUN_MAX} jobs, not {len(submit.jobs)}")
+        raise LimitExceeded(
+            f"a run can have at most {JOBS_PER_RUN_MAX} jobs, not {len(submit.jobs)}"
+        )
     bare = msgspec.structs.replace(submit, jobs=())
     head = len(encode_command(bare)) + _FRAMING_BYTES
     if head > COMMAND_BYTES_MAX // 2:
@@ -76,8 +78,8 @@ def _groups(jobs: Sequence[JobSpec], *, room: int) -> Iterator[tuple[JobSpec, ..
         size = _size(job)
         if size > room:
             raise LimitExceeded(
-                f"job {job.id!r} takes {size} bytes and does not fit into one entry of the log",
-                hint="give it fewer parents by putting a joining job between",
+                f"job {job.id!r} takes {size} bytes and does not fit into one log entry",
+                hint="reduce its parents by adding an intermediate join job",
             )
         if taken + size > room or len(group) == STAGE_JOBS_MAX:
             yield tuple(group)

@@ -106,7 +106,7 @@ class WorkerConfig:
             raise UserError(f"checkpoints are taken every so many seconds, not {self.checkpoint_s}")
         for name in self.env:
             if why := why_not_name(name):
-                raise UserError(why.replace("name a secret", "be handed to jobs"))
+                raise UserError(why)
             if name not in os.environ:
                 raise UserError(f"{name} is not set where this worker starts")
         for tag in self.capabilities:

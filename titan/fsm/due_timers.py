@@ -40,6 +40,7 @@ from titan.limits import (
     SUBRUN_JOBS_PER_ENTRY,
     TIMERS_PER_ENTRY_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 _OF_RUNS: Final = (timers.JOB, timers.QUEUE, timers.GATE, timers.CHECKPOINT, timers.ROLLOUT)
@@ -148,7 +149,7 @@ def _queue_timeout(turn: Turn, key: Key) -> None:
         job.queue_due_ms = turn.at.now_ms + policy_of(job).queue_timeout_ms
         timers.set_timer(turn.state, timers.QUEUE, run.id, job.id, due_ms=job.queue_due_ms)
         return
-    reason = f"no worker took it within {policy_of(job).queue_timeout_ms} ms"
+    reason = msg("no worker accepted it within {} ms", policy_of(job).queue_timeout_ms)
     lifecycle.withdraw(turn, run, job)
     lifecycle.end(turn, run, job, to=JobState.FAILED, reason=reason)
     lifecycle.settle(turn, run, [job])

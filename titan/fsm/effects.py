@@ -21,6 +21,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.limits import EFFECTS_PER_COMMIT_MAX
+from titan.spec.messages import msg
 
 T = TypeVar("T")
 
@@ -74,7 +75,9 @@ def checked(draft: Draft, command: Command) -> Any:
 def commit_effects(state: State, cmd: CommitEffects, at: Stamp) -> Outcome:
     """Check everything, then do everything. Answers what each effect answers, in order."""
     if len(cmd.effects) > EFFECTS_PER_COMMIT_MAX:
-        why = f"{len(cmd.effects)} effects; one commit has at most {EFFECTS_PER_COMMIT_MAX}"
+        why = msg(
+            "{} effects; one commit can have at most {}", len(cmd.effects), EFFECTS_PER_COMMIT_MAX
+        )
         return Rejected("too_large", why)
     refusal = why_not_held(state, cmd.lock, cmd.token)
     if refusal is not None:

@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from titan.fsm.state.model import State
 
-_PLAN_AGAIN = "this cluster was restored: plan them again, and in a drill elsewhere"
+_PLAN_AGAIN = (
+    "this cluster was restored: schedule backups again (use another destination in a drill)"
+)
 _MARGIN = 10**9  # above numbers that a wrong clock has drawn
 
 

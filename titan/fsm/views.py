@@ -257,7 +257,7 @@ def kv_view(key: str, item: KvItem) -> KvView:
 def _run(state: State, run_id: str) -> Run:
     run = state.runs.get(RunId(run_id))
     if run is None:
-        raise NotFound(f"there is no run {run_id}")
+        raise NotFound(f"run {run_id} not found")
     return run
 
 

@@ -102,7 +102,7 @@ def decide(seen: Situation) -> Decisions:
         if standing.code == QUIET and pool.name in plan.waited_for:
             standing = _at_max(pool, wanted=0)
             if _present(seen, pool) < pool.workers_max:
-                standing = Standing(SETTLING, "the queue may pass by itself")
+                standing = Standing(SETTLING, "waiting to see if the queue clears")
         standings[pool.name] = standing
         if launch is not None:
             launches.append(launch)
@@ -187,24 +187,29 @@ def _grow(pool: Pool, seen: Situation, *, wanted: int) -> tuple[Standing, Launch
     resume_ms = _backs_off_until_ms(pool)
     if missing <= 0 and not wanted:
         code = STARTING if seen.pending.get(pool.name) else QUIET
-        text = "what is on its way will do" if code == STARTING else "it has what it needs"
+        text = "pending launches cover the demand" if code == STARTING else "capacity meets demand"
         return Standing(code, text), None
     if room <= 0:
         return _at_max(pool, wanted=wanted), None
     if seen.now_ms < resume_ms:
-        text = f"it backs off for {in_words(resume_ms - seen.now_ms)}: {pool.last_error}"
+        text = f"backing off for {in_words(resume_ms - seen.now_ms)}: {pool.last_error}"
         return Standing(BACKS_OFF, text, wanted), None
     if pool.failures and seen.pending.get(pool.name):
-        return Standing(STARTING, "it waits for one launch after others failed", wanted), None
+        return Standing(STARTING, "waiting for a trial launch after failures", wanted), None
     if pool.failures:
-        return _launch(pool, 1, wanted, "tries again after launches that failed")
+        return _launch(pool, 1, wanted, "retrying after failed launches")
     if missing > 0:
-        return _launch(pool, min(missing, room), wanted, f"has {present}, at least {missing} more")
+        return _launch(
+            pool,
+            min(missing, room),
+            wanted,
+            f"has {present}, needs {missing} more to reach its minimum",
+        )
     return _grow_for_queue(pool, seen, wanted=wanted, present=present)
 
 
 def _at_max(pool: Pool, *, wanted: int) -> Standing:
-    return Standing(AT_MAX, f"it has its maximum of {pool.workers_max}", wanted)
+    return Standing(AT_MAX, f"at its maximum of {pool.workers_max}", wanted)
 
 
 def _grow_for_queue(
@@ -212,10 +217,10 @@ def _grow_for_queue(
 ) -> tuple[Standing, LaunchWorkers | None]:
     cool_ms = pool.launched_ms + pool.cooldown_ms if pool.launched_ms else 0
     if seen.now_ms < cool_ms:
-        text = f"it launches again in {in_words(cool_ms - seen.now_ms)}"
+        text = f"next launch in {in_words(cool_ms - seen.now_ms)}"
         return Standing(COOLS_DOWN, text, wanted), None
     count = min(wanted, max(1, present), pool.workers_max - present)
-    return _launch(pool, count, wanted, f"jobs wait that {wanted} more could take")
+    return _launch(pool, count, wanted, f"queued jobs need {wanted} more worker(s)")
 
 
 def _launch(

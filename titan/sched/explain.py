@@ -91,7 +91,7 @@ def _why(
         return _answer(run, job, found)
     queued = planner.queue.find(job.seq)
     if queued is None:
-        text = "the planner has yet to look at it"
+        text = "the scheduler has not evaluated it yet"
         return _answer(run, job, _Binding("unread", text, Remedy(kind="nothing", text="a moment")))
     entry, lane = queued
     need = lane.need
@@ -103,7 +103,7 @@ def _why(
     binding = _binding(planner, need, pinned=pinned, ahead=rehearsals.ahead_count)
     if rehearsals.assigns(_NOTHING):
         change = msgspec.structs.replace(_NOTHING, proven=True)
-        binding = _Binding("next", "nothing is in the way: the next plan assigns it", change)
+        binding = _Binding("next", "nothing blocks it: the next scheduling pass assigns it", change)
     else:
         tries = candidates(
             need,
@@ -144,7 +144,7 @@ def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, st
     `next` while the lane is not parked.
     """
     if lane.parked_in is None:
-        return "next", "the next plan looks at them"
+        return "next", "the next scheduling pass evaluates them"
     lacking = _service(planner, lane, state.ports) if lane.is_of_services else None
     found = lacking or _binding(
         planner, lane.need, pinned=pinned_load(planner.fleet, lane), ahead=1
@@ -215,7 +215,7 @@ def _without_workers(
         return _paused(view_of(state, pause), now_ms=now_ms)
     under_way = pending.why_waits(state, run, job)
     if under_way:
-        return _Binding("settling", f"it waits until {under_way} is carried out")
+        return _Binding("settling", f"it is waiting for {under_way} to be processed")
     if not is_ready(job):
         return _not_ready(state, run, job, now_ms=now_ms)
     worker = planner.proposed_to(run.id, job.id)
@@ -230,9 +230,9 @@ def _circle(state: State, run: Run, job: Job) -> _Binding | None:
         return None
     names = [f"'{name}'" if of == run.id else f"'{name}' of run {of}" for of, name in circle]
     own = tuple(name for of, name in circle[1:] if of == run.id)
-    change = Remedy(kind="cancel", text="a time-out of a wait, or cancel one of them", jobs=own)
+    change = Remedy(kind="cancel", text="a wait timing out, or cancelling one of them", jobs=own)
     return _Binding(
-        "circle", f"a circle: {names[0]} waits for {', which waits for '.join(names[1:])}", change
+        "circle", f"deadlock: {names[0]} waits for {', which waits for '.join(names[1:])}", change
     )
 
 
@@ -245,11 +245,13 @@ def _waiting(state: State, run: Run, job: Job) -> _Binding | None:
     if attempt is None or attempt.lent is None:
         return _Binding("suspended", f"it is {words}")
     if not attempt.lent.recalled:
-        return _Binding("lent", f"it {words}")
+        return _Binding("lent", f"it is {words}")
     lacking = why_not_back(state, attempt) or "slots"
     if lacking == QUOTA:
-        return _Binding("returning", f"it {words}: others use the quota of {run.namespace}")
-    return _Binding("returning", f"it {words}: others use the {lacking} on worker {attempt.worker}")
+        return _Binding("returning", f"it is {words}: others use the quota of {run.namespace}")
+    return _Binding(
+        "returning", f"it is {words}: others use the {lacking} on worker {attempt.worker}"
+    )
 
 
 def _possible_circle(state: State, run: Run, job: Job, binding: _Binding) -> str:
@@ -261,8 +263,8 @@ def _possible_circle(state: State, run: Run, job: Job, binding: _Binding) -> str
         offers = state.workers[attempt.worker].capabilities
         if attempt.lent is None and not filters.lacks_tags(offers, job.demand.requirement):
             return (
-                f"; '{task.id}' has started it and keeps its own place:"
-                " a circle if it polls for it, which wait() and result() would not be"
+                f"; '{task.id}' started it and still holds a slot: polling for it would deadlock, so "
+                "use wait() or result()"
             )
     return ""
 
@@ -292,11 +294,11 @@ def _running(state: State, planner: Planner, run: Run, job: Job) -> _Binding:
         if service is not None and service.detail:
             text += f", {shown_health(service)}: {service.detail}"
         return _Binding("running", text)
-    text = f"attempt {job.live} waits on worker {worker} behind short jobs"
+    text = f"attempt {job.live} is queued on worker {worker} behind short jobs"
     first = next(iter(load.held))
     change = Remedy(
         kind="free",
-        text=f"a slot of worker {worker}",
+        text=f"a slot on worker {worker}",
         worker=worker,
         attempts=(first,),
         jobs=(load.held[first].job[1],),
@@ -322,7 +324,7 @@ def _not_ready(state: State, run: Run, job: Job, *, now_ms: int) -> _Binding:
     if job.state is JobState.WAITING:
         return _gate(run, job)
     if job.state is JobState.RUNNING:
-        return _Binding("subrun", f"run {subrun_of(run, job)} does its work")
+        return _Binding("subrun", f"it is running as sub-run {subrun_of(run, job)}")
     if job.waiting_for:
         return _parents(run, job)
     if job.unpaid:
@@ -330,10 +332,10 @@ def _not_ready(state: State, run: Run, job: Job, *, now_ms: int) -> _Binding:
     if text := why_blocked(run, job):
         return _Binding("parents", text)
     wait_ms = max(0, job.not_before_ms - now_ms)
-    change = Remedy(kind="time", text=f"{in_words(wait_ms)} of time", after_ms=wait_ms)
+    change = Remedy(kind="time", text=f"waiting {in_words(wait_ms)}", after_ms=wait_ms)
     service = run.services.get(job.id)
     if job.retries_used or (service is not None and service.restarts):
-        text = f"try {job.attempts + 1} comes in {in_words(wait_ms)}"
+        text = f"attempt {job.attempts + 1} starts in {in_words(wait_ms)}"
         text += f" because the last one failed: {job.reason}" if job.reason else ""
         return _Binding("retry", text, change)
     return _Binding("delay", f"its delay ends in {in_words(wait_ms)}", change)
@@ -350,7 +352,9 @@ def _gate(run: Run, job: Job) -> _Binding:
     """The job is a gate that a person has to open."""
     what = f": {job.reason}" if job.reason else ""
     change = Remedy(kind="approve", text=f"approve '{job.id}'", jobs=(job.id,))
-    return _Binding("gate", f"gate '{job.id}' of run {run.id} waits for a person{what}", change)
+    return _Binding(
+        "gate", f"gate '{job.id}' of run {run.id} is waiting for approval{what}", change
+    )
 
 
 def _parents(run: Run, job: Job) -> _Binding:
@@ -360,10 +364,10 @@ def _parents(run: Run, job: Job) -> _Binding:
     names = some([f"'{parent.id}' ({parent.state.value})" for parent in parents])
     if gates and len(gates) == len(parents):
         change = Remedy(kind="approve", text=f"approve {some(gates)}", jobs=gates)
-        return _Binding("gate", f"it waits for {names}, which waits for a person", change)
+        return _Binding("gate", f"it is waiting for {names}, which needs approval", change)
     jobs: tuple[JobId, ...] = tuple(parent.id for parent in parents)
-    change = Remedy(kind="parents", text=f"the end of {some(jobs)}", jobs=jobs)
-    return _Binding("parents", f"it waits for {names}", change)
+    change = Remedy(kind="parents", text=f"completion of {some(jobs)}", jobs=jobs)
+    return _Binding("parents", f"it is waiting for {names}", change)
 
 
 # --- waiting for a worker ------------------------------------------------------------------------
@@ -387,7 +391,7 @@ def _service(planner: Planner, lane: Lane, ports: filters.Ports) -> _Binding | N
     load = fit[lacks.index("port")]
     who = f"attempt {ports[load.machine][lane.port]}"
     text = f"port {lane.port} is held by {who} on the machine of worker {load.id}"
-    change = Remedy(kind="port", text=f"the end of {who}, or another port")
+    change = Remedy(kind="port", text=f"completion of {who}, or another port")
     return _Binding("port", text, change)
 
 
@@ -400,7 +404,7 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
     if pinned is not None:
         lacks = filters.lacks_room(pinned, need) or filters.lacks_slots(pinned, need)
         if lacks:
-            text = f"it wants worker {pinned.id}, which ran its parent and has no {lacks} free"
+            text = f"it has affinity to worker {pinned.id}, which ran its parent and has no {lacks} free"
             return _Binding("affinity", text)
         return _behind(ahead)
     loads = _loads(planner)
@@ -439,7 +443,7 @@ def _namespace(need: Need) -> str:
 
 
 def _behind(ahead: int) -> _Binding:
-    return _Binding("behind", f"a worker has room, which {ahead} more urgent job(s) get first")
+    return _Binding("behind", f"a worker has room, which {ahead} higher-priority job(s) get first")
 
 
 def _too_small(capable: list[WorkerLoad], need: Need) -> _Binding:
@@ -457,7 +461,9 @@ def _closed(large: list[WorkerLoad]) -> _Binding:
     order = ("resting", "cordoned", "draining", "no_session", "offline")
     load = min(large, key=lambda s: order.index(filters.closed(s)))
     code = filters.closed(load)
-    text = f"{len(large)} capable worker(s), none of which takes work; {load.id} {_is_closed(load)}"
+    text = (
+        f"{len(large)} capable worker(s), none of which accepts jobs; {load.id} {_is_closed(load)}"
+    )
     return _Binding(code, text)
 
 
@@ -466,7 +472,7 @@ def _taken(usable: list[WorkerLoad], need: Need) -> _Binding:
     if name == filters.LENT:
         return _Binding("lenders", f"worker {usable[0].id} {_lenders_text(usable[0], need)}")
     if name == "attempts":
-        return _Binding("attempts", f"worker {usable[0].id} holds as many attempts as it may")
+        return _Binding("attempts", f"worker {usable[0].id} is at its attempt limit")
     amount = dict(need.others)[name]
     best = max(load.free_of(name) for load in usable)
     text = f"it needs {amount} {name}; the most that is free on one worker is {best}"
@@ -501,7 +507,7 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
     if code == filters.LENT:
         return _lenders_text(load, need)
     if code == "attempts":
-        return f"holds {load.count} attempts, as many as it may"
+        return f"is at its limit of {load.count} attempts"
     wanted = need.slots if code == "slots" else dict(need.others)[code]
     total = load.slots if code == "slots" else load.totals.get(code, 0)
     if refusal.filter == "size":
@@ -512,8 +518,8 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
 
 def _lenders_text(load: WorkerLoad, need: Need) -> str:
     kept = filters.kept_by_lenders(load, need)
-    how = "as many as it may" if kept == "processes" else f"whose {kept} this job cannot have"
-    return f"holds {load.lenders} waiting task(s), {how}; with suspend_after() they would leave"
+    how = "the maximum" if kept == "processes" else f"whose {kept} this job cannot use"
+    return f"holds {load.lenders} waiting task(s), {how}; suspend_after() would release them"
 
 
 def _is_closed(load: WorkerLoad) -> str:

@@ -48,9 +48,12 @@ class Sharing:
                 return self._rate(entry, cost, text)
         is_stopped = lane.passed is None and lane not in self._planner.queue.eased
         if costs and isinstance(lane.limit, tuple) and is_stopped:
-            return self._rate(entry, costs[0], "a job before it waits for more units of its rates")
+            return self._rate(entry, costs[0], "an earlier job is waiting for the same rate limit")
         if self._planner.lacks_quota(run, job):
-            text = f"the rest of the quota of {run.namespace} is kept for jobs that go on or start first"
+            text = (
+                f"the rest of the quota of {run.namespace} is reserved for jobs that resume or start "
+                "first"
+            )
             return self._answer("quota", text, self._more_quota())
         return None
 
@@ -83,7 +86,8 @@ class Sharing:
         shares = sum(one.share for one in turns.root.waiting)
         slots = sum(one.slots for one in turns.root.children.values())
         return (
-            f"{name} has {team.slots} of {slots} busy slots, by a share of {team.share} in {shares}"
+            f"{name} has {team.slots} of {slots} busy slots, with a share of {team.share} in "
+            f"{shares}"
         )
 
     def _quota(self, entry: ReadyJob, text: str) -> Why:
@@ -107,7 +111,7 @@ class Sharing:
 
     def _more_quota(self) -> Remedy:
         name = self._run.namespace
-        return Remedy(kind="quota", text=f"the end of jobs of {name}, or {_larger_quota(name)}")
+        return Remedy(kind="quota", text=f"completion of jobs of {name}, or {_larger_quota(name)}")
 
     def _rate(self, entry: ReadyJob, cost: rates.Cost, text: str) -> Why:
         queue, now_ms, units = self._planner.queue, self._now_ms, max(1, cost.units)
@@ -120,18 +124,16 @@ class Sharing:
         periods, rest = divmod(ahead, cost.limit // units)
         free_ms = rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=rest * units)
         turn = ahead, max(0, free_ms - now_ms) + periods * cost.window[2]
-        change = Remedy(kind="time", text="time, or a higher rate", after_ms=turn[1])
+        change = Remedy(kind="time", text="waiting, or a higher rate limit", after_ms=turn[1])
         return self._answer("rate", f"{text}; {turn_words(*turn)}", change, turn=turn)
 
     def _key(self, wait: KeyWait) -> Why:
         if wait.holder is None:
             return self._answer("concurrency", wait.text, Remedy(kind="nothing"))
-        text = f"{'it' if wait.claim.job else 'its run'} {wait.text}"
-        change = Remedy(kind="key", text=f"the end of {claimant(wait.holder)}")
+        text = f"{'it' if wait.claim.job else 'its run'} is {wait.text}"
+        change = Remedy(kind="key", text=f"completion of {claimant(wait.holder)}")
         if wait.is_held_above:
-            text += (
-                "; a parent keeps its keys while it waits, so each may wait for the other for ever"
-            )
+            text += "; a parent keeps its keys while it waits, so the two may deadlock"
             change = Remedy(kind="key", text="another key for the child, or a higher limit")
             return self._answer("concurrency", text, change)
         turn = wait.ahead, self._key_free_ms(wait)

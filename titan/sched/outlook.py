@@ -110,7 +110,7 @@ def first_free_ms(places: list[float], *, ahead: int, each_ms: float) -> int:
 
 def turn_words(ahead: int, start_ms: int, *, noun: str = "job") -> str:
     """`your turn is after 3 jobs, in about 4 minutes`."""
-    turn = f"your turn is after {ahead} {noun}{'s' * (ahead > 1)}" if ahead else "your turn is next"
+    turn = f"queued behind {ahead} {noun}{'s' * (ahead > 1)}" if ahead else "next in the queue"
     for unit_ms, unit in _UNITS:
         if start_ms >= 1.5 * unit_ms:
             return f"{turn}, in about {round(start_ms / unit_ms)} {unit}"

@@ -77,7 +77,7 @@ def _openings(able: Iterable[WorkerLoad]) -> Iterator[Remedy]:
 def _connections(able: Iterable[WorkerLoad]) -> Iterator[Remedy]:
     away = [load for load in able if filters.closed(load) in ("offline", "no_session")]
     for load in away[:SEATS_TRIED_MAX]:
-        text = f"the return of worker {load.id}"
+        text = f"worker {load.id} reconnecting"
         yield Remedy(kind="connect", text=text, worker=load.id)
 
 
@@ -134,7 +134,7 @@ def _free(need: Need, load: WorkerLoad, ends: tuple[AttemptId, ...]) -> Remedy:
     what = amounts(need)
     verb = "ends" if len(jobs) == 1 else "end"
     names = some([f"'{name}'" for name in jobs])
-    text = f"{what} free on worker {load.id}: so it is when {names} {verb}"
+    text = f"{what} free on worker {load.id}, which happens when {names} {verb}"
     return Remedy(kind="free", text=text, worker=load.id, attempts=ends, jobs=jobs)
 
 
@@ -213,7 +213,7 @@ def _newcomer(need: Need, *, slots: int, resources: dict[str, int], first: int) 
     parts = [*offers, *wanted, f"{slots} free slot{'s' if slots > 1 else ''}"]
     text = f"a worker with {' and '.join(parts)}"
     if first:
-        text += f" ({first} more urgent jobs go there first)"
+        text += f" ({first} higher-priority jobs go there first)"
     return Remedy(
         kind="worker", text=text, capabilities=_tags(need), slots=slots, resources=resources
     )

@@ -14,6 +14,7 @@ from titan.spec.expressions import Expression, parse
 from titan.spec.gates import gate_id
 from titan.spec.graph import HINTS_MAX, Fault
 from titan.spec.job_texts import expressions_of
+from titan.spec.messages import msg
 from titan.spec.model import Scalar
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
@@ -46,15 +47,15 @@ class Ancestry:
         if not far:
             return ""
         if job in far:
-            return f"job {quoted(job)} cannot ask about itself"
+            return msg("job {} cannot refer to itself", quoted(job))
         above, is_open = self._above(parents, wanted=dict.fromkeys(far))
         for name in far:
             if name in above or is_open:
                 continue
             if not exists(name):
-                return f"there is no job {quoted(name)}" + did_you_mean(name, suggest)
+                return msg("job {} not found", quoted(name)) + did_you_mean(name, suggest)
             if self._left <= 0:
-                return f"{quoted(name)} is too far above: add it to depends_on"
+                return msg("{} is too far upstream: add it to depends_on", quoted(name))
             return f"does not depend on {quoted(name)}: add it to depends_on"
         return ""
 
@@ -117,11 +118,9 @@ def find_faults(
         is_elsewhere = open_world and job.goes_with not in parents
         if job.goes_with and job.goes_with not in many and not is_elsewhere:
             hint = (
-                did_you_mean(job.goes_with, many) or "; name one that has, or write an expression"
+                did_you_mean(job.goes_with, many) or "; name a foreach job, or write an expression"
             )
-            yield Fault(
-                position, "foreach", f"there is no job {job.goes_with!r} with foreach{hint}"
-            )
+            yield Fault(position, "foreach", f"foreach job {job.goes_with!r} not found{hint}")
         for field, expression in job.expressions:
             asked = expression.jobs
             who = gate_of.get(job.id, job.id) if field == _MESSAGE else job.id

@@ -19,6 +19,7 @@ from titan.limits import (
 )
 from titan.spec import portable, secrets
 from titan.spec.cron import Calendar
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 from titan.spec.stores import typed_options
 
@@ -30,13 +31,11 @@ def why_not(to: str, *, every_ms: int, cron: str, timezone: str, options: Mappin
     if problem := _why_not_place(to):
         return problem
     if bool(every_ms) == bool(cron):
-        return (
-            "backups are made every so often, or at the times of a cron expression: say one of them"
-        )
+        return msg("specify either a backup interval or a cron expression")
     if every_ms and not BACKUP_EVERY_MS_MIN <= every_ms <= DURATION_MS_MAX:
-        return f"there is at least {BACKUP_EVERY_MS_MIN // 1000} s between two backups"
+        return msg("the backup interval must be at least {} s", BACKUP_EVERY_MS_MIN // 1000)
     if max(len(cron), len(timezone)) > CRON_CHARS_MAX:
-        return f"a cron expression has at most {CRON_CHARS_MAX} characters"
+        return msg("a cron expression can have at most {} characters", CRON_CHARS_MAX)
     if len(options) > BACKUP_OPTIONS_MAX:
         return f"a store takes at most {BACKUP_OPTIONS_MAX} options"
     for name, value in options.items():
@@ -45,9 +44,11 @@ def why_not(to: str, *, every_ms: int, cron: str, timezone: str, options: Mappin
         if any(word in portable.lower(name) for word in _CONFIDENTIAL) and not secrets.refers(
             value
         ):
-            return (
-                f"everybody who may look at the cluster would read the option {name}: keep it by "
-                f"`titan secrets set NAME`, and say {name}='${{{{ secrets.NAME }}}}'"
+            return msg(
+                "the option {} would be visible to all viewers: store it with `titan secrets set "
+                "NAME` and use {}='${{ secrets.NAME }}'",
+                name,
+                name,
             )
     return ""
 
@@ -64,14 +65,14 @@ def why_not_times(cron: str, *, timezone: str) -> str:
 
 def _why_not_place(to: str) -> str:
     if not 0 < len(to) <= URL_CHARS_MAX:
-        return f"the place of backups has 1 to {URL_CHARS_MAX} characters"
+        return msg("the backup destination must have 1 to {} characters", URL_CHARS_MAX)
     if "://" not in to:
-        return "" if to.startswith("/") else f"{to} is no whole path: it is a folder of the masters"
+        return "" if to.startswith("/") else msg("{} must be an absolute path on the masters", to)
     try:
         has_password = portable.split_url(to).password is not None
     except ValueError as error:
-        return f"{to} is no address: {error}"
-    return "a password belongs into an option, which can refer to a secret" if has_password else ""
+        return msg("invalid URL {}: {}", to, error)
+    return msg("put the password in an option that refers to a secret") if has_password else ""
 
 
 def next_ms(*, after_ms: int, every_ms: int, cron: str, timezone: str) -> int:
@@ -87,7 +88,7 @@ def read_options(pairs: Iterable[str]) -> dict[str, str]:
     for pair in pairs:
         name, equals, value = pair.partition("=")
         if not equals or not name:
-            raise ValueError(f"{pair[:50]!r} is not like NAME=VALUE")
+            raise ValueError(f"{pair[:50]!r} is not in the form NAME=VALUE")
         options[name] = value
     typed_options(options, str)
     return options

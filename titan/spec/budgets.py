@@ -14,6 +14,7 @@ import msgspec
 from titan.limits import BUDGET_AMOUNT_MAX, BUDGET_UNITS_MAX, DURATION_MS_MAX, NAME_CHARS_MAX
 from titan.spec import scalars
 from titan.spec.durations import seconds_in
+from titan.spec.messages import msg
 from titan.spec.problems import did_you_mean
 
 ON_LIMIT: Final = ("fail", "queue", "gate")
@@ -51,7 +52,7 @@ def read(value: object) -> BudgetSpec:
         raise ValueError(f"must be a mapping of limits: {', '.join(FIELDS)}")
     for name in value:
         if name not in FIELDS:
-            raise ValueError(f"has no limit {str(name)!r}{did_you_mean(str(name), FIELDS)}")
+            raise ValueError(f"unknown limit {str(name)!r}{did_you_mean(str(name), FIELDS)}")
     spec = BudgetSpec(
         jobs=_count(value, "jobs"),
         depth=_count(value, "depth"),
@@ -118,13 +119,15 @@ def problem_of(spec: BudgetSpec, *, is_change: bool = False) -> str:
         ),
     ):
         if amount is not None and not low <= amount <= high:
-            return f"{name} is {low} to {high // 1000 if name.endswith('_s') else high}"
+            return msg(
+                "{} must be {} to {}", name, low, high // 1000 if name.endswith("_s") else high
+            )
     if len(spec.units) > BUDGET_UNITS_MAX:
         return f"at most {BUDGET_UNITS_MAX} kinds of units"
     if any(not 1 <= len(unit) <= NAME_CHARS_MAX for unit in spec.units):
-        return f"the name of a unit has 1 to {NAME_CHARS_MAX} characters"
+        return msg("the name of a unit must have 1 to {} characters", NAME_CHARS_MAX)
     if spec.on_limit and spec.on_limit not in ON_LIMIT:
-        return f"on_limit is one of {', '.join(ON_LIMIT)}"
+        return msg("on_limit must be one of {}", ", ".join(ON_LIMIT))
     return ""
 
 

@@ -143,7 +143,7 @@ def bundle_project(
         raise NotADirectoryError(f"{root} is not a directory")
     data_folders.refuse(root)
     if str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
-        log.warning("all of %s travels: keep projects in folders of their own", root)
+        log.warning("uploading all of %s: keep each project in its own folder", root)
     found = [entry for entry in _project_entries(root) if entry.name not in beside]
     refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
     found += (Entry(name, target=target) for name, target in links.items())
@@ -202,7 +202,8 @@ def _project_entries(root: Path) -> list[Entry]:
     if leaving:
         more = f" and {len(leaving) - 1} more" if len(leaving) > 1 else ""
         log.warning(
-            "links that leave the project stay links, for workers that have the same paths: %s%s",
+            "symlinks that point outside the project are uploaded as links; their targets must exist on "
+            "the workers: %s%s",
             leaving[0],
             more,
         )
@@ -211,8 +212,8 @@ def _project_entries(root: Path) -> list[Entry]:
 
 def _unreadable(error: PermissionError) -> InvalidSpec:
     return InvalidSpec(
-        f"{error.filename} may not be read by this user",
-        hint="name it in .titanignore when the jobs do not need it",
+        f"cannot read {error.filename}: permission denied",
+        hint="add it to .titanignore if the jobs do not need it",
     )
 
 
@@ -262,7 +263,7 @@ def _refuse(message: str, entries: Iterable[Entry]) -> None:
     shown = "".join(f"\n  {entry.size:>14,} {entry.name}" for entry in largest)
     raise LimitExceeded(
         f"{message}. The largest files:{shown}",
-        hint="name what the jobs do not need in .titanignore; large data belongs outside the project",
+        hint="add unneeded files to .titanignore, and keep large data outside the project",
     )
 
 
@@ -331,7 +332,7 @@ def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, source: Path, *, 
     except OSError as why:
         if why.errno is not None:  # the disk; without a number it is tarfile's short read
             raise
-    raise Conflict(f"{source} changed while it was packed", reason="file_changed")
+    raise Conflict(f"{source} changed while it was being packed", reason="file_changed")
 
 
 def _gzip_if_it_pays(plain: IO[bytes]) -> IO[bytes]:

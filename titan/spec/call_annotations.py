@@ -212,12 +212,14 @@ def check_arrival(sent: Any, arrived: Any, hint: Any, *, where: str) -> None:
     if type(arrived) is not kind:
         if _is_other(sent, arrived, hint):
             raise TypeError(
-                f"{where}: {_said(kind)} would arrive as {_said(type(arrived))}; annotate it "
-                "with the very class, or give the task serializer='pickle'"
+                f"{where}: {_said(kind)} would arrive as {_said(type(arrived))}; annotate it with the "
+                "exact class, or give the task serializer='pickle'"
             )
         return
     if is_model(kind) and arrived != sent:
-        raise TypeError(f"{where}: {_said(kind)} would not arrive equal; give serializer='pickle'")
+        raise TypeError(
+            f"{where}: {_said(kind)} would change when serialized; use serializer='pickle'"
+        )
     attributes = [name for name, _ in fields_of(kind) or ()]
     said = _field_hints(typing.cast("Hashable", kind)) if attributes else {}
     for name in attributes:

@@ -38,7 +38,7 @@ class CannotTravel(TypeError):
 
     def __init__(self, value: object, where: str, why: str = "") -> None:
         kind = f"{type(value).__module__}.{type(value).__qualname__}".removeprefix("builtins.")
-        super().__init__(f"{where}: {why or f'a value of type {kind} cannot travel by value'}")
+        super().__init__(f"{where}: {why or f'a value of type {kind} cannot be serialized'}")
 
 
 class Ref:
@@ -71,7 +71,9 @@ def encode_result(value: object) -> bytes:
     try:
         return _json(plain) if lowering.is_json else _PACKED + _pack(plain)
     except UnicodeEncodeError:
-        raise CannotTravel(value, "result", "a text in it is not valid Unicode") from None
+        raise CannotTravel(
+            value, "result", "it contains a string that is not valid Unicode"
+        ) from None
 
 
 def encode_argument(value: object, where: str) -> msgspec.Raw:
@@ -81,7 +83,7 @@ def encode_argument(value: object, where: str) -> msgspec.Raw:
     try:
         return msgspec.Raw(_pack(plain))
     except UnicodeEncodeError:
-        raise CannotTravel(value, where, "a text in it is not valid Unicode") from None
+        raise CannotTravel(value, where, "it contains a string that is not valid Unicode") from None
 
 
 def encode_call(args: Sequence[msgspec.Raw], kwargs: dict[str, msgspec.Raw]) -> bytes:
@@ -112,7 +114,7 @@ class _Lowering:
             self.is_json = self.is_json and math.isfinite(value)
             return value
         if depth > _DEPTH_MAX:
-            raise CannotTravel(value, where, "it is nested too deeply, or holds itself")
+            raise CannotTravel(value, where, "it is nested too deeply, or contains itself")
         if kind is list:
             return [self.lower(one, f"{where}[{n}]", depth + 1) for n, one in enumerate(value)]
         if kind is dict:
@@ -155,7 +157,7 @@ class _Lowering:
         if isinstance(value, PurePath):
             return self._ext(_PATH, str(value))
         if isinstance(value, datetime.datetime | datetime.date) and value != value:  # noqa: PLR0124
-            raise CannotTravel(value, where, "it is not a time (NaT); None can travel")
+            raise CannotTravel(value, where, "NaT cannot be serialized; use None")
         zone = getattr(getattr(value, "tzinfo", None), "key", None)
         if (
             isinstance(value, datetime.datetime) and zone
@@ -190,9 +192,7 @@ class _Lowering:
     def _scalar(self, value: Any, where: str, depth: int) -> Any:
         plain = value.item()
         if value.dtype.kind in "mM" and isinstance(plain, int):  # finer than what datetime has
-            raise CannotTravel(
-                value, where, f"{value.dtype} cannot travel by value; its .item() can"
-            )
+            raise CannotTravel(value, where, f"{value.dtype} cannot be serialized; use its .item()")
         return self.lower(plain, where, depth + 1)
 
 

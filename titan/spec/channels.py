@@ -57,13 +57,13 @@ def is_secret(address: str) -> bool:
 def why_not_address(address: str) -> str:
     """Why no channel can lead there, with what helps; "" when one can."""
     if len(address) > URL_CHARS_MAX:
-        return f"an address has at most {URL_CHARS_MAX} characters"
+        return f"an address can have at most {URL_CHARS_MAX} characters"
     scheme = scheme_of(address)
     if not scheme and not is_secret(address):
-        return f"{address[:100]!r} is no address: give https://…, slack://… or mailto:…"
+        return f"invalid URL {address[:100]!r}: expected https://…, slack://… or mailto:…"
     bare = _REFERENCE.sub("x", address)
     if any(one.isspace() or not one.isprintable() for one in bare):
-        return "an address has no spaces; write % and two digits"
+        return "a URL cannot contain spaces; percent-encode them"
     for name in secrets.names_in({"": address}):
         if problem := secrets.why_not_name(name):
             return problem
@@ -77,7 +77,7 @@ def why_not_address(address: str) -> str:
         return ""
     rest = bare.partition(":")[2]
     if not rest.startswith("//") or not rest.strip("/"):
-        return f"{address[:100]!r} has nothing behind {scheme}:"
+        return f"{address[:100]!r} has nothing after {scheme}:"
     if scheme in WEB:
         return _why_not_web(bare)
     return ""
@@ -88,8 +88,8 @@ def _why_not_web(address: str) -> str:
         parts = urlsplit(address)
         _ = parts.port
     except ValueError as error:
-        return f"{address[:100]!r} is no address: {error}"
-    return "" if parts.hostname else f"{address[:100]!r} names no machine"
+        return f"invalid URL {address[:100]!r}: {error}"
+    return "" if parts.hostname else f"{address[:100]!r} has no host"
 
 
 def read_mail(address: str) -> Mail:
@@ -98,23 +98,25 @@ def read_mail(address: str) -> Mail:
     people = tuple(unquote(one) for one in to.split(",") if one)
     if to.startswith("//") or not people or not all(map(_is_person, people)):
         raise ValueError(
-            "write people first, then the server: mailto:ann@example.org?smtp=smtp.example.org:587"
+            "put the recipients first, then the server: mailto:ann@example.org?smtp=smtp.example.org:587"
         )
     given = dict(parse_qsl(query.replace("+", "%2B"), keep_blank_values=True))
     if unknown := next((name for name in given if name not in _MAIL_FIELDS), ""):
-        raise ValueError(f"mailto: has no {unknown[:50]!r}; it takes {', '.join(_MAIL_FIELDS)}")
+        raise ValueError(
+            f"unknown mailto: option {unknown[:50]!r}; expected {', '.join(_MAIL_FIELDS)}"
+        )
     host, port = _server(given.get("smtp", ""))
     if given.get("tls", "yes") not in _TLS:
-        raise ValueError("tls is yes or no")
+        raise ValueError("tls must be yes or no")
     user, password = given.get("user", ""), given.get("password", "")
     tls = given.get("tls", "no" if is_loopback(host) else "yes") == "yes"
     if password and not tls and not is_loopback(host):
-        raise ValueError("a password travels by TLS alone: leave out tls=no")
+        raise ValueError("a password requires TLS: remove tls=no")
     if bool(user) != bool(password):
-        raise ValueError("a mail server wants both user and password, or neither")
+        raise ValueError("set both user and password, or neither")
     sender = given.get("from", "") or (user if _is_person(user) else people[0])
     if not _is_person(sender):
-        raise ValueError(f"from is a person's address, not {sender[:100]!r}")
+        raise ValueError(f"from must be an email address, not {sender[:100]!r}")
     return Mail(people, host, port, user, password, sender, tls)
 
 
@@ -132,7 +134,7 @@ def _server(text: str) -> tuple[str, int]:
     except ValueError:
         host, port = "", 0
     if not host:
-        raise ValueError("say which server sends the mail: …?smtp=smtp.example.org:587")
+        raise ValueError("specify the SMTP server: …?smtp=smtp.example.org:587")
     return host, port
 
 

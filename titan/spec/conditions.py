@@ -25,6 +25,7 @@ from titan.spec.expressions import (
     parse,
 )
 from titan.spec.json_text import decode_json
+from titan.spec.messages import msg
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.portable import quoted
@@ -66,7 +67,7 @@ def foreach(value: object) -> dict[str, Any]:
         if _is_name(text):
             return {"foreach_of": text}
         if "item" in _checked(text).names:
-            raise ValueError("there is no 'item' before the list is known")
+            raise ValueError("'item' is not available in the foreach expression")
         return {"foreach": text}
     if not isinstance(value, list | tuple):
         raise ValueError(
@@ -76,7 +77,7 @@ def foreach(value: object) -> dict[str, Any]:
         data = msgspec.json.encode(value)
         decode_json(data)
     except (TypeError, ValueError, msgspec.MsgspecError, RecursionError) as why:
-        raise ValueError(f"has an element that is no JSON: {why}") from None
+        raise ValueError(f"has an element that is not valid JSON: {why}") from None
     if len(value) > FOREACH_INSTANCES_MAX:
         raise ValueError(f"has {len(value)} elements; at most {FOREACH_INSTANCES_MAX}")
     return {"foreach_items": data}
@@ -112,17 +113,17 @@ def _checked(text: str, names: tuple[str, ...] = OF_JOBS) -> Expression:
 def problem_of(expression: Expression) -> str:
     """Why nobody can ask this of a run; "" when it can be asked."""
     if not expression.is_closed:
-        return "outputs and states are asked for by the name of a job: outputs.NAME"
+        return msg("outputs and states must be accessed by job name: outputs.NAME")
     for word in expression.state_words:
         if word == "DEAD":
-            return "a job that is DEAD has the state 'FAILED' here: compare with that"
+            return msg("a DEAD job has the state 'FAILED' in expressions: compare with that")
         if word not in STATE_WORDS:
-            return f"there is no state {quoted(word)}{did_you_mean(word, STATE_WORDS)}"
+            return msg("unknown state {}{}", quoted(word), did_you_mean(word, STATE_WORDS))
     for owner, known in (("run", RUN_KEYS), ("job", JOB_KEYS)):
         for key in expression.keys_of(owner) if owner in expression.names else ():
             if key not in known:
-                hint = did_you_mean(key, known) or f"; there are {', '.join(known)}"
-                return f"there is no {owner}.{key}{hint}"
+                hint = did_you_mean(key, known) or msg("; available: {}", ", ".join(known))
+                return msg("unknown name {}.{}{}", owner, key, hint)
     return ""
 
 
@@ -171,11 +172,11 @@ def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
         try:
             expression = _checked(text, names)
         except NotAnExpression:
-            return f"{field} is no expression"
+            return msg("{} is not a valid expression", field)
         except ExpressionError as why:
             return f"{field}: {why}"
         if "item" in expression.names and (field == "foreach" or not _has_item(spec)):
-            return f"{field}: there is an 'item' in the `when` of a foreach job only"
+            return msg("{}: 'item' is only available in the `when` of a foreach job", field)
     if spec.type == "pipeline" and spec.parameters:
         name, problem = templates.why_not(spec.parameters, problem_of=problem_of, names=names)
         if problem:
@@ -191,11 +192,11 @@ def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
     if not is_foreach(spec):
         return ""
     if spec.type != "run":
-        return f"foreach belongs to a job of type run, not {spec.type}"
+        return msg("foreach requires a job of type run, not {}", spec.type)
     if bool(spec.foreach) + bool(spec.foreach_items) + bool(spec.foreach_of) > 1:
-        return "foreach is an expression or a list, not both"
+        return msg("foreach must be an expression or a list, not both")
     if spec.foreach_of and not spec.expressions:
-        return "foreach_of belongs to a job with expressions"
+        return msg("foreach_of requires a job with expressions")
     if spec.foreach_of and spec.foreach_of not in spec.depends_on:
         return f"foreach: {quoted(spec.foreach_of[:200])} is not in depends_on"
     return _why_not_items(spec.foreach_items) if spec.foreach_items else ""
@@ -203,9 +204,9 @@ def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
 
 def _why_not_limited(spec: JobSpec) -> str:
     if spec.concurrency and spec.type not in ("run", "pipeline"):
-        return f"concurrency belongs to a job of type run or pipeline, not {spec.type}"
+        return msg("concurrency requires a job of type run or pipeline, not {}", spec.type)
     if spec.rates and spec.type != "run":
-        return f"rate belongs to a job of type run, not {spec.type}"
+        return msg("rate requires a job of type run, not {}", spec.type)
     if problem := sharing.why_not_concurrency(spec.concurrency):
         return f"concurrency: {problem}"
     problem = sharing.why_not_rates(spec.rates, is_filled=not spec.expressions)
@@ -218,13 +219,13 @@ def _has_item(spec: JobSpec) -> bool:
 
 def _why_not_items(data: bytes) -> str:
     if len(data) > JOB_SPEC_BYTES_MAX:
-        return "foreach: the list is too long for a declaration"
+        return msg("foreach: the inline list is too long")
     try:
         items = decode_json(data)
     except ValueError as why:
         return f"foreach: {why}"
     if not isinstance(items, list):
-        return "foreach: is no list"
+        return msg("foreach: is not a list")
     if len(items) > FOREACH_INSTANCES_MAX:
         return f"foreach: {len(items)} elements; at most {FOREACH_INSTANCES_MAX}"
     return ""
@@ -235,7 +236,7 @@ def why_not_parameters(expression: Expression, parameters: Mapping[str, object])
     for name in expression.parameters:
         if name not in parameters:
             hint = did_you_mean(name, parameters)
-            return f"there is no parameter {quoted(name)}{hint}"
+            return msg("unknown parameter {}{}", quoted(name), hint)
     return ""
 
 
@@ -265,7 +266,7 @@ def why_not_keys(declared: Sequence[Concurrency], parameters: Mapping[str, objec
         parts = [part for one in declared for part in templates.split(one.key)]
         found = [_checked(one, OF_RUNS) for one in parts if isinstance(one, templates.Source)]
     except NotAnExpression:
-        return "a key holds something that is no expression"
+        return msg("a key holds something that is not a valid expression")
     except ExpressionError as why:
         return str(why)
     if parameters is None:

@@ -124,17 +124,19 @@ def zone_of(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ValueError(f"there is no time zone {name!r}{_zone_hint(name)}") from None
+        raise ValueError(f"unknown time zone {name!r}{_zone_hint(name)}") from None
 
 
 def _zone_hint(name: str) -> str:
     if name.upper() in _PLACES:
-        return f"; write a place, such as {_PLACES[name.upper()]!r}"
+        return f"; use an IANA name, such as {_PLACES[name.upper()]!r}"
     if name.upper() in ("Z", "ZULU"):
         return "; did you mean 'UTC'?"
     if offset := _OFFSET.fullmatch(name.strip()):
         sign = "-" if offset[1] == "+" else "+"  # POSIX counts the other way round
-        return f"; write a place, such as 'Europe/Berlin', or 'Etc/GMT{sign}{offset[2]}' for {name}"
+        return (
+            f"; use an IANA name, such as 'Europe/Berlin', or 'Etc/GMT{sign}{offset[2]}' for {name}"
+        )
     zones = available_timezones()
     city = name.strip().replace(" ", "_").lower()
     placed = sorted(zone for zone in zones if zone.lower().endswith(f"/{city}"))
@@ -148,7 +150,7 @@ def _checked(expression: str) -> str:
         raise ValueError("@reboot is not supported; to keep a program running, use 'type: service'")
     if len(text) > CRON_CHARS_MAX or fields.startswith("@"):
         known = ", ".join(NICKNAMES)
-        hint = _cron_hint(text) or f"; nicknames are {known}"
+        hint = _cron_hint(text) or f"; aliases are {known}"
         raise ValueError(f"not a cron expression: {text[:60]!r}{hint}")
     try:
         simulation = CronSim(fields, datetime(2024, 1, 1, tzinfo=UTC))
@@ -172,7 +174,8 @@ def _without_question_marks(expression: str) -> str:
         return expression
     if any(char.isdigit() for char in fields[-1].partition("#")[0]):
         raise ValueError(
-            f"{expression!r}: where '?' is written 1 is Sunday, here Monday; write days by name: MON-FRI"
+            f"{expression!r}: 1 is Sunday in cron dialects that use '?', but Monday in Titan; use day "
+            "names: MON-FRI"
         )
     for place in _DAY_FIELDS:
         fields[place] = "*" if fields[place] == "?" else fields[place]
@@ -184,7 +187,7 @@ def _cron_hint(text: str) -> str:
     if f"@{text.lower()}" in NICKNAMES:
         return f"; did you mean '@{text.lower()}'?"
     if text.upper().startswith(("CRON_TZ=", "TZ=")):
-        return "; the time zone has a field of its own: timezone"
+        return "; set the time zone in the timezone field"
     if not (every := _INTERVAL.fullmatch(text)):
         return next((f"; did you mean {one!r}?" for one in _likely(text) if _fires(one)), "")
     count, is_minutes = int((every[1] or "1")[:4]), every[2].lower().startswith("m")
@@ -192,7 +195,7 @@ def _cron_hint(text: str) -> str:
     if not 1 <= count < length:
         return ""
     if length % count:
-        return f"; cron begins anew each {whole} and cannot fire every {count} {unit}"
+        return f"; cron restarts each {whole} and cannot fire every {count} {unit}"
     step = "*" if count == 1 else f"*/{count}"
     return (
         f"; did you mean '{step} * * * *'?" if is_minutes else f"; did you mean '0 {step} * * *'?"
@@ -224,6 +227,6 @@ def doubts(expression: str) -> Iterator[str]:
         count = int(step[1][:4]) if step else 1
         if count > 1 and length % count:
             told = ", ".join(map(str, range(0, length, count)))
-            yield f"{field} begins anew each {whole}: it means {unit} {told}, not every {count} {unit}"
+            yield f"{field} restarts each {whole}: it means {unit} {told}, not every {count} {unit}"
     if not any(field.startswith(("*", "?")) for field in (fields[_DAY_FIELDS[0]], fields[-1])):
-        yield "it fires on the days of the month and on those of the week too, not only where both meet"
+        yield "it fires when either the day of the month or the day of the week matches"

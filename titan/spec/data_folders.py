@@ -123,6 +123,6 @@ def refuse(folder: Path) -> None:
     """Raise `UserError` for a folder that is nothing but Titan's data."""
     if is_only_data(folder):
         raise UserError(
-            f"{folder} holds nothing but Titan's own data, which does not travel",
-            hint="keep projects in folders of their own",
+            f"{folder} contains only Titan's own data, which is never uploaded",
+            hint="keep each project in its own folder",
         )

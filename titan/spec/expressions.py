@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from titan.limits import EXPRESSION_CHARS_MAX, EXPRESSION_DEPTH_MAX
 from titan.spec import portable, portable_syntax
+from titan.spec.messages import msg
 from titan.spec.operations import (
     ARITHMETIC,
     COMPARISONS,
@@ -146,13 +147,13 @@ def _check(node: ast.expr, names: tuple[str, ...], *, depth: int) -> None:
     match node:
         case ast.Constant(value=value):
             if not isinstance(value, str | int | float | bool | None):
-                raise _refused(node, f"{type(value).__name__} is not a kind of value here")
+                raise _refused(node, msg("unsupported value type {}", type(value).__name__))
             if isinstance(value, int) and not has_64_bits(value):
-                raise _refused(node, "a number beyond 64 bits")
+                raise _refused(node, msg("a number exceeds 64 bits"))
         case ast.Name(id=name):
             if name not in names:
                 hint = "" if names == OF_FIRST else did_you_mean(name, names)
-                hint = hint or f"; known are {', '.join(names)}"
+                hint = hint or msg("; available names: {}", ", ".join(names))
                 raise _refused(node, f"unknown name {quoted(name)}{hint}")
         case ast.Call():
             _check_call(node)
@@ -170,7 +171,7 @@ def _check(node: ast.expr, names: tuple[str, ...], *, depth: int) -> None:
         case ast.Attribute() | ast.Subscript():
             pass
         case _:
-            raise _refused(node, f"{_spelt(node)} is not part of the language")
+            raise _refused(node, msg("{} is not supported in expressions", _spelt(node)))
     for child in _children(node):
         _check(child, names, depth=depth + 1)
 
@@ -189,20 +190,24 @@ def _check_call(node: ast.Call) -> None:
         raise _refused(node, f"only these functions can be called: {known}")
     counts, _ = FUNCTIONS[name]
     if node.keywords or len(node.args) not in counts:
-        raise _refused(node, f"{name} takes {counts.start} to {counts.stop - 1} values")
+        raise _refused(
+            node, msg("{} takes {} to {} arguments", name, counts.start, counts.stop - 1)
+        )
 
 
 def _check_is(node: ast.Compare) -> None:
     for op, right in zip(node.ops, node.comparators, strict=True):
         is_identity = isinstance(op, ast.Is | ast.IsNot)
         if is_identity and not (isinstance(right, ast.Constant) and right.value is None):
-            raise _refused(node, "'is' compares with None only")
+            raise _refused(node, msg("'is' can only compare with None"))
 
 
 def _only(node: ast.expr, used: list[Any], allowed: Mapping[type[Any], object]) -> None:
     for each in used:
         if type(each) not in allowed:
-            raise _refused(node, f"the operator {type(each).__name__} is not part of the language")
+            raise _refused(
+                node, msg("the operator {} is not supported in expressions", type(each).__name__)
+            )
 
 
 def _refused(node: ast.expr, why: str) -> ExpressionError:
@@ -308,7 +313,7 @@ def _value(node: ast.expr, data: Mapping[str, Any]) -> Any:
 
 def _look_up(data: Mapping[str, Any], name: str) -> Any:
     if name not in data:
-        raise ExpressionError(f"there is no {quoted(name)} here")
+        raise ExpressionError(msg("{} is not available here", quoted(name)))
     return data[name]
 
 

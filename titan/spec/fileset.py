@@ -149,7 +149,7 @@ def _find(
 def _why_unmatched(root: Path, patterns: list[str], astray: list[str]) -> str:
     for path in astray:
         if first_match(patterns, path) is not None:
-            return f"{path!r} is a link that does not lead to anything inside the folder"
+            return f"{path!r} is a symlink that is broken or points outside the folder"
     names = (met.path for met in islice(_below(root, root, "", astray=[]), _NAMES_MAX))
     return f"no file matches {', '.join(map(repr, patterns))}{did_you_mean(patterns[0], names)}"
 
@@ -204,7 +204,7 @@ def _walk_all(
         if not top:
             yield from _below(root, root, "", astray=astray, links=links)
         elif not place.parent.resolve().is_relative_to(root):
-            raise Incomplete(f"{top!r} leads out of the job's folder")
+            raise Incomplete(f"{top!r} points outside the job's folder")
         elif any(data_folders.is_data(above) for above in _between(root, place)):
             continue  # a pattern that leads into Titan's data finds nothing
         elif os.path.lexists(place):

@@ -12,10 +12,10 @@ from typing import Final
 
 from titan.spec.problems import did_you_mean
 
-_RESOURCES: Final = "it is a part of resources: {cpus: 2, memory_mb: 2048, gpus: 1}"
-_FOLDER: Final = "a job begins in the folder of its files; begin the command with 'cd FOLDER &&'"
-_TEXT: Final = "there is no text for people here; write a comment with #"
-_ON_END: Final = "let a job that depends on the others do it, with trigger: any_failed or all_done"
+_RESOURCES: Final = "set it under resources: {cpus: 2, memory_mb: 2048, gpus: 1}"
+_FOLDER: Final = "a job starts in its project folder; prefix the command with 'cd FOLDER &&'"
+_TEXT: Final = "descriptions are not supported here; write a comment with #"
+_ON_END: Final = "add a job that depends on the others, with trigger: any_failed or all_done"
 _SERVICE: Final = "a service is a job with type: service"
 
 
@@ -43,14 +43,14 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all("trigger", "triggerrule", "continueon", "continueonerror", "allowfailure"),
     **_all("trigger", "ignoreerrors", "runif"),
     **_all(_FOLDER, "workingdir", "workingdirectory", "cwd", "workdir", "dir", "chdir"),
-    **_all("a job is one step: write each step as a job of its own", "steps", "step", "stages"),
+    **_all("jobs have no steps: write each step as a separate job", "steps", "step", "stages"),
     **_all(_TEXT, "description", "desc", "comment", "title", "displayname", "summary"),
     **_all("artifacts", "inputs", "outputs", "output", "produces", "consumes", "files"),
     **_all(_RESOURCES, "cpu", "cpus", "gpu", "gpus", "memory", "mem", "memorymb", "ram", "slots"),
     **_all("image", "container", "docker", "dockerimage"),
     **_all(_ON_END, "onfailure", "onsuccess", "onexit", "handleron", "aftersuccess"),
-    **_all("the pipeline says whom to tell: notify: {failed: CHANNEL}, beside jobs", "notify"),
-    **_all("there are no actions; write what it does as a command", "uses"),
+    **_all("set notifications at the top level: notify: {failed: CHANNEL}", "notify"),
+    **_all("actions are not supported; use a command", "uses"),
     **_all("max_wait_seconds", "maxwait"),
     **_all("port", "ports"),
     **_all("health", "healthcheck", "livenessprobe", "readinessprobe"),
@@ -60,9 +60,9 @@ ROOT_WORDS: Final[Mapping[str, str]] = {
     **_all("parameters", "params", "inputs", "param", "arguments", "variables", "vars"),
     **_all("schedule", "cron", "crontab", "schedules", "every"),
     **_all("triggers", "on", "trigger", "webhook", "webhooks", "events", "sensors"),
-    **_all("it is a part of schedule: {cron: …, timezone: …}", "timezone", "tz"),
-    **_all("it is a part of schedule: {cron: …, catchup: last}", "catchup"),
-    **_all("it is a part of schedule: {cron: …, overlap: skip}", "overlap", "concurrencypolicy"),
+    **_all("set it under schedule: {cron: …, timezone: …}", "timezone", "tz"),
+    **_all("set it under schedule: {cron: …, catchup: last}", "catchup"),
+    **_all("set it under schedule: {cron: …, overlap: skip}", "overlap", "concurrencypolicy"),
     **_all(_TEXT, "description", "desc", "comment", "title", "displayname"),
     **_all("labels", "tags", "metadata", "annotations"),
     **_all(_ON_END, "onfailure", "onsuccess", "onexit", "handleron"),
@@ -93,7 +93,7 @@ PROBE_WORDS: Final[Mapping[str, str]] = {
     **_all("healthy_after", "successthreshold"),
 }
 RESTART_WORDS: Final[Mapping[str, str]] = {
-    **_all("a service is always started again; write {limit: 3} for an end to it", "policy"),
+    **_all("a service always restarts; write {limit: 3} to limit restarts", "policy"),
     **_all("limit", "retries", "attempts", "maxattempts", "maxretries", "maximumretrycount"),
     **_all("backoff", "delay", "interval", "wait"),
 }
@@ -103,7 +103,7 @@ RESOURCE_WORDS: Final[Mapping[str, str]] = {
     **_all("memory_mb", "memory", "mem"),
 }
 
-_MEASURED: Final = {"cpus": "processors are", "gpus": "cards are", "memory_mb": "memory is"}
+_MEASURED: Final = {"cpus": "CPUs are", "gpus": "GPUs are", "memory_mb": "memory is"}
 
 
 def own_resource(name: str) -> str:
@@ -111,7 +111,7 @@ def own_resource(name: str) -> str:
     meant = RESOURCE_WORDS.get(name.lower(), name)
     if meant == name:
         return ""
-    return f"{name} is a resource of your own making; the {_MEASURED[meant]} called {meant}"
+    return f"{name} is a custom resource; the {_MEASURED[meant]} called {meant}"
 
 
 def hint(word: str, names: Iterable[str], *, known: Mapping[str, str]) -> str:

@@ -17,6 +17,7 @@ from titan.ids import JobId, is_job_id
 from titan.limits import APPROVERS_MAX, NAME_CHARS_MAX
 from titan.spec import job_texts
 from titan.spec.inputs import declared
+from titan.spec.messages import msg
 from titan.spec.model import Approvers, Input, JobSpec, Scalar
 from titan.spec.problems import did_you_mean
 from titan.spec.values import kind_of, number, text_of, whole
@@ -62,13 +63,15 @@ def approvers(value: object) -> Approvers:
 def why_not_approvers(found: Approvers) -> str:
     """Why nobody could ever open such a gate; "" when somebody can."""
     if not 1 <= found.count <= APPROVERS_MAX:
-        return f"count is 1 to {APPROVERS_MAX}"
+        return msg("count must be 1 to {}", APPROVERS_MAX)
     if len(found.users) > APPROVERS_MAX or len(found.roles) > APPROVERS_MAX:
         return f"at most {APPROVERS_MAX} users and roles"
     if any(not name or len(name) > NAME_CHARS_MAX for name in (*found.users, *found.roles)):
-        return f"a user or role has 1 to {NAME_CHARS_MAX} characters"
+        return msg("a user or role must have 1 to {} characters", NAME_CHARS_MAX)
     if found.users and not found.roles and found.count > len(found.users):
-        return f"{found.count} approvals are wanted of {len(found.users)} users"
+        return msg(
+            "{} approvals are required, but only {} users are listed", found.count, len(found.users)
+        )
     return ""
 
 
@@ -76,7 +79,7 @@ def _names(value: object, *, what: str) -> tuple[str, ...]:
     listed = [] if value is None else value if isinstance(value, list | tuple) else [value]
     found = tuple(dict.fromkeys(text_of(one).strip() for one in listed))
     if "" in found:
-        raise ValueError(f"{what} must not hold an empty name")
+        raise ValueError(f"{what} must not contain an empty name")
     return found
 
 
@@ -100,10 +103,13 @@ def why_not_declared(attrs: Mapping[str, Any]) -> str:
         return ""
     if not attrs.get("hitl_message"):
         named = [name for name in ("approvers", "form") if attrs.get(name)]
-        return f"{named[0]} belongs to a gate: give the job a hitl_message" if named else ""
+        return f"{named[0]} requires a gate: give the job a hitl_message" if named else ""
     name = gate_id(attrs.get("id", "x"))
     if not is_job_id(name):
-        return f"a job with a hitl_message has an id of at most {NAME_CHARS_MAX - len(PREFIX)} characters"
+        return (
+            f"the id of a job with a hitl_message can have at most {NAME_CHARS_MAX - len(PREFIX)} "
+            "characters"
+        )
     return ""
 
 

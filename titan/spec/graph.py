@@ -49,7 +49,7 @@ def names_with_prefix(ids: Iterable[str]) -> Mapping[str, str]:
 def find_faults(jobs: Sequence[Vertex], *, open_world: bool = False) -> Iterator[Fault]:
     """Every fault, lazily. With `open_world` unknown parents may already be in the run."""
     if len(jobs) > JOBS_PER_RUN_MAX:
-        yield Fault(0, "", f"a run holds at most {JOBS_PER_RUN_MAX} jobs, not {len(jobs)}")
+        yield Fault(0, "", f"a run can have at most {JOBS_PER_RUN_MAX} jobs, not {len(jobs)}")
         return
     first: dict[str, int] = {}
     for position, job in enumerate(jobs):
@@ -101,10 +101,10 @@ def _needs_of_others(jobs: Sequence[Vertex], known: Mapping[str, int]) -> Iterat
             if need not in known:
                 hint = did_you_mean(need, known) if hints else ""
                 hints = max(0, hints - 1)
-                yield Fault(position, "artifacts", f"takes files of unknown job {need!r}{hint}")
+                yield Fault(position, "artifacts", f"uses artifacts of unknown job {need!r}{hint}")
             elif need not in job.parents and not _is_above(jobs, known, job, need):
                 why = (
-                    f"takes files of {need!r}, which need not be over by then; let it depend on it"
+                    f"uses artifacts of {need!r}, which may not have finished; add it to depends_on"
                 )
                 yield Fault(position, "artifacts", why)
 

@@ -92,7 +92,7 @@ def _walk(
                     yield folder.name.rstrip("/"), os.lstat(here)
                 elif not data_folders.is_only_data(here):
                     log.warning(
-                        "%s holds Titan's data: other files in it do not travel either", here
+                        "%s contains Titan's data: other files in it are not uploaded either", here
                     )
         for entry in (one for one in found if only is None or folder.name + one.name in only):
             is_dir = entry.is_dir(follow_symlinks=False)
@@ -114,8 +114,10 @@ def how_to_include(name: str) -> str:
     """What to do so that a file of a project travels, which does not."""
     never = next((part for part in name.split("/") if part in _NEVER), None)
     if never is not None:
-        return f"{never} never travels: move the file out of it"
-    return f"an ignore rule leaves it out: add the line '{line_for(name)}' to the project's .titanignore"
+        return f"{never} is never uploaded: move the file out of it"
+    return (
+        f"an ignore rule excludes it: add the line '{line_for(name)}' to the project's .titanignore"
+    )
 
 
 def _is_environment(folder: Path, found: list[os.DirEntry[str]]) -> bool:

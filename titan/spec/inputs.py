@@ -16,6 +16,7 @@ import msgspec
 
 from titan.limits import INPUTS_MAX, NAME_CHARS_MAX
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.model import Input, Scalar
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
@@ -53,7 +54,8 @@ def declared(given: object, *, plain: bool) -> tuple[dict[str, Input], list[str]
         wrong += [f"{name}: {problem}" for problem in problems]
         if not name or len(name) > NAME_CHARS_MAX or "=" in name or "\0" in name:
             wrong.append(
-                f"{name[:NAME_CHARS_MAX]!r} is no name: 1 to {NAME_CHARS_MAX}, without '='"
+                f"invalid name {name[:NAME_CHARS_MAX]!r}: use 1 to {NAME_CHARS_MAX} characters, "
+                "without '='"
             )
         if one is not None:
             found[name] = one
@@ -109,7 +111,7 @@ def _from_mapping(given: Mapping[Any, Any]) -> tuple[Input | None, list[str]]:
     for choice in choices:
         read, problem = read_value(bare, choice)
         if problem or read is None:
-            wrong.append(f"choices: {problem or 'nothing is no choice'}")
+            wrong.append(f"choices: {problem or 'null is not a valid choice'}")
         else:
             allowed.append(read)
     one = Input(
@@ -132,13 +134,13 @@ def _from_mapping(given: Mapping[Any, Any]) -> tuple[Input | None, list[str]]:
 def why_not_input(one: Input) -> str:
     """Why the state machine cannot take this declaration; "" when it can."""
     if one.type not in TYPES:
-        return f"there is no type '{one.type[:100]}'"
+        return msg("unknown type '{}'", one.type[:100])
     for value in (*one.choices, one.default):
         read, problem = read_value(msgspec.structs.replace(one, choices=()), value)
         if problem or read != value or type(read) is not type(value):
             return problem or f"{quoted(value)} is not of type {one.type}"
     if one.choices and one.default is not None and one.default not in one.choices:
-        return "the default is none of the choices"
+        return msg("the default is not one of the choices")
     return ""
 
 
@@ -162,7 +164,7 @@ def fill(
         problem = _not_scalar(value)
         if not also:
             known = ", ".join(wanted) or "none"
-            wrong.append(f"{quoted(name[:NAME_CHARS_MAX])} is unknown; there is: {known}")
+            wrong.append(msg("{} is unknown; available: {}", quoted(name[:NAME_CHARS_MAX]), known))
         elif problem:
             wrong.append(f"{name}: {problem}")
     for name, one in wanted.items():
@@ -274,7 +276,7 @@ def _not_scalar(value: object) -> str:
         try:
             value.encode()
         except UnicodeEncodeError:
-            return "must be text that UTF-8 can hold"
+            return msg("must be valid UTF-8 text")
     return ""
 
 

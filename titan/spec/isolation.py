@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from titan.limits import JOB_LIMIT_MAX, REQUIREMENT_CHARS_MAX, REQUIREMENTS_MAX
+from titan.spec.messages import msg
 from titan.spec.model import ISOLATIONS, JobSpec
 
 LIMITS: Final = ("open_files", "output_mb", "processes")
@@ -22,7 +23,7 @@ def capability_for(spec: JobSpec) -> tuple[str, ...]:
 def problem_of(spec: JobSpec) -> str:
     """What is wrong with how the job is fenced off, limited and provided for; "" when nothing is."""
     if spec.isolation not in ISOLATIONS:
-        return f"there is no isolation '{spec.isolation[:100]}'"
+        return msg("unknown isolation '{}'", spec.isolation[:100])
     if spec.isolation == "container" and not spec.image:
         return "isolation 'container' needs an image"
     if spec.image and spec.isolation != "container":
@@ -37,7 +38,7 @@ def why_not_declared(spec: JobSpec) -> str:
     if problem := problem_of(spec):
         return problem
     if _is_out_of_reach(spec):
-        return f"nobody can reach a service in a {spec.isolation} without `network: true`"
+        return f"a service in a {spec.isolation} is unreachable without `network: true`"
     return ""
 
 
@@ -51,22 +52,22 @@ def _is_out_of_reach(spec: JobSpec) -> bool:
 def _problem_of_limits(spec: JobSpec) -> str:
     for name, value in spec.limits.items():
         if name not in LIMITS:
-            return f"there is no limit '{name[:100]}'; there are {', '.join(LIMITS)}"
+            return msg("unknown limit '{}'; available: {}", name[:100], ", ".join(LIMITS))
         if not 1 <= value <= JOB_LIMIT_MAX:
-            return f"limit {name} is 1 to {JOB_LIMIT_MAX}"
+            return msg("limit {} must be 1 to {}", name, JOB_LIMIT_MAX)
     return ""
 
 
 def _problem_of_python(spec: JobSpec) -> str:
     wants = bool(spec.requirements or spec.requirements_file)
     if spec.requirements and spec.requirements_file:
-        return "requirements are lines or a file, not both"
+        return msg("requirements must be a list or a file, not both")
     if wants and spec.isolation == "container":
-        return "requirements of a container belong into its image"
+        return msg("install a container's requirements in its image")
     if len(spec.requirements) > REQUIREMENTS_MAX:
-        return f"at most {REQUIREMENTS_MAX} lines of requirements; more is a file"
+        return msg("at most {} lines of requirements; use a file for more", REQUIREMENTS_MAX)
     if any(len(line) > REQUIREMENT_CHARS_MAX for line in spec.requirements):
-        return f"a line of requirements has at most {REQUIREMENT_CHARS_MAX} characters"
+        return msg("a line of requirements can have at most {} characters", REQUIREMENT_CHARS_MAX)
     if "\0" in spec.python or "\0" in spec.image:
-        return "a path or the name of an image holds no NUL"
+        return msg("a path or image name cannot contain NUL")
     return ""

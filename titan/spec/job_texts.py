@@ -17,6 +17,7 @@ import msgspec
 
 from titan.spec import globs, portable, sharing, values
 from titan.spec.expressions import OF_FIRST, OF_JOBS, Expression, NotAnExpression, parse
+from titan.spec.messages import msg
 from titan.spec.model import Concurrency, JobSpec, Rate
 from titan.spec.operations import ExpressionError, bounded
 from titan.spec.quoting import job_command, version6
@@ -181,7 +182,7 @@ def faults(attrs: Mapping[str, Any], *, problem_of: Callable[[Expression], str])
     has_item = any(attrs.get(name) for name in ("foreach", "foreach_items", "foreach_of"))
     for name, field in _FIXED.items():
         if _holds(attrs.get(name)):
-            yield Fault(field, "takes no expression: it is needed when the job is submitted")
+            yield Fault(field, "cannot be an expression: the value is needed at submission")
     for field, text, is_shell in _written(attrs):
         try:
             found = [part for part in split(text) if isinstance(part, Source)]
@@ -191,7 +192,7 @@ def faults(attrs: Mapping[str, Any], *, problem_of: Callable[[Expression], str])
         ours = [one for one in found if not is_foreign(one)]
         for source in ours:
             if why_not := _why_not_one(source, problem_of=problem_of, has_item=has_item, tell=True):
-                hint = "" if why_not.endswith("?") else f"; {ESCAPED} writes the text itself"
+                hint = "" if why_not.endswith("?") else f"; use {ESCAPED} for the literal text"
                 yield Fault(field, _COLUMN.sub("", why_not) + hint, source)
         if is_shell and ours:
             try:
@@ -223,11 +224,11 @@ def _why_not_one(
     try:
         expression = parse(source)
     except NotAnExpression as why:
-        return str(why) if tell else "is no expression"
+        return str(why) if tell else msg("is not a valid expression")
     except ExpressionError as why:
         return str(why)
     if _ITEM in expression.names and not has_item:
-        return "there is an 'item' in a job with foreach only"
+        return msg("'item' is only available in a foreach job")
     return problem_of(expression)
 
 
@@ -263,9 +264,9 @@ def why_not(
 ) -> str:
     """What is wrong with the expressions in the texts of a job; "" when nothing is."""
     if not spec.expressions:
-        return "numbers belong to a job with expressions" if spec.numbers else ""
+        return msg("numbers requires a job with expressions") if spec.numbers else ""
     if any(one.partition(".")[0] not in (*_NUMBERS, *_TIMES) for one in spec.numbers):
-        return f"numbers has {', '.join((*_NUMBERS, *_TIMES))}"
+        return msg("numbers accepts only {}", ", ".join((*_NUMBERS, *_TIMES)))
     attrs: dict[str, Any] = {name: getattr(spec, name) for name in FIELDS}
     texts = [*_written(attrs), *((name, text, False) for name, text in spec.numbers.items())]
     for field, text, is_shell in texts:
@@ -424,12 +425,12 @@ def _as_text(source: str, value_of: Callable[[Expression], Any], *, field: str) 
     """A value within a text: lists and objects as JSON."""
     value = _value(source, value_of, field=field)
     if value is None:
-        why = f"comes to nothing; for an empty text write {BEGIN} {source} or '' }}}}"
+        why = msg("evaluates to null; for an empty string write {} {} or '' }}", BEGIN, source)
         raise ExpressionError(f"{field}: {BEGIN} {source} }}}} {why}")
     text = to_json(value).decode() if isinstance(value, list | dict) else values.text_of(value)
     if "\0" in text or not _is_text(text):
         raise ExpressionError(
-            f"{field}: {BEGIN} {source} }}}}: no process can be given such a text"
+            msg("{}: {} {} }}: the value cannot be passed to a process", field, BEGIN, source)
         )
     return str(text)
 
@@ -453,7 +454,9 @@ def _text(
         )
     )
     if is_secret and len(_SECRET.findall(found)) != len(_SECRET.findall(text)):
-        raise ExpressionError(f"{field}: a value beside a secret asks for a secret itself")
+        raise ExpressionError(
+            msg("{}: a value next to a secret cannot itself contain a secret reference", field)
+        )
     return str(found)
 
 

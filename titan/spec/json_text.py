@@ -7,6 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.spec.messages import msg
+
 _NESTING_MAX: Final = 64  # of an output that is passed on as JSON: decoding it needs little stack
 # One without an end goes on to the end of the data: behind each quote, a search for it would take minutes.
 STRING: Final = rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?'
@@ -40,7 +42,7 @@ def decode_json(data: bytes) -> Any:
     try:
         return msgspec.json.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise ValueError("is no JSON") from None
+        raise ValueError(msg("is not valid JSON")) from None
 
 
 def _is_shallow(data: bytes) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from titan.limits import LABEL_KEY_CHARS_MAX, LABEL_VALUE_CHARS_MAX, LABELS_PER_RUN_MAX
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 from titan.spec.values import kind_of
 
@@ -34,7 +35,11 @@ def why_not_key(key: str) -> str:
     """What is wrong with a key; "" when nothing is."""
     if _KEY.fullmatch(key):
         return ""
-    return f"{quoted(key[:_SHOWN])} is no key of a label: 1 to {LABEL_KEY_CHARS_MAX} of A-Z a-z 0-9 . _ / -"
+    return msg(
+        "invalid label key {}: use 1 to {} characters of A-Z a-z 0-9 . _ / -",
+        quoted(key[:_SHOWN]),
+        LABEL_KEY_CHARS_MAX,
+    )
 
 
 def why_not_value(value: object) -> str:
@@ -42,13 +47,8 @@ def why_not_value(value: object) -> str:
     if not isinstance(value, str):
         return f"must be text, not {kind_of(value)}"
     if len(value) > LABEL_VALUE_CHARS_MAX:
-        return f"has at most {LABEL_VALUE_CHARS_MAX} characters, not {len(value)}"
-    return "is one line of text" if _NOT_IN_A_LINE.search(value) else ""
-
-
-def told(problem: str) -> str:
-    """The same for people. The state machine has always said it in other words, which logs repeat."""
-    return problem.replace("is one line of text", "must be one line of text")
+        return msg("can have at most {} characters, not {}", LABEL_VALUE_CHARS_MAX, len(value))
+    return msg("must be one line of text") if _NOT_IN_A_LINE.search(value) else ""
 
 
 def why_too_many(count: int) -> str:
@@ -75,7 +75,7 @@ def read(value: object) -> dict[str, str]:
     labels = {str(key): text for key, text in value.items()}
     problem = problem_of(labels)
     if problem:
-        raise ValueError(told(problem))
+        raise ValueError(problem)
     return labels
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from titan.ids import Digest, is_digest
 from titan.limits import MANIFEST_BYTES_MAX, MANIFEST_FILES_MAX
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 from titan.spec.versions import Since7
 
@@ -118,10 +119,10 @@ def decode_listing(data: bytes) -> tuple[FileEntry, ...]:
     try:
         found = _listing_decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise ValueError(f"not a listing of files: {error}") from None
+        raise ValueError(f"invalid file listing: {error}") from None
     wrong = next((entry.path for entry in found if not is_inside(entry.path)), None)
     if wrong is not None:
-        raise ValueError(f"the listing has {wrong!r}, which leads out of its folder")
+        raise ValueError(f"the listing has {wrong!r}, which points outside its folder")
     return found
 
 
@@ -135,13 +136,13 @@ def is_inside(path: str) -> bool:
 def why_not_manifest(manifest: Manifest) -> str:
     """What is wrong with a manifest that claims to be small enough for the state; "" when nothing is."""
     if bool(manifest.listing) != bool(manifest.pack):
-        return "a listing comes with a pack"
+        return msg("a listing requires a pack")
     if manifest.listing and (manifest.files or not is_digest(manifest.listing)):
-        return "a listing is one blob and nothing else"
+        return msg("a listing must be a single blob")
     if manifest.output and (not is_digest(manifest.output) or manifest.output_size < 0):
-        return "an output is a blob"
+        return msg("an output must be a blob")
     if manifest.pack and not is_digest(manifest.pack):
-        return "a pack is a blob"
+        return msg("a pack must be a blob")
     if not is_listable(list(manifest.files)):
         return f"more than {MANIFEST_FILES_MAX} files; a larger set has its listing in a blob"
     if (about := manifest.metadata) is not None:
@@ -150,9 +151,9 @@ def why_not_manifest(manifest: Manifest) -> str:
             return "the metadata does not match the files"
     for entry in manifest.files:
         if not is_inside(entry.path):
-            return f"{quoted(entry.path[:200])} leads out of its folder"
+            return msg("{} points outside its folder", quoted(entry.path[:200]))
         if entry.digest and not is_digest(entry.digest):
             return f"{quoted(entry.path[:200])} has no digest"
         if entry.size < 0 or not 0 <= entry.mode <= 0o7777:
-            return f"{quoted(entry.path[:200])} has a wrong size or mode"
+            return msg("{} has an invalid size or mode", quoted(entry.path[:200]))
     return ""

@@ -45,7 +45,9 @@ def read_more_memory(value: object) -> MoreMemory:
     """`x2`, or `{memory_mb: x2, max: 64000}`. Raises `ValueError`."""
     given = value if isinstance(value, Mapping) else {MEMORY: value}
     if unknown := [name for name in given if name not in (MEMORY, "max")]:
-        raise ValueError(f"has no {str(unknown[0])[:50]!r}; write {{memory_mb: x2, max: 64000}}")
+        raise ValueError(
+            f"unknown key {str(unknown[0])[:50]!r}; write {{memory_mb: x2, max: 64000}}"
+        )
     times = _TIMES.fullmatch(str(given.get(MEMORY, "")).strip())
     percent = round(float(times[1]) * 100) if times else 0
     if percent <= 100:

@@ -14,6 +14,7 @@ from typing import Final
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 
 VARIABLE: Final = "TITAN_NAMESPACE"
@@ -29,9 +30,10 @@ def why_not_namespace(name: str) -> str:
     """Why no namespace can be called that; "" when one can."""
     if re.fullmatch(_NAME, name):
         return ""
-    return (
-        f"{quoted(name[:100])} cannot name a namespace: 1 to 63 characters of a-z 0-9 _ -, "
-        "the first a letter or digit"
+    return msg(
+        "invalid namespace name {}: use 1 to 63 characters of a-z 0-9 _ -, starting with a letter "
+        "or digit",
+        quoted(name[:100]),
     )
 
 
@@ -101,12 +103,16 @@ def read_roles(texts: Iterable[str]) -> dict[str, str]:
 def why_not_roles(roles: Mapping[str, str]) -> str:
     """What is wrong with roles by namespace; "" when nothing is."""
     if len(roles) > NAMESPACES_MAX:
-        return f"rights name at most {NAMESPACES_MAX} namespaces"
+        return msg("permissions can list at most {} namespaces", NAMESPACES_MAX)
     for name, role in roles.items():
         if name != ALL and (problem := why_not_namespace(name)):
             return problem
         if role and role not in _ROLES:
-            return f"a role in a namespace is one of {', '.join(_ROLES)}, not {quoted(role[:50])}"
+            return msg(
+                "a role in a namespace must be one of {}, not {}",
+                ", ".join(_ROLES),
+                quoted(role[:50]),
+            )
     return ""
 
 

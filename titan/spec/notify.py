@@ -78,7 +78,7 @@ def read_after(text: str) -> int:
     """How long something goes on before it is told, in ms. Raises `ValueError`."""
     seconds = durations.seconds_in(text)
     if seconds is None or not 0 <= seconds * 1000 <= DURATION_MS_MAX:
-        raise ValueError(f"{text[:50]!r} is no length of time: write 30m or 2h")
+        raise ValueError(f"invalid duration {text[:50]!r}: write 30m or 2h")
     return int(seconds * 1000)
 
 
@@ -134,14 +134,14 @@ def _read_rule(kind: str, given: Any) -> dict[str, int]:
     names = given
     if isinstance(given, Mapping):
         if unknown := [str(name)[:50] for name in given if name not in ("after", "channel")]:
-            raise ValueError(f"{kind}: there is no {unknown[0]!r}; it has after and channel")
+            raise ValueError(f"{kind}: unknown key {unknown[0]!r}; expected after or channel")
         names = given.get("channel")
         if "after" in given:
             after = read_after(str(given["after"]))
     found = names if isinstance(names, list | tuple) else [names]
     for name in found:
         if not isinstance(name, str) or not is_job_id(name):
-            raise ValueError(f"{kind}: {str(name)[:50]!r} is no name of a channel")
+            raise ValueError(f"{kind}: invalid channel name {str(name)[:50]!r}")
     return dict.fromkeys(found, after)
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from titan.limits import OUTPUT_BYTES_MAX
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 from titan.spec.scalars import has_64_bits
 from titan.spec.typed_values import Typed, TypedText
@@ -25,9 +26,9 @@ class ExpressionError(ValueError):
 def bounded(value: Any) -> Any:
     """The value, which must not be too large."""
     if isinstance(value, int) and not has_64_bits(value):
-        raise ExpressionError("a number leaves 64 bits")
+        raise ExpressionError(msg("integer overflow: the result exceeds 64 bits"))
     if isinstance(value, str) and len(value) > OUTPUT_BYTES_MAX:
-        raise ExpressionError(f"a text is longer than {OUTPUT_BYTES_MAX}")
+        raise ExpressionError(msg("a string is longer than {}", OUTPUT_BYTES_MAX))
     return value
 
 
@@ -45,7 +46,7 @@ def number(value: Any) -> Any:
     if isinstance(value, TypedText) and value.number is not None:
         return value.number
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise ExpressionError(f"a number is needed, not {_kind(value)}")
+        raise ExpressionError(msg("expected a number, not {}", _kind(value)))
     return value
 
 
@@ -53,7 +54,7 @@ def _text(value: Any) -> str:
     if isinstance(value, Typed):
         return value.text
     if not isinstance(value, str):
-        raise ExpressionError(f"a text is needed, not {_kind(value)}")
+        raise ExpressionError(msg("expected a string, not {}", _kind(value)))
     return value
 
 
@@ -71,11 +72,11 @@ def key_of(owner: Any, key: Any) -> Any:
         key = key.text
     if isinstance(owner, dict) and isinstance(key, str):
         if key not in owner:
-            raise ExpressionError(f"there is no {quoted(key)} in {_shown(owner)}")
+            raise ExpressionError(msg("key {} not found in {}", quoted(key), _shown(owner)))
         return owner[key]
     if isinstance(owner, list) and isinstance(key, int) and not isinstance(key, bool):
         if not -len(owner) <= key < len(owner):
-            raise ExpressionError(f"there is no element {key} in a list of {len(owner)}")
+            raise ExpressionError(msg("index {} is out of range for a list of {}", key, len(owner)))
         return owner[key]
     raise ExpressionError(f"{_kind(owner)} has no {quoted(key)}")
 
@@ -118,7 +119,7 @@ def _contains(owner: Any, item: Any) -> bool:
         return isinstance(item, str | Typed) and _text(item) in owner
     if isinstance(owner, list):
         return any(_equal(each, item) for each in owner)
-    raise ExpressionError(f"nothing is in {_kind(owner)}")
+    raise ExpressionError(msg("'in' cannot be applied to {}", _kind(owner)))
 
 
 def _add(left: Any, right: Any) -> Any:
@@ -133,13 +134,13 @@ def _divide(divide: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
     try:
         return divide(number(left), number(right))
     except OverflowError:
-        raise ExpressionError("a number leaves the range of floats") from None
+        raise ExpressionError(msg("floating-point overflow")) from None
 
 
 def _extreme(choose: Callable[..., Any], values: tuple[Any, ...]) -> Any:
     items = values[0] if len(values) == 1 else list(values)
     if not isinstance(items, list) or not items:
-        raise ExpressionError("min and max need some values")
+        raise ExpressionError(msg("min and max need at least one value"))
     if all(isinstance(item, str) for item in items) and not _are_measures(*items):
         return choose(items)
     return choose([number(item) for item in items])
@@ -150,7 +151,7 @@ def _round(value: Any, digits: Any = 0) -> Any:
         raise ExpressionError("round takes -15 to 15 digits")
     value = number(value)
     if isinstance(value, float) and not abs(value) < 2**62:
-        raise ExpressionError("a number leaves 64 bits")
+        raise ExpressionError(msg("integer overflow: the result exceeds 64 bits"))
     return round(value, digits) if digits else round(value)
 
 
@@ -172,7 +173,7 @@ def _to_float(value: Any) -> float:
 
 def _to_text(value: Any) -> str:
     if isinstance(value, dict | list):
-        raise ExpressionError(f"{_kind(value)} is not turned into text")
+        raise ExpressionError(msg("{} cannot be converted to a string", _kind(value)))
     if value is None or isinstance(value, bool):
         return {None: "null", True: "true", False: "false"}[value]
     return str(value)

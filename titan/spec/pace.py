@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.limits import DAY_MS, NAME_CHARS_MAX, NOTICES_MAX
 from titan.spec import durations
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 
 if TYPE_CHECKING:
@@ -39,7 +40,9 @@ def read_pace(quiet: str, digest: str) -> Pace:
     if quiet:
         found = _HOURS.fullmatch(quiet.strip())
         if found is None:
-            raise ValueError(f"quiet: {quoted(quiet[:50])} are no hours: write 22:00-07:00")
+            raise ValueError(
+                msg("quiet: invalid time range {}: write 22:00-07:00", quoted(quiet[:50]))
+            )
         hours = _minutes(found[1], found[2]), _minutes(found[3], found[4])
         if hours[0] == hours[1]:
             raise ValueError(f"quiet: {quoted(quiet[:50])} has no end")
@@ -51,7 +54,7 @@ def read_pace(quiet: str, digest: str) -> Pace:
     if seconds is None or not _DIGEST_MIN_MS <= seconds * 1000 <= DAY_MS:
         why = "write 15m (from 1m to 1d), or 08:00 for once a day"
         raise ValueError(
-            f"digest: {quoted(digest[:50])} is neither a length nor a time of day: {why}"
+            msg("digest: {} is neither a duration nor a time of day: {}", quoted(digest[:50]), why)
         )
     return Pace(hours, every_ms=int(seconds * 1000))
 

@@ -15,6 +15,7 @@ from unicodedata import normalize
 from titan.errors import InvalidSpec
 from titan.limits import NAME_CHARS_MAX, NOTES_MAX, PROBLEMS_MAX, SUGGESTION_NAMES_MAX
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 
 _LOOKED_AT_CLOSELY: Final = 200  # names; among more, only those that differ by a slip of the hand
@@ -140,8 +141,8 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
     if found is None:
         return ""
     if found != name and _composed(found) == _composed(name):
-        return (
-            f"; {quoted(found)} only looks the same, its accents are stored in another way: "
-            "copy its name"
+        return msg(
+            "; {} looks the same but uses a different Unicode normalization: copy its name",
+            quoted(found),
         )
     return f"; did you mean {quoted(found)}?"

@@ -48,7 +48,7 @@ def check(lines: Iterable[str]) -> None:
     for line in lines:
         if _LOCAL.search(line):
             raise ValueError(
-                f"requirement {line[:100]!r} names a file beside it; name a package, or a URL"
+                f"requirement {line[:100]!r} refers to a local file; use a package name or a URL"
             )
 
 

@@ -93,4 +93,4 @@ def other_reading(text: str) -> str:
         return f"the number {int(text, 8)}"
     if _GROUPED.fullmatch(text):
         return f"the number {text.replace('_', '')}"
-    return "a number of base 60" if _BASE_60.fullmatch(text) else ""
+    return "a base-60 number" if _BASE_60.fullmatch(text) else ""

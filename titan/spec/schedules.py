@@ -31,7 +31,7 @@ SCHEMA: Final[Mapping[str, Any]] = {
             "properties": {
                 "cron": {
                     "type": "string",
-                    "description": "Five fields, six with seconds in front.",
+                    "description": "Cron expression: five fields, or six with seconds first.",
                 },
                 "timezone": {"type": "string", "default": "UTC"},
                 "catchup": {"enum": list(CATCHUPS), "default": "none"},
@@ -50,7 +50,9 @@ def schedule(value: object) -> ScheduleSpec | None:
         return None
     given = {"cron": value} if isinstance(value, str) else value
     if isinstance(given, list | tuple):
-        raise ValueError("a pipeline has one schedule; several hours are '0 9,17 * * *'")
+        raise ValueError(
+            "a pipeline can have only one schedule; for several hours write '0 9,17 * * *'"
+        )
     if not isinstance(given, Mapping):
         raise ValueError(f"must be a cron expression or a mapping, not {values.kind_of(value)}")
     attrs: dict[str, Any] = {}
@@ -66,7 +68,7 @@ def schedule(value: object) -> ScheduleSpec | None:
         except ValueError as error:
             wrong.append(f"{key}: {error}")
     if "cron" not in given:
-        wrong.append("needs a key cron")
+        wrong.append("needs the key cron")
     if not wrong:
         wrong += _wrong_times(attrs)
     if wrong:

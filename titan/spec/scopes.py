@@ -16,6 +16,7 @@ import msgspec
 
 from titan.limits import NAME_CHARS_MAX, SCOPES_MAX
 from titan.spec.labels import why_not_key
+from titan.spec.messages import msg
 from titan.spec.namespaces import why_not_namespace
 from titan.spec.versions import Since6
 
@@ -76,7 +77,7 @@ def _read(text: str) -> Scope:
     namespace, _, kind = kind.rpartition("/")
     if kind not in _KINDS or not rest:
         raise ValueError(
-            f"{text!r} is no right: write submit:etl-*, submit:team=data or keys:etl/*"
+            f"invalid permission {text!r}: write submit:etl-*, submit:team=data or keys:etl/*"
         )
     if kind == KEYS:
         return Scope(kind, rest, namespace=namespace)
@@ -97,16 +98,16 @@ def why_not_scopes(scopes: Iterable[Scope]) -> str:
     """What is wrong with them; "" when nothing is."""
     listed = tuple(scopes)
     if len(listed) > SCOPES_MAX:
-        return f"at most {SCOPES_MAX} rights"
+        return msg("at most {} permissions", SCOPES_MAX)
     for one in listed:
         if one.kind not in _KINDS:
-            return f"a right is one of {', '.join(_KINDS)}"
+            return msg("a permission must be one of {}", ", ".join(_KINDS))
         if not all(0 < len(text) <= NAME_CHARS_MAX for text in (one.name, *one.labels.values())):
-            return f"a pattern has 1 to {NAME_CHARS_MAX} characters"
+            return msg("a pattern must have 1 to {} characters", NAME_CHARS_MAX)
         if one.namespace and (problem := why_not_namespace(one.namespace)):
             return problem
         if one.kind == SUBMIT and "/" in one.name:
-            return "a pattern for the name of a pipeline has no '/'"
+            return msg("a pipeline name pattern cannot contain '/'")
         if problem := next(filter(None, map(why_not_key, one.labels)), ""):
             return problem
     return ""

@@ -13,6 +13,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from titan.limits import SECRET_BYTES_MAX, SECRET_NAME_CHARS_MAX, SECRETS_PER_JOB_MAX
+from titan.spec.messages import msg
 from titan.spec.model import UNATTENDED, JobSpec
 from titan.spec.portable import quoted
 
@@ -25,22 +26,29 @@ _OF_BUILDS: Final = "PIP_"
 def why_not_name(name: str) -> str:
     """Why no secret can be called that; "" when one can: it names an environment variable."""
     if len(name) > SECRET_NAME_CHARS_MAX or not _NAME.fullmatch(name):
-        return (
-            f"{quoted(name[:100])} cannot name a secret: letters, digits and _, as a variable has"
+        return msg(
+            "invalid name {}: use letters, digits and _, as in an environment variable",
+            quoted(name[:100]),
         )
     if name.startswith(_OF_TITAN):
-        return f"{quoted(name[:100])} cannot name a secret: {_OF_TITAN}… are Titan's own variables"
+        return msg(
+            "invalid name {}: the prefix {} is reserved for Titan's own environment variables",
+            quoted(name[:100]),
+            _OF_TITAN,
+        )
     return ""
 
 
 def why_not_value(value: str) -> str:
     """Why a secret cannot be that; "" when it can."""
     if not value:
-        return "a secret is not empty; titan secrets remove forgets one"
+        return "a secret cannot be empty; to delete one, use titan secrets remove"
     if len(value) > SECRET_BYTES_MAX or len(value.encode(errors="replace")) > SECRET_BYTES_MAX:
-        return f"a secret has at most {SECRET_BYTES_MAX} bytes"
+        return f"a secret can have at most {SECRET_BYTES_MAX} bytes"
     if "\0" in value or not _is_text(value):
-        return "a secret is a text, since it becomes a variable: encode other bytes, as by base64"
+        return (
+            "a secret must be text to fit in an environment variable: encode binary data as base64"
+        )
     return ""
 
 
@@ -86,7 +94,7 @@ def by_name(value: object) -> dict[str, str]:
     found = {}
     for one in listed:
         if not isinstance(one, str) or why_not_name(one):
-            raise ValueError(why_not_name(str(one)) or "must be a list of names of secrets")
+            raise ValueError(why_not_name(str(one)) or "must be a list of secret names")
         found[one] = _text_of(one)
     return found
 
@@ -117,14 +125,14 @@ def why_not(spec: JobSpec) -> str:
     if problem := next(filter(None, map(why_not_name, names)), ""):
         return problem
     if len(names) > SECRETS_PER_JOB_MAX:
-        return f"a job uses at most {SECRETS_PER_JOB_MAX} secrets"
+        return f"a job can use at most {SECRETS_PER_JOB_MAX} secrets"
     for variable in spec.secrets:
         if variable.startswith(_OF_TITAN):
-            return f"{variable[:100]} is Titan's own variable and takes no secret"
+            return f"{variable[:100]} is reserved by Titan and cannot contain a secret"
         if variable.startswith(_OF_BUILDS) and (spec.requirements or spec.requirements_file):
             return (
-                f"{variable[:100]} takes no secret: its packages outlive the job on the worker's disk; "
-                "set it for the worker itself"
+                f"{variable[:100]} cannot contain a secret: installed packages outlive the job on the "
+                "worker's disk; set it on the worker instead"
             )
     return ""
 

@@ -70,7 +70,9 @@ RESTART_SCHEMA: Final[Mapping[str, Any]] = {
 def port(value: object) -> int:
     """The port that a service listens on; 0 when Titan picks it."""
     if isinstance(value, str) and (pair := _PUBLISHED.fullmatch(value)):
-        raise ValueError(f"is one number, the same inside and outside: write {pair[1]}")
+        raise ValueError(
+            f"must be a single port, because port mapping is not supported: write {pair[1]}"
+        )
     return values.whole(value, low=0, high=PORT_MAX)
 
 
@@ -81,7 +83,7 @@ def health(value: object) -> HealthSpec:
     given = _mapping(value, example="{http: /healthz}")
     kinds = [name for name in HEALTH_KINDS if name in given and not _is_off(given[name])]
     if len(kinds) > 1:
-        raise ValueError(f"asks by {' and '.join(kinds)}; choose one")
+        raise ValueError(f"has several check types ({' and '.join(kinds)}); choose one")
     kind = kinds[0] if kinds else "tcp"
     rest = {name: each for name, each in given.items() if name not in HEALTH_KINDS}
     found = _read(rest, _PROBE, known=(*_PROBE, *HEALTH_KINDS), others=foreign_words.PROBE_WORDS)
@@ -137,7 +139,9 @@ def _read(
     found: dict[str, Any] = {}
     for name, value in given.items():
         if name not in readers:
-            raise ValueError(f"has no {name!r}{foreign_words.hint(str(name), known, known=others)}")
+            raise ValueError(
+                f"unknown key {name!r}{foreign_words.hint(str(name), known, known=others)}"
+            )
         attr, read = readers[name]
         try:
             found[attr] = read(value)
@@ -167,6 +171,8 @@ def service_faults(attrs: Mapping[str, Any], *, needs_port: bool = True) -> Iter
                 yield ServiceFault(name, f"only a service has {name!r}; set type: service")
         return
     if needs_port and "port" not in attrs:
-        yield ServiceFault("port", "a service needs one; 0 means that Titan picks it")
+        yield ServiceFault("port", "is required for a service; 0 assigns one automatically")
     if "timeout_ms" in attrs and attrs["timeout_ms"] != DEFAULT_TIMEOUT_MS:
-        yield ServiceFault("timeout", "a service has none: it runs until it is stopped")
+        yield ServiceFault(
+            "timeout", "is not allowed for a service, which runs until it is stopped"
+        )

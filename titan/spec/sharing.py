@@ -10,15 +10,13 @@ from titan import limits
 from titan.spec import values
 from titan.spec.durations import in_words, seconds_in
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE
+from titan.spec.messages import msg
 from titan.spec.model import ON_LIMIT, Concurrency, Rate
 from titan.spec.problems import did_you_mean
 
 _RATE: Final = re.compile(r"\s*([^/\s]+)\s*(?:/|\sper\s)\s*(\S.*)")
 _NO_KEYS: Final = ("true", "false", "yes", "no", "on", "off", "none", "unlimited")  # by themselves
 _PERIODS: Final = {1000: "s", 60_000: "m", 3_600_000: "h", limits.DAY_MS: "d"}
-_PERIOD: Final = (
-    f"a period is {in_words(limits.RATE_PERIOD_MS_MIN)} to {in_words(limits.RATE_PERIOD_MS_MAX)}"
-)
 _IN_THOUSANDTHS: Final = {MILLI: GPUS, "cpu_milli": "cpus"}
 _LIMIT: Final[Mapping[str, Any]] = {
     "type": ["object", "integer", "string"],
@@ -47,7 +45,9 @@ def _only(given: Mapping[Any, Any], names: Sequence[str]) -> None:
     for name in given:
         if name not in names:
             shown = str(name)[:50]
-            raise ValueError(f"has {', '.join(names)}, not {shown!r}{did_you_mean(shown, names)}")
+            raise ValueError(
+                f"accepts {', '.join(names)}, not {shown!r}{did_you_mean(shown, names)}"
+            )
 
 
 def _count(field: str, value: object, *, low: int, high: int = limits.LIMIT_MAX) -> int:
@@ -91,14 +91,14 @@ def _one_limit(value: object) -> Concurrency:
 def why_not_concurrency(declared: Sequence[Concurrency]) -> str:
     """What is wrong with these limits; "" when nothing is."""
     if len(declared) > limits.LIMITS_EACH_MAX:
-        return f"has at most {limits.LIMITS_EACH_MAX} keys"
+        return msg("can have at most {} keys", limits.LIMITS_EACH_MAX)
     for one in declared:
         if len(one.key) > limits.LIMIT_KEY_CHARS_MAX:
-            return f"a key has at most {limits.LIMIT_KEY_CHARS_MAX} characters"
+            return msg("a key can have at most {} characters", limits.LIMIT_KEY_CHARS_MAX)
         if not 1 <= one.limit <= limits.LIMIT_MAX:
-            return f"a limit is 1 to {limits.LIMIT_MAX}"
+            return msg("a limit must be 1 to {}", limits.LIMIT_MAX)
         if one.on_limit not in ON_LIMIT:
-            return f"on_limit is one of {', '.join(ON_LIMIT)}"
+            return msg("on_limit must be one of {}", ", ".join(ON_LIMIT))
     return ""
 
 
@@ -138,9 +138,9 @@ def _one_rate(name: str, value: object) -> Rate:
     parts = _RATE.fullmatch(text)
     period_s = parts and seconds_in(f"1{parts[2]}" if parts[2][0].isalpha() else parts[2])
     if not parts or not period_s:
-        raise ValueError(f"{text!r} is no rate; write 60/m, 5/s or 1000/12h")
+        raise ValueError(f"invalid rate {text!r}; write 60/m, 5/s or 1000/12h")
     if not 0 < period_s * 1000 <= limits.RATE_PERIOD_MS_MAX:
-        raise ValueError(_PERIOD)
+        raise ValueError(_invalid_period())
     units = given.get("units", 1)
     return Rate(
         name=name,
@@ -153,12 +153,12 @@ def _one_rate(name: str, value: object) -> Rate:
 def why_not_rates(declared: Sequence[Rate], *, is_filled: bool = False) -> str:
     """What is wrong with these rates; "" when nothing is. `is_filled`: no expression is left in them."""
     if len(declared) > limits.LIMITS_EACH_MAX:
-        return f"has at most {limits.LIMITS_EACH_MAX} rates"
+        return msg("can have at most {} rates", limits.LIMITS_EACH_MAX)
     if len({one.name for one in declared}) < len(declared):
         return "names a rate twice"
     for one in declared:
         if not 1 <= len(one.name) <= limits.LIMIT_KEY_CHARS_MAX:
-            return f"a name has 1 to {limits.LIMIT_KEY_CHARS_MAX} characters"
+            return msg("a name must have 1 to {} characters", limits.LIMIT_KEY_CHARS_MAX)
         if problem := _why_not_rate(one, is_filled=is_filled):
             return f"{one.name}: {problem}"
     return ""
@@ -166,9 +166,9 @@ def why_not_rates(declared: Sequence[Rate], *, is_filled: bool = False) -> str:
 
 def _why_not_rate(rate: Rate, *, is_filled: bool) -> str:
     if not 1 <= rate.limit <= limits.LIMIT_MAX:
-        return f"a limit is 1 to {limits.LIMIT_MAX}"
+        return msg("a limit must be 1 to {}", limits.LIMIT_MAX)
     if not limits.RATE_PERIOD_MS_MIN <= rate.period_ms <= limits.RATE_PERIOD_MS_MAX:
-        return _PERIOD
+        return _invalid_period()
     if is_filled or not values.is_expression(rate.units):
         try:
             units_of(rate)
@@ -213,7 +213,7 @@ def read_quota(given: Mapping[str, object] | str) -> dict[str, int]:
         number = values.number(amount)
         if number is None or not 0 <= number <= 2**31:
             raise ValueError(
-                f"quota: {name[:50]} must be a number from 0, not {str(amount)[:50]!r}"
+                f"quota: {name[:50]} must be a non-negative number, not {str(amount)[:50]!r}"
             )
         if name == GPUS:
             found[MILLI] = round(number * WHOLE)
@@ -252,3 +252,8 @@ def written_amounts(amounts: Mapping[str, int]) -> dict[str, float]:
         else:
             found[name] = amount
     return found
+
+
+def _invalid_period() -> str:
+    low, high = in_words(limits.RATE_PERIOD_MS_MIN), in_words(limits.RATE_PERIOD_MS_MAX)
+    return msg("a period must be {} to {}", low, high)

@@ -15,6 +15,7 @@ from typing import Any, Final
 from titan.spec import portable
 from titan.spec.expressions import OF_JOBS, Expression, NotAnExpression, parse
 from titan.spec.inputs import scalars
+from titan.spec.messages import msg
 from titan.spec.model import Scalar
 from titan.spec.operations import ExpressionError, bounded
 from titan.spec.typed_values import settled
@@ -70,7 +71,9 @@ def split(text: str) -> list[str | Source]:
             continue
         end = text.find(_END, at)
         if end < 0:
-            raise ExpressionError(f"{BEGIN} without {_END}; {ESCAPED} writes the text itself")
+            raise ExpressionError(
+                msg("{} without {}; use {} for the literal text", BEGIN, _END, ESCAPED)
+            )
         at = end + len(_END)
         found.append(Source.of(text[begin.start() : at]))
     found.append(text[at:])
@@ -104,11 +107,11 @@ def why_not(
             for _, expression in expressions_in({name: value}, names=names):
                 why = problem_of(expression)
                 if not why and "item" in expression.names:
-                    why = "there is no 'item' here"
+                    why = msg("'item' is not available here")
                 if why:
                     return name, why
         except NotAnExpression:
-            return name, "is no expression"
+            return name, msg("is not a valid expression")
         except ExpressionError as error:
             return name, str(error)
     return "", ""
@@ -150,7 +153,9 @@ def _text(value: object) -> str:
     try:
         return text_of(value)
     except ValueError:
-        raise ExpressionError("a list, an object or nothing cannot be part of a text") from None
+        raise ExpressionError(
+            msg("a list, an object or null cannot be interpolated into a string")
+        ) from None
 
 
 def declared(value: object) -> dict[str, Scalar]:
@@ -164,7 +169,7 @@ def declared(value: object) -> dict[str, Scalar]:
                 if problem := problem_of(expression):
                     raise ExpressionError(problem)
                 if "item" in expression.names:
-                    raise ExpressionError("there is no 'item' here")
+                    raise ExpressionError("'item' is not available here")
         except ExpressionError as error:
             raise ValueError(f"{name}: {error}") from None
     return found

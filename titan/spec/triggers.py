@@ -22,6 +22,7 @@ from titan.limits import (
 from titan.spec import foreign_words, templates, values
 from titan.spec.expressions import OF_EVENTS, Expression, NotAnExpression, parse
 from titan.spec.inputs import scalars
+from titan.spec.messages import msg
 from titan.spec.model import Input, Scalar, TriggerSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.portable import quoted
@@ -52,31 +53,37 @@ SCHEMA: Final[Mapping[str, Any]] = {
         "type": "object",
         "additionalProperties": False,
         "properties": {
-            WEBHOOK: {"enum": list(SENDERS), "description": "Whose signatures it checks."},
+            WEBHOOK: {
+                "enum": list(SENDERS),
+                "description": "Webhook provider whose signature format is verified.",
+            },
             PIPELINE: {
                 "type": "string",
-                "description": "Whose runs have ended; etl-* is for many.",
+                "description": "Pipeline whose finished runs fire it, or a pattern such as etl-*.",
             },
             FILES: {
                 "type": "string",
-                "description": "Where they arrive: /data/in/*.csv, s3://bucket/in/*.",
+                "description": "Files to watch: /data/in/*.csv, s3://bucket/in/*.",
             },
-            KEY: {"type": "string", "description": "Which key of the store changes; config/*."},
+            KEY: {
+                "type": "string",
+                "description": "Key to watch in the key-value store. Accepts patterns such as config/*.",
+            },
             "every": {
                 "type": ["number", "string"],
-                "description": "How often files are looked for: 10s.",
+                "description": "Polling interval for files, such as 10s.",
             },
             "secret": {
                 "type": "string",
-                "description": "Which of the cluster's secrets signs the events.",
+                "description": "Name of the secret that verifies webhook signatures.",
             },
             "when": {
                 "type": "string",
-                "description": "Only events for which it is true: event.ref == 'refs/heads/main'.",
+                "description": "Condition that filters events: event.ref == 'refs/heads/main'.",
             },
             "with": {
                 "type": "object",
-                "description": "Parameters of the run; ${{ event.after }} is taken from the event.",
+                "description": "Run parameters; ${{ event.after }} reads from the event.",
             },
         },
         "oneOf": [{"required": [source]} for source in SOURCES],
@@ -175,10 +182,12 @@ def written(triggers: Mapping[str, TriggerSpec]) -> dict[str, Any]:
 def why_not(triggers: Mapping[str, TriggerSpec]) -> str:
     """What is wrong with the triggers of a pipeline; "" when nothing is. Equal on every master."""
     if len(triggers) > TRIGGERS_PER_PIPELINE_MAX:
-        return f"a pipeline has at most {TRIGGERS_PER_PIPELINE_MAX} triggers"
+        return msg("a pipeline can have at most {} triggers", TRIGGERS_PER_PIPELINE_MAX)
     for name, spec in triggers.items():
         if not _NAME.fullmatch(name):
-            return f"{quoted(name[:100])} is no name of a trigger: 1 to 64 letters, digits, _ and -"
+            return msg(
+                "invalid trigger name {}: use 1 to 64 letters, digits, _ and -", quoted(name[:100])
+            )
         if problem := _why_not_one(spec):
             return f"{name}: {problem}"
     return ""
@@ -186,20 +195,22 @@ def why_not(triggers: Mapping[str, TriggerSpec]) -> str:
 
 def _why_not_one(spec: TriggerSpec) -> str:
     if spec.on not in SOURCES:
-        return f"there is no event {quoted(spec.on[:100])}"
+        return msg("unknown event {}", quoted(spec.on[:100]))
     if problem := _why_not_what(spec):
         return problem
     if spec.secret and spec.on != WEBHOOK:
-        return f"secret: only web hooks are signed, not {spec.on}"
+        return msg("secret: only webhooks are signed, not {}", spec.on)
     if spec.every_ms and (spec.on != FILES or spec.every_ms < TRIGGER_LOOK_MS_MIN):
-        return f"every: is for files, at least {TRIGGER_LOOK_MS_MIN // 1000} s"
+        return msg(
+            "every: applies only to files and must be at least {} s", TRIGGER_LOOK_MS_MIN // 1000
+        )
     if len(msgspec.msgpack.encode(spec.parameters)) > JOB_SPEC_BYTES_MAX:
         return f"with: takes more than {JOB_SPEC_BYTES_MAX} bytes"
     try:
         if spec.when:
             parse(spec.when, OF_EVENTS)
     except NotAnExpression:
-        return "when: is no expression"
+        return msg("when: is not a valid expression")
     except ExpressionError as error:
         return f"when: {error}"
     for name, value in spec.parameters.items():
@@ -207,7 +218,7 @@ def _why_not_one(spec: TriggerSpec) -> str:
             if isinstance(value, str) and templates.is_template(value):
                 templates.parts(value, OF_EVENTS)
         except NotAnExpression:
-            return f"with: {name[:100]}: is no expression"
+            return msg("with: {}: is not a valid expression", name[:100])
         except ExpressionError as error:
             return f"with: {name[:100]}: {error}"
     return ""
@@ -217,7 +228,7 @@ def why_not_filled(spec: TriggerSpec, inputs: Mapping[str, Input]) -> str:
     """Why no event could start a pipeline with these inputs; "" when one could."""
     for name in spec.parameters:
         if name not in inputs:
-            return f"with: there is no parameter '{name[:100]}'"
+            return msg("with: unknown parameter '{}'", name[:100])
     for name, one in inputs.items():
         if one.required and one.default is None and name not in spec.parameters:
             return f"with: the parameter '{name}' is required: take it from the event"
@@ -226,15 +237,15 @@ def why_not_filled(spec: TriggerSpec, inputs: Mapping[str, Input]) -> str:
 
 def _why_not_what(spec: TriggerSpec) -> str:
     if not 0 < len(spec.what) <= KV_KEY_BYTES_MAX:
-        return f"{spec.on}: has 1 to {KV_KEY_BYTES_MAX} characters"
+        return msg("{}: must have 1 to {} characters", spec.on, KV_KEY_BYTES_MAX)
     if spec.on == FILES and not spec.what.startswith("/") and "://" not in spec.what:
-        return "files: name the whole path, as /data/in/*.csv or s3://bucket/in/*"
+        return msg("files: use an absolute path, such as /data/in/*.csv or s3://bucket/in/*")
     if spec.on != WEBHOOK:
         return ""
     if spec.what not in SENDERS:
         return f"{spec.on}: {quoted(spec.what[:100])} is not one of {', '.join(SENDERS)}"
     if not spec.secret:
-        return "secret: a web hook needs one, by which its sender signs"
+        return msg("secret: is required to verify webhook signatures")
     return f"secret: {problem}" if (problem := why_not_name(spec.secret)) else ""
 
 

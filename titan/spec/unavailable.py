@@ -29,12 +29,12 @@ def field_refusal(field: str, value: object, *, root: bool = False) -> str | Non
     ):
         return None
     if root and field in _OF_JOBS:
-        return f"belongs to jobs: for all of them write defaults: {{{field}: …}}"
-    return f"this version does not run {field!r} yet; remove it"
+        return f"is a job field: to set it for all jobs write defaults: {{{field}: …}}"
+    return f"this version does not support {field!r} yet; remove it"
 
 
 def value_refusal(field: str, value: object) -> str | None:
     """Why this value of an available field cannot be run, or None when it can."""
     if value in VALUES.get(field, ()):
-        return f"this version does not run {field} {value!r} yet"
+        return f"this version does not support {field} {value!r} yet"
     return None

@@ -20,6 +20,7 @@ from titan.spec import foreign_words, globs, portable, scalars
 from titan.spec.durations import seconds_in
 from titan.spec.gpu_shares import MEMORY, MILLI, WHOLE
 from titan.spec.isolation import LIMITS
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 
@@ -41,7 +42,7 @@ def text_of(value: object) -> str:
         return "true" if value else "false"
     if isinstance(value, int | float):
         return str(value)
-    hint = "; put ~ or null into quotes if they are meant" if value is None else ""
+    hint = msg("; quote ~ or null to use it as text") if value is None else ""
     raise ValueError(f"must be text, not {kind_of(value)}{hint}")
 
 
@@ -68,7 +69,7 @@ def raw_bytes(value: object) -> bytes:
     else:
         found = text_of(value).encode("utf-8", "surrogateescape")
     if b"\0" in found:
-        raise ValueError("must not contain a NUL byte: no process can be given one")
+        raise ValueError(msg("must not contain a NUL byte"))
     return found
 
 
@@ -128,7 +129,7 @@ def environment(value: object) -> dict[str, str]:
     given = _pairs(value) if isinstance(value, list | tuple) else _mapping(value)
     for name, content in given.items():
         if not name or "=" in name or "\0" in name:
-            raise ValueError(f"{name!r} cannot name an environment variable")
+            raise ValueError(f"invalid environment variable name {name!r}")
         text = "" if content is None else text_of(content)
         if "\0" in text:
             raise ValueError(f"{name} must not contain a NUL byte")
@@ -195,7 +196,9 @@ def resources(value: object) -> dict[str, Any]:
         amount = number(given)
         meant = foreign_words.RESOURCE_WORDS.get(portable.lower(name), name)
         if meant != name and (amount is None or amount % 1):  # custom ones are whole numbers
-            raise ValueError(f"there is no {quoted(name)}; did you mean {quoted(meant)}?")
+            raise ValueError(
+                msg("unknown resource {}; did you mean {}?", quoted(name), quoted(meant))
+            )
         if amount is None:
             example = _AMOUNTS.get(name, "1")
             raise ValueError(f"{name} must be a number such as {example}, not {_shown(given)}")
@@ -217,7 +220,9 @@ def _part_of_card(given: object) -> dict[str, int]:
     if isinstance(given, Mapping):
         memory_mb = number(given.get("memory_mb"))
         if len(given) != 1 or memory_mb is None or memory_mb % 1 or not 0 < memory_mb <= 2**31:
-            raise ValueError("gpus must be a number, or {memory_mb: 12000} for a part of one")
+            raise ValueError(
+                msg("gpus must be a number, or {memory_mb: 12000} for a fraction of a GPU")
+            )
         return {MEMORY: int(memory_mb)}
     amount = number(given)
     return {MILLI: max(1, round(amount * WHOLE))} if amount is not None and 0 < amount < 1 else {}
@@ -253,7 +258,7 @@ def limits(value: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, amount in sorted(_mapping(value).items()):
         if name not in LIMITS:
-            raise ValueError(f"there is no limit {quoted(name)}{did_you_mean(name, LIMITS)}")
+            raise ValueError(msg("unknown limit {}{}", quoted(name), did_you_mean(name, LIMITS)))
         try:
             found[name] = (
                 amount if is_expression(amount) else whole(amount, low=1, high=JOB_LIMIT_MAX)
@@ -268,7 +273,7 @@ def requirements(value: object) -> dict[str, Any]:
     if isinstance(value, list | tuple):
         lines = tuple(text_of(line).strip() for line in value)
         if any(not line or "\n" in line for line in lines):
-            raise ValueError("each line names one requirement")
+            raise ValueError("each line must name one requirement")
         return {"requirements": lines, "requirements_file": ""}
     path = text_of(value)
     if not path:
@@ -358,14 +363,14 @@ def artifacts(value: object) -> dict[str, Any]:
     unknown = next((name for name in given if name not in known), None)
     if unknown is not None:
         raise ValueError(
-            f"has 'in', 'out' and 'optional', not {unknown!r}{did_you_mean(unknown, known)}"
+            f"accepts 'in', 'out' and 'optional', not {unknown!r}{did_you_mean(unknown, known)}"
         )
     default = flag(given.get("optional", False))
     outs, ins = (_patterns(given.get(name), is_optional=default) for name in ("out", "in"))
     leaves = {globs.clean(text): is_optional for text, is_optional in outs}
     inputs = {globs.read_input(text): is_optional for text, is_optional in ins}
     if clash := globs.clash(inputs):
-        raise ValueError(f"{clash}; give one a place of its own: 'job:path -> folder/path'")
+        raise ValueError(f"{clash}; give one a different target: 'job:path -> folder/path'")
     for listed in (outs, ins):
         globs.check_count(listed)
     optional = tuple(at for at, is_set in enumerate((*leaves.values(), *inputs.values())) if is_set)
@@ -379,7 +384,7 @@ def _patterns(value: object, *, is_optional: bool) -> list[tuple[str, bool]]:
     for one in [] if value is None else value if isinstance(value, list | tuple) else [value]:
         entry = one if isinstance(one, Mapping) else {"path": one}
         if entry.keys() - {"optional"} != {"path"}:
-            raise ValueError("a pattern is text, or {path: report.xml, optional: true}")
+            raise ValueError("a pattern must be text, or {path: report.xml, optional: true}")
         found.append((_texts([entry["path"]])[0], flag(entry.get("optional", is_optional))))
     return found
 

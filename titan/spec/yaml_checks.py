@@ -102,7 +102,7 @@ def check_truth(reads: list[JobRead], parameters: Node | None, problems: Problem
     for name, (node, other) in words.items():
         if name in asked:
             message = (
-                f"is the text {node.text!r}, and a condition asks whether it is true: write {other}"
+                f"is the string {node.text!r}, but a condition uses it as a boolean: write {other}"
             )
             problems.add(message, field=f"parameters.{name}", place=node.place)
 

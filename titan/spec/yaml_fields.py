@@ -18,7 +18,7 @@ _DATA: Final = ("foreach", "with")  # fields whose words are people's own
 _EXTENSION: Final = "x-"  # keys of the pipeline that hold anchors for the rest of the file
 
 
-_NO_EXPRESSION: Final = "takes no expression: it is needed when the job is submitted"
+_NO_EXPRESSION: Final = "cannot be an expression: the value is needed at submission"
 
 
 class JobRead(NamedTuple):
@@ -47,7 +47,7 @@ class FieldsReader:
             where = f"{label}.{spelt}" if label else spelt
             field = table.get(spelt)
             if field is not None and field.name in seen:
-                why = f"means the same as {seen[field.name]!r}, which is set too"
+                why = f"is an alias of {seen[field.name]!r}, which is also set"
                 self._problems.add(why, field=where, place=place)
             elif field is not None:
                 seen[field.name] = spelt
@@ -117,11 +117,11 @@ def _hint(spelt: str, table: Mapping[str, Field], *, root: bool) -> str:
     """What was meant by a field that there is not."""
     names = [name for name, known in table.items() if known.name == name]
     if not root and spelt in ROOT_FIELD:
-        return "; it is a field of the whole pipeline: write it beside 'jobs'"
+        return "; it is a pipeline field: move it to the top level"
     if not root:
         return foreign_words.hint(spelt, names, known=foreign_words.JOB_WORDS)
     if spelt not in JOB_FIELD:
         return foreign_words.hint(spelt, names, known=foreign_words.ROOT_WORDS)
     if JOB_FIELD[spelt].per_job:
-        return f"; it is a field of jobs: for all of them write defaults: {{{spelt}: …}}"
-    return "; it is a field of jobs"
+        return f"; it is a job field: to set it for all jobs write defaults: {{{spelt}: …}}"
+    return "; it is a job field"

@@ -68,7 +68,7 @@ class LoadedPipeline(NamedTuple):
             return bundle_files(self.files) if self.files else None
         if self.path.exists() and not self.path.is_file():
             raise InvalidSpec(
-                f"{self.path} is a pipe, which lies in no project",
+                f"{self.path} is a pipe, so it has no project folder",
                 hint="write 'project: false' into the pipeline, or save it as a file",
             )
         bundle = bundle_project(self.project_dir)
@@ -233,7 +233,7 @@ class _Reader:
         try:
             return values.name(readable(self._path.stem))
         except ValueError:
-            message = "is missing, and the name of the file cannot be it: give the pipeline one"
+            message = "is missing, and the file name is not a valid pipeline name"
             self._problems.add(message, field="name", place=Place(1, 1))
             return ""
 
@@ -274,7 +274,7 @@ class _Reader:
             if problem := labels.why_not_key(key):
                 self._problems.add(problem, field="labels", place=node.keys[key])
             elif problem := labels.why_not_value(value):
-                self._problems.add(labels.told(problem), field=f"labels.{key}", place=one.place)
+                self._problems.add(problem, field=f"labels.{key}", place=one.place)
             else:
                 found[key] = value
                 source, problem = conditions.why_not_label(value, parameters)

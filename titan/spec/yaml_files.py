@@ -103,7 +103,7 @@ class FilesReader:
             return f"; for {program} with arguments write args: [{', '.join(arguments)}]"
         if (self._folder / name.replace("\\", "/")).is_file():
             return "; folders are separated by /"
-        return "; ~ is not filled in here" if name.startswith("~") else ""
+        return "; ~ is not expanded here" if name.startswith("~") else ""
 
     def _look_at(self, read: JobRead, source: Path) -> None:
         note_script(

@@ -199,7 +199,7 @@ def _text(raw: bytes) -> str:
         return raw.decode()
     except UnicodeDecodeError:
         raise UserError(
-            "a job of it has arguments that are no text, and YAML in a page is",
+            "a job has binary arguments, which the YAML editor cannot show",
             hint="edit the file or script that it was deployed from",
         ) from None
 

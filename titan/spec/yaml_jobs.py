@@ -39,7 +39,7 @@ class JobsReader:
             self._problems.add("must be a list of at least one job", field="jobs", place=place)
             return
         if len(listed) > JOBS_PER_RUN_MAX:
-            message = f"a run holds at most {JOBS_PER_RUN_MAX} jobs, not {len(listed)}"
+            message = f"a run can have at most {JOBS_PER_RUN_MAX} jobs, not {len(listed)}"
             self._problems.add(message, field="jobs", place=node.place)
             return
         for label, item in listed:
@@ -86,7 +86,7 @@ class JobsReader:
             self._problems.add("is missing", field=f"{read.label}.id", place=read.place)
         work = [name for name in ("file", "command") if name in read.places]
         if len(work) > 1:
-            message = "a job has either a file or a command, not both"
+            message = "a job can have either a file or a command, not both"
             self._problems.add(message, field=read.label, place=read.places["command"])
 
     def _require_kind(self, read: JobRead) -> None:
@@ -102,15 +102,15 @@ class JobsReader:
             message = f"a job of type {kind} runs nothing itself: remove the file or command"
             self._problems.add(message, field=read.label, place=read.place)
         if kind == "pipeline" and not {"pipeline"} & read.places.keys():
-            message = "names no saved pipeline: give it `pipeline: NAME`"
+            message = "needs a saved pipeline: set `pipeline: NAME`"
             self._problems.add(message, field=read.label, place=read.place)
         if "shell" in read.places and not attrs.get("shell"):
-            message = "is for a command that is a text; a script says it in its first line"
+            message = "applies only to a command string; a script uses its shebang line"
             place = read.places["shell"]
             self._problems.add(message, field=f"{read.label}.shell", place=place)
         for name in ("pipeline", "version", "with"):
             if kind != "pipeline" and name in read.places:
-                message = "belongs to a job of type pipeline"
+                message = "requires a job of type pipeline"
                 self._problems.add(message, field=f"{read.label}.{name}", place=read.places[name])
 
     def spec(self, read: JobRead) -> JobSpec:

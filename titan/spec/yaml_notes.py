@@ -17,27 +17,27 @@ from titan.spec.yaml_fields import JobRead
 
 _LINE: Final = re.compile(rb"(?:cd|ls|rm|cp|mv|sh|[a-z]{3,}[a-z0-9.-]*) +\S")
 _ONE_PROGRAM: Final = (
-    "a list is one program and its arguments, not lines, as {!r} seems to be; write a text with |"
+    "a list is one program and its arguments, but {!r} looks like a command line; use a | block"
 )
 _ITEM_IN_A_NAME: Final = re.compile(
     rb"[\w./-]\"?\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})|\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})\"?[./-]"
 )
 _ITEM_HAS_QUOTES: Final = (
-    "$TITAN_ITEM is JSON, in which text has quotes; in names of files write $TITAN_ITEM_TEXT"
+    "$TITAN_ITEM is JSON, so strings are quoted; use $TITAN_ITEM_TEXT in file names"
 )
 _MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _INLINE_PACKAGES: Final = re.compile(  # PEP 723
     rb"^# /// script\s*$(?:\s^#.*$)*?\s^# *dependencies *= *\[\s*(?:#\s*)?[\"']", re.MULTILINE
 )
 _NAMES_OF_FILES: Final = (  # what people write for a path and is no part of its name
-    (re.compile(r"^~/|\$\{?\w"), "is a name as it stands: neither ~ nor variables are filled in"),
+    (re.compile(r"^~/|\$\{?\w"), "is used literally: ~ and environment variables are not expanded"),
     (re.compile(r"\w\\\w"), "is one name: folders are separated by /"),
-    (re.compile(r"\w/?, *\w"), "is one name: several are written as a list, [a, b]"),
+    (re.compile(r"\w/?, *\w"), "is one name: for several, use a list such as [a, b]"),
 )
 _VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)\})")
 _KNOWN_VARIABLES: Final = {"PATH", "HOME", "USER", "PWD", "TMPDIR", "PYTHONPATH", "LD_LIBRARY_PATH"}
-_NOT_OURS: Final = "${{{{ {} }}}} stays as it is: it is of another program"
-_SECRETS_ELSEWHERE: Final = "secrets reach a job in 'env': ${{{{ {} }}}} stays as it is"
+_NOT_OURS: Final = "${{{{ {} }}}} is left unchanged: it is not a Titan expression"
+_SECRETS_ELSEWHERE: Final = "secrets are only substituted in 'env': ${{{{ {} }}}} is left unchanged"
 
 
 def note_jobs(reads: Iterable[JobRead], problems: Problems) -> None:
@@ -56,8 +56,8 @@ def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             (_SECRETS_ELSEWHERE if source.startswith("secrets.") else _NOT_OURS).format(source),
         )
     for name, variable in _variables_in(attrs.get("env", {})):
-        about = "nothing fills it in; export it in the command"
-        yield "env", f"{name} has the text ${variable} in it: {about}"
+        about = "it is not expanded; export it in the command"
+        yield "env", f"{name} contains the literal text ${variable}: {about}"
     program = next(iter(attrs.get("argv", ())), b"")
     if _LINE.match(program):
         yield "command", _ONE_PROGRAM.format(program.decode(errors="replace"))
@@ -112,13 +112,13 @@ def note_script(
     if script.suffix == ".py":
         if _INLINE_PACKAGES.search(head) and not has_packages:
             message = (
-                f"{script.name} names dependencies in '# /// script', which nobody installs here"
+                f"{script.name} names dependencies in '# /// script', which Titan does not install"
             )
             problems.note(f"{message}; list them in requirements", field=field, place=place)
         return
     if head.startswith(_MARKS):
-        message = f"{script.name} begins with a byte order mark, which shells take for text"
+        message = f"{script.name} begins with a byte order mark, which shells treat as text"
         problems.note(f"{message}; save it as UTF-8 without one", field=field, place=place)
     if b"\r\n" in head:
-        message = f"{script.name} has the line ends of Windows, and bash takes \\r for a part of each line"
-        problems.note(f"{message}; save it with those of Unix", field=field, place=place)
+        message = f"{script.name} has Windows (CRLF) line endings, which bash does not support"
+        problems.note(f"{message}; save it with Unix (LF) line endings", field=field, place=place)

@@ -106,7 +106,7 @@ class _Builder:
         assert self._second is not None
         is_empty = isinstance(event, yaml.ScalarEvent) and event.implicit[0] and not event.value
         if isinstance(event, yaml.NodeEvent) and not is_empty:
-            self._stop("holds more than one YAML document; split it into files", self._second)
+            self._stop("contains more than one YAML document; split it into files", self._second)
 
     def _stop(self, message: str, place: Place) -> None:
         self._problems.add(message, place=place)
@@ -172,7 +172,7 @@ class _Builder:
     def _refuse_tag(self, tag: str, place: Place) -> None:
         why = f"the tag {tag} is not allowed"
         if tag.startswith("!"):
-            why = f"YAML takes the {tag} in front for a tag; put the whole text into quotes"
+            why = f"YAML reads the leading {tag} as a tag; quote the whole value"
         self._problems.add(why, place=place)
 
     def _place_node(self, node: Node) -> None:
@@ -194,7 +194,7 @@ class _Builder:
             self._stop(f"is nested deeper than {YAML_DEPTH_MAX} levels", node.place)
         if parent.weight > YAML_NODES_MAX:
             self._stop(
-                f"holds more than {YAML_NODES_MAX} values once aliases are followed", node.place
+                f"contains more than {YAML_NODES_MAX} values once aliases are followed", node.place
             )
 
     def _entry(self, parent: Node, key: Node, value: Node) -> None:
@@ -311,12 +311,12 @@ def _in_words(why: yaml.MarkedYAMLError, text: str) -> str:
     if mark is None:
         return reason
     if "tab" in reason or text[mark.index : mark.index + 1] == "\t":
-        return "there is a tab; indent by blanks"
+        return "found a tab; indent with spaces"
     before, line = ["", *text.split("\n", mark.line + 1)[: mark.line + 1]][-2:]
     if line.startswith("```"):
-        return "``` is of Markdown; remove the line"
+        return "``` is a Markdown code fence; remove the line"
     if "\N{NO-BREAK SPACE}" in before + line:
-        return f"{reason}; one of the blanks here is a no-break space (U+00A0)"
+        return f"{reason}; one of the spaces here is a no-break space (U+00A0)"
     is_alias = "alias" in str(why.context) or "anchor" in str(why.context)
     start = why.context_mark if is_alias and why.context_mark is not None else mark
     first = text[start.index : start.index + 1]

@@ -91,4 +91,4 @@ def note_on(node: Node) -> str:
     other = scalars.other_reading(node.text)
     if node.kind == "scalar" and other in ("true", "false"):
         return f"{node.text} is text; write {other} if you mean that, or {node.text!r} in quotes"
-    return f"{node.text} is kept as it is typed; some read it as {other}: put it into quotes"
+    return f"{node.text} is kept as written, but some YAML parsers read it as {other}: quote it"

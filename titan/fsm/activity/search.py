@@ -17,7 +17,9 @@ from titan.spec.labels import Wanted, has_labels, read_filters
 def search_runs(state: State, query: SearchRuns) -> RunsFound:
     """Answers `SearchRuns`."""
     if len(query.words) > SEARCH_WORDS_MAX:
-        raise UserError(f"a search has at most {SEARCH_WORDS_MAX} words, not {len(query.words)}")
+        raise UserError(
+            f"a search can have at most {SEARCH_WORDS_MAX} words, not {len(query.words)}"
+        )
     runs = _narrowed(list(newest_first(state)), query)
     for word in query.words:
         runs = _with_word(runs, word)

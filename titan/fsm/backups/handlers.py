@@ -13,6 +13,7 @@ from titan.fsm.state.model import State
 from titan.ids import is_digest
 from titan.limits import BACKUP_PLACES_MAX, NOTICE_CHARS_MAX
 from titan.spec.backups import why_not
+from titan.spec.messages import msg
 from titan.spec.stores import plain_credentials
 from titan.spec.version_gates import Since
 
@@ -24,14 +25,16 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
         cmd.to, every_ms=cmd.every_ms, cron=cmd.cron, timezone=cmd.timezone, options=cmd.options
     )
     if problem or cmd.keep < 0:
-        return Rejected("invalid", problem or "at least one backup is kept, or all of them")
+        return Rejected("invalid", problem or msg("keep at least one backup, or all of them"))
     for name, value in cmd.options.items() if state.version >= Since.STORE_CREDENTIALS else ():
         if plain_credentials(name, value):
             advice = "store it with `titan secrets set NAME` and write ${{ secrets.NAME }} instead"
             return Rejected("invalid", f"the option {name} contains a credential: {advice}")
     known = state.backups.get(cmd.to)
     if known is None and len(state.backups) >= BACKUP_PLACES_MAX:
-        return Rejected("limit", f"a cluster makes backups in at most {BACKUP_PLACES_MAX} places")
+        return Rejected(
+            "limit", msg("a cluster can have at most {} backup destinations", BACKUP_PLACES_MAX)
+        )
     plan = BackupPlan(
         to=cmd.to,
         every_ms=cmd.every_ms,
@@ -59,7 +62,7 @@ _OF_THE_LAST = (
 def drop_backups(state: State, cmd: DropBackups, at: Stamp) -> Outcome:
     """Nobody is told any more how they go."""
     if state.backups.pop(cmd.to, None) is None:
-        return Rejected("unknown_backups", f"the cluster makes no backups in {cmd.to[:100]}")
+        return Rejected("unknown_backups", msg("backup destination {} not found", cmd.to[:100]))
     return Turn(state, at).done()
 
 
@@ -68,7 +71,7 @@ def note_backup(state: State, cmd: NoteBackup, at: Stamp) -> Outcome:
     """Refused when the plan was changed meanwhile: another one is due then."""
     plan = state.backups.get(cmd.to)
     if plan is None or plan.revision != cmd.revision:
-        return Rejected("conflict", f"backups in {cmd.to[:100]} were planned anew meanwhile")
+        return Rejected("conflict", msg("the backup schedule for {} has changed", cmd.to[:100]))
     turn = Turn(state, at)
     plan.next_ms = cmd.next_ms
     if cmd.problem:

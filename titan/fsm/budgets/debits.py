@@ -21,6 +21,7 @@ from titan.fsm.state.records import RunBudget, Spent
 from titan.ids import JobId
 from titan.limits import BUDGETS_MAX, BUDGETS_PER_RUN_MAX
 from titan.spec.budgets import BudgetSpec, problem_of
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain, qualified
 
 AGENT: Final = "agent:"
@@ -56,7 +57,7 @@ def why_not_run(
     for name, depth in above.items():
         deepest = state.budgets[name].limit.depth
         if deepest is not None and depth > deepest:
-            why = f"budget {plain(name)}: runs are nested {deepest} deep at most, this is one too many"
+            why = msg("budget {}: the nesting depth limit of {} is exceeded", plain(name), deepest)
             return Rejected(EXHAUSTED, why)
     refusal = _why_not_add(state, [state.budgets[name] for name in above], jobs=jobs)
     if refusal is not None or own is None:
@@ -67,7 +68,7 @@ def why_not_run(
     if qualified(run.namespace, run.id) in state.budgets:
         return Rejected("run_exists", f"the budget of an earlier run {run.id} is still in use")
     if len(above) >= BUDGETS_PER_RUN_MAX:
-        return Rejected("too_large", f"a run is under at most {BUDGETS_PER_RUN_MAX} budgets")
+        return Rejected("too_large", msg("a run can have at most {} budgets", BUDGETS_PER_RUN_MAX))
     if why_full(state):
         return why_full(state)
     return _why_not_add(state, [RunBudget(id=run.id, limit=own, began_ms=state.now_ms)], jobs=jobs)
@@ -78,7 +79,8 @@ def why_full(state: State) -> Rejected | None:
     if len(state.budgets) < BUDGETS_MAX:
         return None
     return Rejected(
-        "too_large", f"there are {BUDGETS_MAX} budgets; runs that end make room in time"
+        "too_large",
+        msg("the limit of {} budgets is reached; try again after some runs finish", BUDGETS_MAX),
     )
 
 
@@ -177,7 +179,7 @@ def is_out_of_jobs(budget: RunBudget) -> bool:
 def why_empty(state: State, budget: RunBudget) -> str:
     """What of it is used up, in words; "" when nothing is."""
     if is_out_of_time(state, budget):
-        return f"{_seconds(budget.limit.wall_ms)} s of wall time are over"
+        return msg("{} s of wall time have elapsed", _seconds(budget.limit.wall_ms))
     if is_out_of_cpu(budget):
         spent_s = budget.spent.cpu_us // 1000 / 1000
         return f"{spent_s:g} of {_seconds(budget.limit.cpu_ms)} cpu seconds"
@@ -196,7 +198,7 @@ def why_unpaid(state: State, run: Run) -> str:
         why = why_empty(state, budget)
         if why:
             return f"budget: {why} ({budget.name})"
-    return "budget: its turn to be paid comes next"
+    return msg("budget: next in line")
 
 
 def why_not_more(state: State, run: Run, *, jobs: int) -> Rejected | None:
@@ -217,7 +219,9 @@ def _why_not_add(state: State, budgets: Iterable[RunBudget], *, jobs: int) -> Re
         most = budget.limit.jobs
         if most is not None and budget.spent.jobs + jobs > most:
             spent = f"{budget.spent.jobs} of {most} jobs are spent"
-            return Rejected(EXHAUSTED, f"budget {budget.name}: {spent}, {jobs} more were asked for")
+            return Rejected(
+                EXHAUSTED, msg("budget {}: {}, {} more were requested", budget.name, spent, jobs)
+            )
     return None
 
 

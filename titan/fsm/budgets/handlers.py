@@ -17,6 +17,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
 from titan.limits import BUDGET_AMOUNT_MAX, BUDGET_UNITS_MAX, NAME_CHARS_MAX
 from titan.spec.budgets import BudgetSpec, changed, problem_of
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain, qualified
 
 
@@ -43,12 +44,14 @@ def set_budget(state: State, cmd: SetBudget, at: Stamp) -> Outcome:
 def _make(state: State, cmd: SetBudget, at: Stamp) -> Outcome:
     agent = plain(cmd.budget).removeprefix(debits.AGENT)
     if agent == plain(cmd.budget):
-        why = (
-            f"run {cmd.budget[:200]} has no budget of its own: one is given when a run is submitted"
+        why = msg(
+            "run {} has no budget of its own: set one when you submit the run", cmd.budget[:200]
         )
         return Rejected("unknown_budget", why)
     if not 1 <= len(agent) <= NAME_CHARS_MAX:
-        return Rejected("invalid", f"an agent run id has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected(
+            "invalid", msg("an agent run id must have 1 to {} characters", NAME_CHARS_MAX)
+        )
     _make_room(state)
     refusal = debits.why_full(state)
     if refusal is not None:
@@ -107,9 +110,11 @@ def check_spend(draft: Draft, cmd: Spend) -> Rejected | None:
 
 def _why_not(cmd: Spend) -> Rejected | None:
     if not 1 <= len(cmd.unit) <= NAME_CHARS_MAX:
-        return Rejected("invalid", f"the name of a unit has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected(
+            "invalid", msg("the name of a unit must have 1 to {} characters", NAME_CHARS_MAX)
+        )
     if abs(cmd.amount) > BUDGET_AMOUNT_MAX:
-        return Rejected("invalid", f"an amount is at most {BUDGET_AMOUNT_MAX}")
+        return Rejected("invalid", msg("an amount must be at most {}", BUDGET_AMOUNT_MAX))
     return None
 
 
@@ -118,16 +123,22 @@ def _why_not_units(
 ) -> Rejected | None:
     mine = run.units.get(cmd.unit, 0) + before + cmd.amount
     if mine < 0:
-        return Rejected("invalid", f"run {run.id} has not spent so many {cmd.unit}")
+        return Rejected("invalid", msg("run {} has not spent that many {}", run.id, cmd.unit))
     if mine > BUDGET_AMOUNT_MAX:
-        return Rejected("invalid", f"a run spends at most {BUDGET_AMOUNT_MAX} {cmd.unit}")
+        return Rejected(
+            "invalid", msg("a run can spend at most {} {}", BUDGET_AMOUNT_MAX, cmd.unit)
+        )
     if cmd.unit not in kinds and len(kinds) >= BUDGET_UNITS_MAX:
-        return Rejected("too_large", f"a run spends at most {BUDGET_UNITS_MAX} kinds of units")
+        return Rejected(
+            "too_large", msg("a run can spend at most {} kinds of units", BUDGET_UNITS_MAX)
+        )
     for budget in debits.covering(state, run):
         spent = budget.spent.units.get(cmd.unit, 0) + before
         most = budget.limit.units.get(cmd.unit)
         if most is not None and cmd.amount > 0 and spent + cmd.amount > most:
-            why = f"{spent} of {most} {cmd.unit} are spent, {cmd.amount} more were asked for"
+            why = msg(
+                "{} of {} {} are spent, {} more were requested", spent, most, cmd.unit, cmd.amount
+            )
             return Rejected(debits.EXHAUSTED, f"budget {budget.id}: {why}")
     return None
 

@@ -62,7 +62,7 @@ def get_budget(state: State, query: GetBudget) -> BudgetView:
     """Answers `GetBudget`."""
     budget = state.budgets.get(query.budget)
     if budget is None:
-        raise NotFound(f"there is no budget '{query.budget}'")
+        raise NotFound(f"budget '{query.budget}' not found")
     return budget_view(state, budget)
 
 
@@ -89,7 +89,7 @@ def get_agent_run(state: State, query: GetAgentRun) -> AgentRunView:
     """Answers `GetAgentRun`."""
     runs = _runs(state, query.agent_run_id)
     if not runs and f"{budgets.AGENT}{query.agent_run_id}" not in state.budgets:
-        raise NotFound(f"there is no agent run '{query.agent_run_id}'")
+        raise NotFound(f"agent run '{query.agent_run_id}' not found")
     stages = tuple([_stage(run) for run in runs[-LIST_PAGE_MAX:]])
     return _agent_run(state, query.agent_run_id, runs, stages=stages)
 

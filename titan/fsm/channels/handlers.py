@@ -28,6 +28,7 @@ from titan.limits import (
     NOTICE_CHARS_MAX,
     URL_CHARS_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain, qualified
 from titan.spec.notify import OF_RUNS, SEEN, TEST, UNLESS_SAID, Rules, kinds_of
 from titan.spec.pace import read_pace
@@ -65,18 +66,24 @@ def learn_kinds(state: State, *, version: int) -> None:
 def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected | None:
     kinds = kinds_of(state.version)
     if not is_job_id(plain(cmd.name)):
-        return Rejected("invalid", "a channel's name has 1 to 128 characters of A-Z a-z 0-9 . _ -")
+        return Rejected(
+            "invalid", msg("a channel's name must have 1 to 128 characters of A-Z a-z 0-9 . _ -")
+        )
     if not cmd.address and known is None:
         return _unknown(cmd.name)
     if len(cmd.address) > URL_CHARS_MAX:
-        return Rejected("too_large", f"an address has at most {URL_CHARS_MAX} characters")
+        return Rejected(
+            "too_large", msg("an address can have at most {} characters", URL_CHARS_MAX)
+        )
     for kind, after in (cmd.on or {}).items():
         if kind not in kinds:
             return Rejected("invalid", f"{quoted(kind[:50])} is not one of {', '.join(kinds)}")
         if not 0 <= after <= DURATION_MS_MAX:
             return Rejected("invalid", f"{kind} after {after} ms: at most {DURATION_MS_MAX}")
     if len(cmd.timezone or "") > NAME_CHARS_MAX:
-        return Rejected("too_large", f"a time zone has at most {NAME_CHARS_MAX} characters")
+        return Rejected(
+            "too_large", msg("a time zone can have at most {} characters", NAME_CHARS_MAX)
+        )
     for kind in cmd.urgent or ():
         if kind not in kinds:
             return Rejected("invalid", f"{quoted(kind[:50])} is not one of {', '.join(kinds)}")
@@ -85,7 +92,9 @@ def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected |
     except ValueError as error:
         return Rejected("invalid", str(error))
     if known is None and len(state.channels) >= CHANNELS_MAX:
-        return Rejected("limit", f"a cluster has at most {CHANNELS_MAX} channels; remove some")
+        return Rejected(
+            "limit", msg("a cluster can have at most {} channels; remove some", CHANNELS_MAX)
+        )
     return None
 
 
@@ -108,7 +117,7 @@ def why_not_notify(state: State, rules: Rules, *, namespace: str) -> Rejected | 
 
 def _unknown(name: str) -> Rejected:
     name = name[:100]
-    why = f"there is no channel {name}; add it: titan channels set {name} https://…"
+    why = msg("channel {} not found; add it: titan channels set {} https://…", name, name)
     return Rejected("unknown_channel", why)
 
 
@@ -116,7 +125,7 @@ def _unknown(name: str) -> Rejected:
 def remove_channel(state: State, cmd: RemoveChannel, at: Stamp) -> Outcome:
     """Nothing more is sent there."""
     if state.channels.pop(cmd.name, None) is None:
-        return Rejected("unknown_channel", f"there is no channel {cmd.name[:100]}")
+        return Rejected("unknown_channel", msg("channel {} not found", cmd.name[:100]))
     for notice in state.notices.values():
         if notice.channel == cmd.name and not notice.settled_ms:
             notice.settled_ms, notice.problem = at.now_ms, "the channel was removed"
@@ -138,7 +147,7 @@ def settle_notice(state: State, cmd: SettleNotice, at: Stamp) -> Outcome:
     """Two leaders may have sent it; the first that says so counts."""
     notice = state.notices.get(cmd.number)
     if notice is None or notice.settled_ms:
-        return Rejected("unknown_notice", f"notice {cmd.number} is settled")
+        return Rejected("unknown_notice", msg("notification {} is no longer pending", cmd.number))
     others = map(state.notices.get, cmd.others)
     settled = [notice, *(one for one in others if one is not None and not one.settled_ms)]
     for one in settled:
@@ -165,7 +174,7 @@ def defer_notices(state: State, cmd: DeferNotices, at: Stamp) -> Outcome:
 def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
     """Once for each, however often it is seen."""
     if cmd.kind not in SEEN or not 0 < len(cmd.about) <= NOTICE_CHARS_MAX:
-        return Rejected("invalid", f"{quoted(cmd.kind[:50])} is nothing that leaders see")
+        return Rejected("invalid", msg("unknown cluster alert {}", quoted(cmd.kind[:50])))
     turn = Turn(state, at)
     if cmd.is_over:
         telling.end(turn, cmd.kind, cmd.about, what=cmd.about)

@@ -15,6 +15,7 @@ from titan.fsm.effects import Draft, batchable
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import State
+from titan.spec.messages import msg
 
 _WRITES: Final = (KvPut, KvDelete, KvCas, KvIncr, KvSetAdd, KvSetRemove)
 
@@ -43,7 +44,7 @@ def check(draft: Draft, cmd: KvWrite) -> Change | Rejected:
     if isinstance(change, Rejected):
         return change
     if isinstance(cmd, KvCas) and not change.act:
-        return Rejected("cas_failed", f"'{cmd.key}' does not hold what was expected")
+        return Rejected("cas_failed", msg("'{}' does not have the expected value", cmd.key))
     pad.note(change, before)
     return change
 

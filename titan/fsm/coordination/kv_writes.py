@@ -27,6 +27,7 @@ from titan.limits import (
     KV_SET_MEMBERS_MAX,
     KV_VALUE_BYTES_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 _DECIMAL: Final = re.compile(rb"-?[0-9]{1,19}\Z")
@@ -79,17 +80,19 @@ def decide(cmd: KvWrite, at: Key | None, *, keys: int) -> Change | Rejected:
 
 def _why_not_value(cmd: Any) -> Rejected | None:
     if len(cmd.value) > KV_VALUE_BYTES_MAX:
-        why = f"a value has at most {KV_VALUE_BYTES_MAX} bytes; keep larger data in a file"
+        why = msg(
+            "a value can have at most {} bytes; keep larger data in a file", KV_VALUE_BYTES_MAX
+        )
         return Rejected("too_large", why)
     if not 0 <= cmd.ttl_ms <= DURATION_MS_MAX:
-        return Rejected("invalid", f"ttl_ms is 0 to {DURATION_MS_MAX}")
+        return Rejected("invalid", msg("ttl_ms must be 0 to {}", DURATION_MS_MAX))
     return None
 
 
 def _why_not_key(key: str, at: Key | None, *, keys: int) -> Rejected | None:
     is_long = len(key.encode()) > KV_KEY_BYTES_MAX and len(plain(key).encode()) > KV_KEY_BYTES_MAX
     if not key or is_long:
-        return Rejected("too_large", f"a key has 1 to {KV_KEY_BYTES_MAX} bytes")
+        return Rejected("too_large", msg("a key must have 1 to {} bytes", KV_KEY_BYTES_MAX))
     if at is None and keys >= KV_KEYS_MAX:
         return Rejected("key_limit", f"the store already has {KV_KEYS_MAX} keys")
     return None
@@ -116,7 +119,7 @@ def _incr(cmd: KvIncr, at: Key | None) -> Change | Rejected:
         return Rejected("wrong_type", f"'{cmd.key}' is not a decimal number")
     total = (int(at.value) if at is not None else 0) + cmd.by
     if total not in _INT64:
-        return Rejected("too_large", f"'{cmd.key}' would leave 64 bits")
+        return Rejected("too_large", msg("'{}' would overflow 64 bits", cmd.key))
     return Change(cmd.key, "count", total, str(total).encode())
 
 
@@ -126,14 +129,16 @@ def _is_counter(at: Key) -> bool:
 
 def _set_add(cmd: KvSetAdd, at: Key | None) -> Change | Rejected:
     if len(cmd.member.encode()) > KV_MEMBER_BYTES_MAX:
-        return Rejected("too_large", f"a member has at most {KV_MEMBER_BYTES_MAX} bytes")
+        return Rejected("too_large", msg("a member can have at most {} bytes", KV_MEMBER_BYTES_MAX))
     if at is not None:
         if at.members is None:
             return Rejected("wrong_type", f"'{cmd.key}' is not a set")
         if cmd.member in at.members:
             return Change(cmd.key, "", 0)
         if len(at.members) >= KV_SET_MEMBERS_MAX:
-            return Rejected("too_large", f"a set has at most {KV_SET_MEMBERS_MAX} members")
+            return Rejected(
+                "too_large", msg("a set can have at most {} members", KV_SET_MEMBERS_MAX)
+            )
     return Change(cmd.key, "add", 1, member=cmd.member)
 
 

@@ -26,6 +26,7 @@ from titan.limits import (
     LOCKS_MAX,
     NAME_CHARS_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 
@@ -61,31 +62,37 @@ def acquire_lock(state: State, cmd: AcquireLock, at: Stamp) -> Outcome:
 
 def _why_not(cmd: AcquireLock) -> Rejected | None:
     if not cmd.name or len(plain(cmd.name).encode()) > KV_KEY_BYTES_MAX:
-        return Rejected("too_large", f"the name of a lock has 1 to {KV_KEY_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("the name of a lock must have 1 to {} bytes", KV_KEY_BYTES_MAX)
+        )
     if not cmd.claim or len(cmd.claim) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"a claim has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a claim must have 1 to {} characters", NAME_CHARS_MAX))
     if not 1 <= cmd.slots <= LOCK_SLOTS_MAX:
-        return Rejected("invalid", f"a lock has 1 to {LOCK_SLOTS_MAX} slots")
+        return Rejected("invalid", msg("a lock must have 1 to {} slots", LOCK_SLOTS_MAX))
     if len(cmd.data.encode()) > LOCK_DATA_BYTES_MAX:
-        return Rejected("too_large", f"a holder shows at most {LOCK_DATA_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("lock holder data can have at most {} bytes", LOCK_DATA_BYTES_MAX)
+        )
     if not 0 <= cmd.wait_ms <= DURATION_MS_MAX:
-        return Rejected("invalid", f"wait_ms is 0 to {DURATION_MS_MAX}")
+        return Rejected("invalid", msg("wait_ms must be 0 to {}", DURATION_MS_MAX))
     return _why_not_ttl(cmd.ttl_ms)
 
 
 def _why_not_ttl(ttl_ms: int) -> Rejected | None:
     if 1 <= ttl_ms <= DURATION_MS_MAX:
         return None
-    return Rejected("invalid", f"ttl_ms is 1 to {DURATION_MS_MAX}")
+    return Rejected("invalid", msg("ttl_ms must be 1 to {}", DURATION_MS_MAX))
 
 
 def _why_no_room(state: State, lock: Lock | None, *, waits: bool) -> Rejected | None:
     if lock is None and len(state.locks) >= LOCKS_MAX:
-        return Rejected("lock_limit", f"{LOCKS_MAX} locks are held already")
+        return Rejected("lock_limit", msg("{} locks are already held", LOCKS_MAX))
     if state.claims >= CLAIMS_MAX:
-        return Rejected("lock_limit", f"{CLAIMS_MAX} claims hold locks or wait for them already")
+        return Rejected(
+            "lock_limit", msg("the limit of {} lock holders and waiters is reached", CLAIMS_MAX)
+        )
     if waits and lock is not None and len(lock.waiters) >= LOCK_WAITERS_MAX:
-        why = f"{LOCK_WAITERS_MAX} wait for lock '{lock.name}' already"
+        why = msg("{} clients are already waiting for lock '{}'", LOCK_WAITERS_MAX, lock.name)
         return Rejected("lock_queue_full", why)
     return None
 

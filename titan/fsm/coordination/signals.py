@@ -30,6 +30,7 @@ from titan.limits import (
     SIGNAL_BYTES_MAX,
     SIGNALS_PER_MAILBOX_MAX,
 )
+from titan.spec.messages import msg
 
 
 @handles(SendSignal)
@@ -55,9 +56,13 @@ def send_signal(state: State, cmd: SendSignal, at: Stamp) -> Outcome:
 
 def _why_not(cmd: SendSignal) -> Rejected | None:
     if not 1 <= len(cmd.name) <= NAME_CHARS_MAX:
-        return Rejected("invalid", f"the name of a signal has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected(
+            "invalid", msg("the name of a signal must have 1 to {} characters", NAME_CHARS_MAX)
+        )
     if len(cmd.payload) > SIGNAL_BYTES_MAX:
-        why = f"a signal carries at most {SIGNAL_BYTES_MAX} bytes; send the name of a larger file"
+        why = msg(
+            "a signal can have at most {} bytes; send the name of a larger file", SIGNAL_BYTES_MAX
+        )
         return Rejected("too_large", why)
     return None
 
@@ -65,7 +70,7 @@ def _why_not(cmd: SendSignal) -> Rejected | None:
 def _why_nobody(state: State, cmd: SendSignal) -> Rejected | None:
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     refusal = pending.why_not_now(state, run)
     if refusal is not None:
         return refusal
@@ -88,7 +93,7 @@ def _why_full(state: State, cmd: SendSignal) -> Rejected | None:
     if len(box) >= SIGNALS_PER_MAILBOX_MAX or size > MAILBOX_BYTES_MAX:
         return Rejected("mailbox_full", f"{whose} has {len(box)} unread signals")
     if state.mail_bytes + len(cmd.payload) > MAIL_BYTES_MAX:
-        return Rejected("mailbox_full", "the signals that nobody reads take too much room")
+        return Rejected("mailbox_full", msg("unread signals exceed the storage limit"))
     return None
 
 
@@ -144,12 +149,12 @@ def check_ack(draft: Draft, cmd: AckSignal) -> _Found | Rejected:
                 continue
             if signal.seq == cmd.seq:
                 if signal.name in older:
-                    why = f"an older signal '{signal.name}' has not been taken yet"
+                    why = msg("an older signal '{}' has not been consumed yet", signal.name)
                     return Rejected("out_of_order", why)
                 taken[signal.seq] = None
                 return _Found(attempt.run, whose, signal)
             older[signal.name] = None
-    return Rejected("signal_gone", f"signal {cmd.seq} was taken before")
+    return Rejected("signal_gone", msg("signal {} was already consumed", cmd.seq))
 
 
 def apply_ack(turn: Turn, _cmd: AckSignal, found: _Found) -> Any:

@@ -18,6 +18,7 @@ from titan.fsm.state.records import ArtifactKey
 from titan.ids import JobId, RunId, is_digest
 from titan.limits import ARTIFACT_KEY_BYTES_MAX, ARTIFACT_KEYS_MAX, NAME_CHARS_MAX
 from titan.spec.manifest import Manifest, is_inside, why_not_manifest
+from titan.spec.messages import msg
 from titan.spec.model import BlobRef
 from titan.spec.namespaces import plain
 from titan.spec.portable import quoted
@@ -38,16 +39,19 @@ def publish_artifact(state: State, cmd: PublishArtifact, at: Stamp) -> Outcome:
 def why_not_publish(state: State, cmd: PublishArtifact) -> Rejected | None:
     """Why the publication cannot be; None when it can. Changes nothing."""
     if not cmd.key or len(plain(cmd.key).encode()) > ARTIFACT_KEY_BYTES_MAX:
-        return Rejected("invalid", f"a key has 1 to {ARTIFACT_KEY_BYTES_MAX} bytes")
+        return Rejected("invalid", msg("a key must have 1 to {} bytes", ARTIFACT_KEY_BYTES_MAX))
     is_name = is_inside(cmd.name) and "/" not in cmd.name and len(cmd.name) <= 2 * NAME_CHARS_MAX
     if not is_name or not 0 <= cmd.mode <= 0o7777:
         return Rejected(
-            "invalid", f"{quoted(cmd.name[:200])} is not the name of a file without folders"
+            "invalid",
+            msg("invalid file name {}: it must not include a folder", quoted(cmd.name[:200])),
         )
     if not is_digest(cmd.digest):
-        return Rejected("invalid", "an artifact is named by its SHA-256 in hex")
+        return Rejected("invalid", msg("an artifact must be named by its SHA-256 in hex"))
     if cmd.digest not in state.blobs:
-        return Rejected("unknown_blob", f"no master holds {cmd.digest}; upload it first")
+        return Rejected(
+            "unknown_blob", msg("blob {} not found on any master; upload it first", cmd.digest)
+        )
     if cmd.key not in state.artifact_keys and len(state.artifact_keys) >= ARTIFACT_KEYS_MAX:
         return Rejected("too_many", f"there are {ARTIFACT_KEYS_MAX} artifacts; delete some")
     return None
@@ -113,7 +117,7 @@ def why_not_outputs(state: State, manifest: Manifest) -> str:
     if problem:
         return problem
     unknown = blob_refs.first_unknown(state, manifest)
-    return f"no master holds {unknown}" if unknown is not None else ""
+    return msg("blob {} not found on any master", unknown) if unknown is not None else ""
 
 
 def keep_outputs(turn: Turn, run: Run, job: Job, *, manifest: Manifest) -> None:

@@ -10,13 +10,14 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import Blob, State
 from titan.ids import Digest, is_digest
 from titan.limits import BLOB_UPLOADERS_MAX, LOG_PACK_ATTEMPTS_MAX
+from titan.spec.messages import msg
 
 
 @handles(PublishBlob)
 def publish_blob(state: State, cmd: PublishBlob, at: Stamp) -> Outcome:
     """Record that masters hold a blob; their names add up over time."""
     if not is_digest(cmd.digest) or cmd.size < 0 or not cmd.holders:
-        return Rejected("invalid", "a blob has a SHA-256, a size and somebody who holds it")
+        return Rejected("invalid", msg("a blob needs a SHA-256, a size and a holder"))
     blob = state.blobs.get(cmd.digest)
     if blob is not None and blob.size != cmd.size:
         return Rejected("invalid", f"blob {cmd.digest} has {blob.size} bytes, not {cmd.size}")

@@ -13,6 +13,7 @@ from titan.fsm.state.records import Checkpoint
 from titan.ids import JobId, RunId
 from titan.limits import CHECKPOINT_KEEP_MS
 from titan.spec.manifest import why_not_manifest
+from titan.spec.messages import msg
 
 
 @handles(PublishCheckpoint)
@@ -27,7 +28,9 @@ def publish_checkpoint(state: State, cmd: PublishCheckpoint, at: Stamp) -> Outco
         return Rejected("invalid", problem)
     unknown = blob_refs.first_unknown(state, cmd.manifest)
     if unknown is not None:
-        return Rejected("unknown_blob", f"no master holds {unknown}; upload it first")
+        return Rejected(
+            "unknown_blob", msg("blob {} not found on any master; upload it first", unknown)
+        )
     turn = Turn(state, at)
     old = state.checkpoints.get(attempt.run, {}).get(attempt.job)
     if old is not None and old.attempt == cmd.attempt and old.taken_ms > cmd.taken_ms:

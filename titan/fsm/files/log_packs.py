@@ -24,6 +24,7 @@ from titan.limits import (
     LOG_TAIL_BYTES_MAX,
     LOG_TAIL_ENTRY_BYTES,
 )
+from titan.spec.messages import msg
 
 
 def note(turn: Turn, attempt: Attempt, *, text: bytes, samples: bytes) -> None:
@@ -75,9 +76,13 @@ def keep_logs(state: State, cmd: KeepLogs, at: Stamp) -> Outcome:
 
 def _why_not(state: State, digest: Digest, attempts: Sequence[AttemptId]) -> Rejected | None:
     if not is_digest(digest) or not 0 < len(attempts) <= LOG_PACK_ATTEMPTS_MAX:
-        return Rejected("invalid", f"a pack is a blob with 1 to {LOG_PACK_ATTEMPTS_MAX} logs")
+        return Rejected(
+            "invalid", msg("a pack must be a blob with 1 to {} logs", LOG_PACK_ATTEMPTS_MAX)
+        )
     if digest not in state.blobs:
-        return Rejected("unknown_blob", f"no master holds {digest}; upload it first")
+        return Rejected(
+            "unknown_blob", msg("blob {} not found on any master; upload it first", digest)
+        )
     return None
 
 

@@ -45,7 +45,7 @@ def get_outputs(state: State, query: GetOutputs) -> list[OutputsView]:
     """What one job leaves, or a page of those that leave anything. Raises `NotFound`."""
     run = state.runs.get(query.run)
     if run is None:
-        raise NotFound(f"there is no run {query.run}")
+        raise NotFound(f"run {query.run} not found")
     manifests = state.artifacts.get(query.run, {})
     if query.job:
         job = JobId(query.job if query.job in run.jobs else strip_v1_prefix(query.job))

@@ -33,6 +33,7 @@ from titan.limits import ERROR_TEXT_BYTES_MAX, GATE_HISTORY_MAX, NAME_CHARS_MAX,
 from titan.spec import portable
 from titan.spec.gates import behind_gates, gate_id
 from titan.spec.inputs import fill, with_truths
+from titan.spec.messages import msg
 from titan.spec.model import JobSpec
 from titan.spec.people import person
 from titan.spec.version_gates import Since
@@ -96,7 +97,7 @@ def time_out(turn: Turn, key: tuple[str, ...]) -> None:
     job = run.jobs[JobId(key[1])]
     spec, gate = decode_spec(job), run.gates[job.id]
     wanted = spec.approvers.count
-    got = f"{len(gate.decisions)} of {wanted} approvals" if wanted > 1 else "nobody decided"
+    got = f"{len(gate.decisions)} of {wanted} approvals" if wanted > 1 else msg("no decision")
     _close(turn, run, job, to=JobState.FAILED, reason=f"{got} within {spec.max_wait_ms / 1000:g} s")
 
 
@@ -117,7 +118,7 @@ def decide_gate(state: State, cmd: DecideGate, at: Stamp) -> Outcome:
     """Take one person's decision. One rejection closes a gate, as many approvals as it wants open it."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     job = find_gate(run, cmd.gate)
     if job is None:
         return Rejected("unknown_gate", f"run {cmd.run} has no gate '{cmd.gate[:200]}'")
@@ -154,13 +155,16 @@ def _repeated(state: State, job: Job, spec: JobSpec, gate: Gate | None, cmd: Dec
 
 def _why_not(cmd: DecideGate, known_as: KnownAs) -> Rejected | None:
     if cmd.decision not in (APPROVE, REJECT):
-        return Rejected("invalid", f"a decision is {APPROVE} or {REJECT}")
+        return Rejected("invalid", msg("a decision must be {} or {}", APPROVE, REJECT))
     if not known_as(cmd.by) or len(cmd.by) > NAME_CHARS_MAX or len(cmd.role) > NAME_CHARS_MAX:
         return Rejected(
-            "invalid", f"by and role have at most {NAME_CHARS_MAX} characters, by at least 1"
+            "invalid",
+            msg("by is required; by and role can have at most {} characters", NAME_CHARS_MAX),
         )
     if len(cmd.comment.encode()) > ERROR_TEXT_BYTES_MAX:
-        return Rejected("too_large", f"a comment has at most {ERROR_TEXT_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("a comment can have at most {} bytes", ERROR_TEXT_BYTES_MAX)
+        )
     return None
 
 
@@ -196,7 +200,11 @@ def _who_may(job: Job, spec: JobSpec) -> str:
     users = ", ".join(spec.approvers.users[:_NAMES_SHOWN])
     roles = ", ".join(spec.approvers.roles[:_NAMES_SHOWN])
     named = [f"users {users}" if users else "", f"roles {roles}" if roles else ""]
-    return f"gate '{job.id}' is decided by {' and '.join(part for part in named if part)}"
+    return msg(
+        "gate '{}' can only be decided by {}",
+        job.id,
+        " and ".join(part for part in named if part),
+    )
 
 
 def _reject(
@@ -239,7 +247,7 @@ def _approve(
     if wrong:
         return Rejected("invalid_answers", f"gate '{job.id}': {'; '.join(wrong)}")
     if len(output) > OUTPUT_BYTES_MAX or len(msgspec.json.encode(given)) > OUTPUT_BYTES_MAX:
-        return Rejected("too_large", f"the answers have at most {OUTPUT_BYTES_MAX} bytes")
+        return Rejected("too_large", msg("the answers can have at most {} bytes", OUTPUT_BYTES_MAX))
     run.gates[job.id] = before
     gate = _record(turn, run, job, cmd, answers=given, known_as=known_as)
     if output:
@@ -287,7 +295,7 @@ def _answer(job: Job, spec: JobSpec, gate: Gate | None, turn: Turn | None = None
 
 def _why_not_now(job: Job, gate: Gate | None) -> Rejected:
     if not job.state.is_over:
-        return Rejected("not_ready", f"gate '{job.id}' does not wait for anybody yet")
+        return Rejected("not_ready", msg("gate '{}' is not waiting for approval yet", job.id))
     last = gate.decisions[-1] if gate is not None and gate.decisions else None
     if last is None or job.state not in (JobState.COMPLETED, JobState.FAILED):
         said = (

@@ -69,14 +69,14 @@ def list_gates(state: State, query: ListGates) -> list[GateView]:
     if query.run:
         run = state.runs.get(RunId(query.run))
         if run is None:
-            raise NotFound(f"there is no run {query.run}")
+            raise NotFound(f"run {query.run} not found")
         runs: Iterator[Run] = iter([run])
     else:
         runs = reversed(state.runs.values())
     last_run, _, last_gate = query.after.partition("/")
     if last_run:  # the last gate may be decided by now, and still has its place
         if last_run not in state.runs:
-            raise NotFound(f"run {last_run} has been forgotten; begin again")
+            raise NotFound(f"run {last_run} has been deleted; restart the listing")
         runs = dropwhile(lambda run: run.id != last_run, runs)
     reasons = Reasons(state)
     found = (
@@ -103,7 +103,7 @@ def get_gate(state: State, query: GetGate) -> GateView:
     if query.run:
         run = state.runs.get(RunId(query.run))
         if run is None:
-            raise NotFound(f"there is no run {query.run}")
+            raise NotFound(f"run {query.run} not found")
         job = find_gate(run, query.gate)
         if job is None:
             raise NotFound(f"run {query.run} has no gate '{query.gate}'")

@@ -17,6 +17,7 @@ from titan.fsm.kernel.outcomes import SETTLING, Rejected
 from titan.fsm.state.model import Job, State
 from titan.ids import JobId
 from titan.limits import GRAPH_SEARCH_STEPS_MAX
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ def why_not_around(state: State, draft: Draft, at: Stamp, *, by: str) -> Rejecte
     if state.version < Since.GATE_BYPASS_CHECK or not state.trust.issuer:
         return None
     if not draft.parents and at.budget.search_left <= 0:  # in the next entry it is done
-        return Rejected(SETTLING, f"run {draft.run.id}: too much to look at in one entry")
+        return Rejected(SETTLING, msg("run {}: too much work for one log entry", draft.run.id))
     search = _Search(draft)
     found = (pair for pair in search.gates() if not _opens_alone(state, pair[1], at, by=by))
     name, gate = next(found, (JobId(""), None))
@@ -56,10 +57,10 @@ def _opens_alone(state: State, gate: Job, at: Stamp, *, by: str) -> bool:
 def _who(gate: Job, by: str, at: Stamp) -> str:
     wanted = decode_spec(gate).approvers.count
     if at.attempt:
-        return "no job opens one"
+        return msg("a job cannot approve a gate")
     if wanted > 1:
-        return f"it takes {wanted} people to open it"
-    return f"{by or 'who asks'} may not open it"
+        return msg("it requires {} approvals", wanted)
+    return msg("{} is not allowed to approve it", by or "who asks")
 
 
 class _Search:

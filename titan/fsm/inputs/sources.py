@@ -108,8 +108,8 @@ def why_blocked(run: Run, job: Job) -> str:
         return ""
     for name, readers in run.inputs.readers.items():
         if job.id in readers:
-            return f"waits for {name}, whose result it reads"
-    return "waits for the leader to compute its cache key"
+            return f"waiting for {name}, whose result it reads"
+    return "waiting for the leader to compute its cache key"
 
 
 def has_rerun_ancestor(run: Run, job: Job, *, attempt: int) -> bool:

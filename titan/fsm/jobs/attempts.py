@@ -46,6 +46,7 @@ from titan.limits import (
 )
 from titan.spec.gpu_shares import MILLI, taken
 from titan.spec.manifest import Manifest
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 OUT_OF_MEMORY = "out_of_memory"
@@ -61,7 +62,7 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
     cannot have its port anywhere, which ends it."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     job = run.jobs.get(cmd.job)
     if job is None:
         return Rejected("unknown_job", f"run {cmd.run} has no job '{cmd.job}'")
@@ -71,13 +72,13 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
     if not is_ready(job):
         return Rejected("not_ready", f"'{cmd.job}' is {job.state.value} and not ready")
     if state.pauses and (pause := pause_over(state, run)):
-        return Rejected("paused", f"run {cmd.run} starts nothing: {pause} is paused")
+        return Rejected("paused", msg("run {} cannot start jobs: {} is paused", cmd.run, pause))
     is_limited = state.teams or run.concurrency or rates.RATED in job.spec
     if is_limited and (why := _over_limit(state, run, job)):
         return Rejected("over_limit", why)
     worker = state.workers.get(cmd.worker)
     if worker is None:
-        return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
+        return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     turn = Turn(state, at)
     if job.id in run.services:
         return _assign_service(turn, run, job, worker)
@@ -284,7 +285,7 @@ def _fail(
     else:
         job.reason = reason
         if cause == OUT_OF_MEMORY and (more_mb := ask_for_more(run, job)):
-            job.reason = f"{reason}; the next try asks for {more_mb} MiB"
+            job.reason = msg("{}; the next attempt requests {} MiB", reason, more_mb)
         jobs.retry_later(turn, run, job, policy=policy)
         return
     if left is not None:
@@ -313,7 +314,7 @@ def _why_failed(job: Job, *, cause: str, detail: str) -> str:
     elif cause == "unhealthy":
         what = "unhealthy for too long"
     elif cause == "secret_told":  # by workers that get secrets, from version 4 on only
-        what = "its output holds a secret"
+        what = msg("its output contains a secret")
     elif cause.startswith("artifact"):
         what = "its artifacts are incomplete"
     elif cause:
@@ -329,7 +330,9 @@ def release_attempt(state: State, cmd: ReleaseAttempt, at: Stamp) -> Outcome:
     is_left = cmd.cause == "left" and state.version >= Since.RELEASE_ON_LEAVE
     is_displaced = cmd.cause == PREEMPTED and state.version >= Since.PREEMPTION
     if cmd.cause not in _RELEASE_CAUSES and not is_left and not is_displaced:
-        return Rejected("invalid", f"an attempt is released as {' or '.join(_RELEASE_CAUSES)}")
+        return Rejected(
+            "invalid", msg("an attempt must be released as {}", " or ".join(_RELEASE_CAUSES))
+        )
     attempt = state.attempts.get(cmd.attempt)
     if attempt is None:
         return NOT_LIVE
@@ -338,7 +341,7 @@ def release_attempt(state: State, cmd: ReleaseAttempt, at: Stamp) -> Outcome:
     if refusal is not None:
         return refusal
     if is_displaced and PREEMPTIBLE not in run.jobs[attempt.job].spec:
-        return Rejected("invalid", f"job '{attempt.job}' gives its place to nobody")
+        return Rejected("invalid", msg("job '{}' is not preemptible", attempt.job))
     turn = Turn(state, at)
     release(turn, attempt, cause=cmd.cause)
     return turn.done()

@@ -31,6 +31,7 @@ from titan.limits import ERROR_TEXT_BYTES_MAX
 from titan.spec.conditions import asks_each, is_foreach
 from titan.spec.expressions import Expression, parse
 from titan.spec.job_texts import filled, of_spec
+from titan.spec.messages import msg
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.typed_values import typed_json
@@ -187,7 +188,7 @@ class NotTaken(ExpressionError):
     """An expression asks for the output of a job that was skipped."""
 
     def __init__(self, source: Job, *, field: str) -> None:
-        super().__init__(f"{field}: job '{source.id}' was skipped and has put out nothing")
+        super().__init__(msg("{}: job '{}' was skipped and has no output", field, source.id))
         self.source = source
 
 

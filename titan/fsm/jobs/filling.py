@@ -29,6 +29,7 @@ from titan.spec.conditions import ITEM, ITEM_INDEX
 from titan.spec.expressions import OF_RUNS, Expression, parse
 from titan.spec.job_texts import filled, filled_keys
 from titan.spec.json_text import as_value
+from titan.spec.messages import msg
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import Source, split
@@ -45,13 +46,15 @@ def data_for(
     asked = {name: source_of(run, spec, JobId(name)) for name in expression.outputs}
     for job in asked.values():
         if large_output(state, run, job) is not None:
-            raise ExpressionError(f"the output of '{job.id}' is too large to be asked about")
+            raise ExpressionError(
+                msg("the output of '{}' is too large to use in an expression", job.id)
+            )
     outputs = {name: job.output for name, job in asked.items()}
     size = sum(map(len, outputs.values()))
     if budget is not None:
         budget.read_bytes += size
     if size > EXPRESSION_DATA_BYTES_MAX:
-        raise ExpressionError(f"asks about more than {EXPRESSION_DATA_BYTES_MAX} bytes of outputs")
+        raise ExpressionError(msg("reads more than {} bytes of outputs", EXPRESSION_DATA_BYTES_MAX))
     is_typed = state.version >= Since.TYPED_VALUES
     read = typed_output if is_typed else as_value
     parameters = run.parameters

@@ -38,6 +38,7 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
 )
 from titan.spec.conditions import ITEM, ITEM_INDEX, asks_each
+from titan.spec.messages import msg
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.typed_values import output_json, to_json
@@ -95,7 +96,7 @@ def with_item_of(spec: JobSpec, job: Job) -> JobSpec:
 def encoded(spec: JobSpec, found: Any) -> tuple[bytes, ...]:
     """Return the JSON of each element. Raises `ExpressionError` if the value is not a list."""
     if not isinstance(found, list):
-        raise ExpressionError(f"foreach: {spec.foreach} is no list")
+        raise ExpressionError(msg("foreach: {} is not a list", spec.foreach))
     return tuple([to_json(each) for each in found])
 
 
@@ -156,9 +157,13 @@ def _why_not(run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...], *, 
         return f"{count} elements; at most {FOREACH_INSTANCES_MAX}"
     total = len(run.jobs) + count - made
     if total > limits.JOBS_PER_RUN_MAX:
-        return f"{total} jobs with its instances; a run has at most {limits.JOBS_PER_RUN_MAX}"
+        return msg(
+            "{} jobs with its instances; a run can have at most {}", total, limits.JOBS_PER_RUN_MAX
+        )
     if count * len(job.parents) > FOREACH_EDGES_MAX:
-        return f"{count} elements and {len(job.parents)} parents: put a joining job between"
+        return msg(
+            "{} elements and {} parents: add an intermediate join job", count, len(job.parents)
+        )
     room = JOB_SPEC_BYTES_MAX - len(encode_spec(_template(job, spec))) - _ENVELOPE_BYTES
     for place, element in enumerate(elements):
         name = instance_id(job.id, place)
@@ -167,7 +172,7 @@ def _why_not(run: Run, job: Job, spec: JobSpec, elements: tuple[bytes, ...], *, 
         if place >= made and name in run.jobs:
             return f"the id '{name}' of an instance is taken"
         if not is_job_id(name):
-            return f"'{name}' is no job id: the id of the job is too long"
+            return msg("invalid instance id '{}': the job id is too long", name)
     return ""
 
 
@@ -332,6 +337,8 @@ def _outputs(run: Run, job: Job, *, version: int) -> tuple[bytes, str]:
         if size > OUTPUT_BYTES_MAX:
             return (
                 b"",
-                f"has no output: those of its instances take more than {OUTPUT_BYTES_MAX} bytes",
+                msg(
+                    "has no output: the outputs of its instances exceed {} bytes", OUTPUT_BYTES_MAX
+                ),
             )
     return b"[" + b",".join(parts) + b"]", ""

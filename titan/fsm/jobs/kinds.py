@@ -15,6 +15,7 @@ from titan import limits
 from titan.fsm.state.model import Demand, Job
 from titan.spec.gates import why_not_approvers
 from titan.spec.inputs import fill, why_not_input
+from titan.spec.messages import msg
 from titan.spec.model import TRIGGERS, JobSpec
 
 NOBODY: Final = Demand((), (("slots", 0),))
@@ -30,19 +31,19 @@ def problem_of(spec: JobSpec) -> str:
     if spec.file or spec.argv or spec.shell:
         return f"a job of type '{spec.type}' runs nothing itself"
     if spec.trigger not in TRIGGERS:
-        return f"there is no trigger '{spec.trigger[:100]}'"
+        return msg("unknown trigger '{}'", spec.trigger[:100])
     if len(spec.depends_on) > limits.PARENTS_PER_JOB_MAX:
         return f"at most {limits.PARENTS_PER_JOB_MAX} parents"
     if not 0 <= spec.delay_ms <= limits.DURATION_MS_MAX:
-        return f"delay_ms is 0 to {limits.DURATION_MS_MAX}"
+        return msg("delay_ms must be 0 to {}", limits.DURATION_MS_MAX)
     return _problem_of_gate(spec) if spec.type == "gate" else _problem_of_pipeline(spec)
 
 
 def _problem_of_gate(spec: JobSpec) -> str:
     if not 1 <= spec.max_wait_ms <= limits.DURATION_MS_MAX:
-        return f"max_wait_ms is 1 to {limits.DURATION_MS_MAX}"
+        return msg("max_wait_ms must be 1 to {}", limits.DURATION_MS_MAX)
     if len(spec.form) > limits.INPUTS_MAX:
-        return f"a form has at most {limits.INPUTS_MAX} fields"
+        return msg("a form can have at most {} fields", limits.INPUTS_MAX)
     for name, one in spec.form.items():
         problem = why_not_input(one)
         if problem:
@@ -52,9 +53,9 @@ def _problem_of_gate(spec: JobSpec) -> str:
 
 def _problem_of_pipeline(spec: JobSpec) -> str:
     if not spec.pipeline or len(spec.pipeline) > limits.NAME_CHARS_MAX:
-        return f"the name of a pipeline has 1 to {limits.NAME_CHARS_MAX} characters"
+        return msg("the name of a pipeline must have 1 to {} characters", limits.NAME_CHARS_MAX)
     if not 0 <= spec.pipeline_version <= limits.PIPELINE_VERSION_MAX:
-        return "a version is 0, the latest, or its number"
+        return msg("a version must be 0, the latest, or its number")
     if len(spec.parameters) > limits.INPUTS_MAX:
         return f"at most {limits.INPUTS_MAX} parameters"
     wrong = fill({}, spec.parameters, also=True)[1]

@@ -15,6 +15,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import Attempt, State
 from titan.limits import OUTPUT_BYTES_MAX, PROGRESS_NOTE_BYTES_MAX
+from titan.spec.messages import msg
 
 
 def asking(state: State, at: Stamp) -> Attempt | Rejected:
@@ -39,7 +40,10 @@ def check_output(draft: Draft, cmd: SetOutput) -> Rejected | None:
     if isinstance(attempt, Rejected):
         return attempt
     if len(cmd.value) > OUTPUT_BYTES_MAX:
-        why = f"an output has at most {OUTPUT_BYTES_MAX} bytes; a larger one is written into TITAN_OUTPUT"
+        why = msg(
+            "an output can have at most {} bytes; write a larger one to TITAN_OUTPUT",
+            OUTPUT_BYTES_MAX,
+        )
         return Rejected("too_large", why)
     return None
 
@@ -59,9 +63,11 @@ def report_progress(state: State, cmd: ReportProgress, at: Stamp) -> Outcome:
     if isinstance(attempt, Rejected):
         return attempt
     if not 0 <= cmd.ppm <= 1_000_000:
-        return Rejected("invalid", "progress is 0 to 1")
+        return Rejected("invalid", msg("progress must be 0 to 1"))
     if len(cmd.note.encode()) > PROGRESS_NOTE_BYTES_MAX:
-        return Rejected("too_large", f"a note has at most {PROGRESS_NOTE_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("a note can have at most {} bytes", PROGRESS_NOTE_BYTES_MAX)
+        )
     turn = Turn(state, at)
     attempt.progress_ppm, attempt.note = cmd.ppm, cmd.note
     turn.events.append(ProgressReported(attempt.run, attempt.job))

@@ -23,6 +23,7 @@ from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.state.records import APPROVE
 from titan.fsm.waits.awaited import listed, suspension_of
 from titan.fsm.workers.policies import traits_of
+from titan.spec.messages import msg
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 from titan.spec.worker_policy import JobTraits
@@ -54,7 +55,7 @@ class Reasons:
             return f"runs as {below}" if below else ""
         under_way = pending.why_waits(self.state, run, job)
         if under_way:
-            return f"waits until {under_way} is carried out"
+            return msg("waiting for {} to be processed", under_way)
         if job.waiting_for:
             return _parents(run, job)
         if job.unpaid:
@@ -73,10 +74,10 @@ class Reasons:
         if job.not_before_ms:
             return why_blocked(run, job) or _held(job, now_ms=state.now_ms)
         if why := quotas.why_not(state, run, job):
-            return f"waits for its quota: {why}"
+            return msg("waiting for its quota: {}", why)
         costs = rates.costs_of(state, run, job)
         if costs and (why := rates.why_not(state, costs, now_ms=state.now_ms)):
-            return f"waits: {why}"
+            return msg("waiting: {}", why)
         key = job.demand, traits_of(run, job)
         if key not in self._by_demand:
             self._by_demand[key] = _missing(self.state, *key)
@@ -87,21 +88,23 @@ def wait_reason(state: State, run: Run, job: Job) -> str:
     """What the job's own code waits for; "" when it does not."""
     loan = state.attempts[job.live].lent if job.live else None
     if loan is not None and loan.recalled:
-        return "waits to get its slot back"
+        return msg("waiting to get its slot back")
     if loan is not None:
-        return f"waits for {listed(loan.waits)}; its slot is lent"
+        return msg("waiting for {}; its slot is lent", listed(loan.waits))
     suspension = suspension_of(run, job)
     if suspension is None:
         return ""
     until = f", until {clock(suspension.until_ms)}" if suspension.has_deadline else ""
-    return f"suspended: waits for {listed(suspension.waits)}{until}"
+    return msg("suspended: waiting for {}{}", listed(suspension.waits), until)
 
 
 def _parents(run: Run, job: Job) -> str:
     names = [name for name in job.parents if not as_parent(run, run.jobs[name]).is_over]
     shown = ", ".join(names[:_NAMES_SHOWN])
     more = len(names) - _NAMES_SHOWN
-    return f"waits for {shown} and {more} more" if more > 0 else f"waits for {shown}"
+    return (
+        msg("waiting for {} and {} more", shown, more) if more > 0 else msg("waiting for {}", shown)
+    )
 
 
 def _people(state: State, run: Run, job: Job) -> str:
@@ -109,8 +112,8 @@ def _people(state: State, run: Run, job: Job) -> str:
     given = sum(one.decision == APPROVE for one in gate.decisions)
     asked = f": {spec.hitl_message}" if spec.hitl_message else ""
     if spec.approvers.count == 1:
-        return f"waits for approval{asked}"
-    return f"waits for approval, has {given} of {spec.approvers.count}{asked}"
+        return msg("waiting for approval{}", asked)
+    return msg("waiting for approval, has {} of {}{}", given, spec.approvers.count, asked)
 
 
 def clock(at_ms: int) -> str:
@@ -121,11 +124,11 @@ def clock(at_ms: int) -> str:
 
 def _held(job: Job, *, now_ms: int) -> str:
     if asks_first(job) and job.not_before_ms <= now_ms:
-        return "is about to begin"
+        return msg("about to start")
     until = clock(job.not_before_ms)
     if not job.retries_used:
         is_due = not asks_for_worker(job) and not policy_of(job).delay_ms
-        return "is about to begin" if is_due else f"delayed until {until}"
+        return msg("about to start") if is_due else f"delayed until {until}"
     return f"retry {job.retries_used} of {policy_of(job).retries} at {until}, after: {job.reason}"
 
 
@@ -140,17 +143,17 @@ def _missing(state: State, demand: Demand, traits: JobTraits) -> str:
         and all(tag in worker.capabilities for tag in demand.requirement)
     ]
     if not capable:
-        return f"waits for a worker with {tags}"
+        return msg("waiting for a worker with {}", tags)
     capable = [one for one in capable if one.policy is None or not one.policy.refuses(traits)]
     if not capable:
         how = "" if traits.is_isolated else " without isolation"
-        return f"waits for a worker that accepts jobs of namespace {traits.namespace}{how}"
+        return f"waiting for a worker that accepts jobs of namespace {traits.namespace}{how}"
     amounts = [f"{amount} {name}" for name, amount in demand.resources if amount]
     if not any(_could_ever_fit(worker, demand) for worker in capable):
-        return f"waits for a worker with {tags} and {', '.join(amounts)}"
+        return msg("waiting for a worker with {} and {}", tags, ", ".join(amounts))
     if amounts not in ([], ["1 slots"]):
-        return f"waits for {', '.join(amounts)} to be free"
-    return "waits for a slot"
+        return msg("waiting for {} to be free", ", ".join(amounts))
+    return msg("waiting for a slot")
 
 
 def _could_ever_fit(worker: Worker, demand: Demand) -> bool:
@@ -170,8 +173,11 @@ def service_reason(state: State, run: Run, job: Job) -> str:
         words = f"{shown_health(service)} at {service.address}"
         known = state.services.get(qualified(run.namespace, job.id))
         if known is not None and known.proven_ms and known.candidate == run.id:
-            return (
-                f"{words}; replaces run {known.current} at {clock(known.proven_ms)} if it stays so"
+            return msg(
+                "{}; replaces run {} at {} if it stays healthy",
+                words,
+                known.current,
+                clock(known.proven_ms),
             )
         return f"{words}: {service.detail}" if service.detail else words
     if job.waiting_for:

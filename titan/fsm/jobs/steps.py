@@ -37,6 +37,7 @@ from titan.limits import (
     STEPS_BYTES_PER_JOB_MAX,
     STEPS_PER_JOB_MAX,
 )
+from titan.spec.messages import msg
 
 _PAGE_BYTES: Final = 8 * OUTPUT_BYTES_MAX
 _TIMED_OUT: Final = b"[]"  # the value of a recorded wait without an outcome
@@ -60,18 +61,23 @@ def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
         return attempt
     if len(cmd.value) > OUTPUT_BYTES_MAX:
         return Rejected(
-            "too_large", f"a step has at most {OUTPUT_BYTES_MAX} bytes; store a larger one"
+            "too_large",
+            msg("a step can have at most {} bytes; store a larger one", OUTPUT_BYTES_MAX),
         )
     texts = cmd.key, cmd.name, cmd.work, cmd.above, *cmd.units
     if any(len(text.encode()) > STEP_TEXT_BYTES_MAX for text in texts):
-        return Rejected("too_large", f"a step's name has at most {STEP_TEXT_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("a step's name can have at most {} bytes", STEP_TEXT_BYTES_MAX)
+        )
     if cmd.blob and cmd.blob not in draft.state.blobs:
-        return Rejected("unknown_blob", f"no master holds {cmd.blob}; upload it first")
+        return Rejected(
+            "unknown_blob", msg("blob {} not found on any master; upload it first", cmd.blob)
+        )
     known = draft.state.steps.get(attempt.run, {}).get(attempt.job)
     if known is None or cmd.key in known.made:
         return None
     if len(known.made) >= STEPS_PER_JOB_MAX:
-        return Rejected("too_many", f"a job has at most {STEPS_PER_JOB_MAX} steps")
+        return Rejected("too_many", msg("a job can have at most {} steps", STEPS_PER_JOB_MAX))
     if known.size + len(cmd.value) > STEPS_BYTES_PER_JOB_MAX:
         why = f"the steps of a job hold at most {STEPS_BYTES_PER_JOB_MAX} bytes; store them as artifacts"
         return Rejected("too_large", why)

@@ -11,6 +11,7 @@ from collections.abc import Container
 from titan.api.states import JobState
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 
@@ -121,5 +122,5 @@ def why_never(job: Job, culprit: Job) -> str:
     if job.trigger in ("any_success", "any_failed"):
         wanted = "completed" if job.trigger == "any_success" else "failed"
         return f"no parent {wanted}; the last, '{culprit.id}', is {culprit.state.value}"
-    because = ", as a job above it failed" if culprit.upstream_failed else ""
+    because = msg(", because an upstream job failed") if culprit.upstream_failed else ""
     return f"parent '{culprit.id}' is {culprit.state.value}{because}"

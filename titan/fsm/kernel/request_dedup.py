@@ -8,7 +8,7 @@ too many, is forgotten; a client may repeat a request for that time once.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -17,8 +17,8 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import RecentRequests, State
 from titan.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX, SESSIONS_MAX
+from titan.spec.messages import msg
 
-_EXPIRED: Final = Rejected("request_expired", "the client has said that it would not repeat this")
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[list[Any]] = msgspec.msgpack.Decoder(list[Any])
 
@@ -41,7 +41,7 @@ def recall(state: State, proposal: Proposal, *, now_ms: int) -> Outcome | None:
     session = _touch(state, proposal.client, now_ms=now_ms)
     _raise_floor(session, proposal.floor)
     if proposal.request < session.floor:
-        return _EXPIRED
+        return Rejected("request_expired", msg("the client has already acknowledged this request"))
     known = session.results.get(proposal.request)
     return None if known is None else decode_outcome(known)
 

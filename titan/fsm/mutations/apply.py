@@ -31,6 +31,7 @@ from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.propagation import Mutating, PendingNotice
 from titan.fsm.state.records import Revision
 from titan.ids import JobId
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 _REMOVED: Final = "its addition was undone"
@@ -41,7 +42,7 @@ def mutate_run(state: State, cmd: MutateRun, at: Stamp) -> Outcome:
     """Change a run: all edits or none. Answers its revision, the same when it was as asked already."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     refusal = _why_not(state, cmd, at) or pending.why_not_now(state, run)
     if refusal is not None:
         return refusal
@@ -67,12 +68,16 @@ def mutate_run(state: State, cmd: MutateRun, at: Stamp) -> Outcome:
 def _why_not(state: State, cmd: MutateRun, at: Stamp) -> Rejected | None:
     attempt = state.attempts.get(at.attempt)
     if attempt is not None and attempt.run != cmd.run:
-        return Rejected("not_own_run", f"a task of run {attempt.run} changes that run only")
+        return Rejected(
+            "not_own_run", msg("a task of run {} can only change that run", attempt.run)
+        )
     if not 0 < len(cmd.edits) <= limits.EDITS_PER_MUTATION_MAX:
         most = limits.EDITS_PER_MUTATION_MAX
-        return Rejected("invalid", f"{len(cmd.edits)} edits; one change has 1 to {most}")
+        return Rejected(
+            "invalid", msg("{} edits; one change must have 1 to {}", len(cmd.edits), most)
+        )
     if len(cmd.by) > limits.NAME_CHARS_MAX or len(cmd.note) > limits.ERROR_TEXT_BYTES_MAX // 4:
-        return Rejected("too_large", "who and why are a few words each")
+        return Rejected("too_large", msg("the author or the reason is too long"))
     return None
 
 

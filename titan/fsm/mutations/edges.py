@@ -19,6 +19,7 @@ from titan.fsm.runs.graph import Vertex, find_cycle
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
 from titan.spec.ancestry import Ancestry
+from titan.spec.messages import msg
 
 Parents = Mapping[JobId, tuple[JobId, ...]]  # job → its parents as they would be
 _SLICE: Final = 256  # steps of one side before the other has its turn
@@ -43,7 +44,9 @@ def why_not_edges(
     left = {old: None for name in changed for old in run.jobs[name].parents}
     edges += sum(len(run.jobs[name].children) for name in left)
     if edges > limits.GRAPH_SEARCH_STEPS_MAX:
-        return Rejected("too_large", f"{edges} edges would have to be looked at; change fewer jobs")
+        return Rejected(
+            "too_large", msg("{} edges would have to be checked; change fewer jobs", edges)
+        )
     return _why_cyclic(run, changed, gaining, new=new, budget=budget) if gaining else None
 
 
@@ -80,7 +83,9 @@ def _why_cyclic(
     budget: Budget,
 ) -> Rejected | None:
     if budget.search_left <= 0:  # others have searched in this entry: in the next one it is done
-        return Rejected(SETTLING, f"run {run.id}: too much to look at in one entry", run=run.id)
+        return Rejected(
+            SETTLING, msg("run {}: too much work for one log entry", run.id), run=run.id
+        )
     graph = _Graph(run, changed, new=new)
     sides = (_reach(gaining, graph.below), _reach(gaining, graph.above))
     spent = 0

@@ -40,6 +40,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import ChangedJob
 from titan.ids import JobId
 from titan.spec.job_texts import edited
+from titan.spec.messages import msg
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 
@@ -97,7 +98,7 @@ class Draft:
         self, job: Job, edit: ChangeEdit | Skip | Cancel | Reroute | Rerun
     ) -> Rejected | None:
         if job.id in self.run.foreach and isinstance(edit, ChangeEdit | Skip | Reroute):
-            why = f"job '{job.id}' has its instances already: change those, or cancel it"
+            why = msg("job '{}' is already expanded: change its instances, or cancel it", job.id)
             return Rejected("already_started", why)
         match edit:
             case ChangeEdit() if self._is_repair(job, edit.set):
@@ -121,9 +122,9 @@ class Draft:
 
     def _take_reroute(self, job: Job, edit: Reroute) -> Rejected | None:
         if edit.requirement is None and edit.affinity is None and not edit.restart:
-            return Rejected("invalid", f"job '{job.id}': say where it is to run")
+            return Rejected("invalid", msg("job '{}': specify where to run it", job.id))
         if job.id in self.run.services and job.live:
-            why = f"job '{job.id}' is a service that runs; deploy its next version instead"
+            why = msg("job '{}' is a running service; deploy its next version instead", job.id)
             return Rejected("already_started", why)
         if job.state is JobState.RUNNING and job.live and edit.restart:
             refusal = self.decide(job, "restart")
@@ -223,7 +224,7 @@ class Draft:
             if made.parents != job.parents:
                 self.parents[name] = made.parents
                 if self.fates.get(name) in ("skip", "remove"):
-                    why = f"job '{name}': other parents and to be skipped contradict each other"
+                    why = msg("job '{}': cannot both change its parents and skip it", name)
                     return Rejected("invalid", why)
         return None
 

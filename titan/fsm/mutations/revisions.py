@@ -14,6 +14,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Revision, RevisionHistory
 from titan.ids import RunId
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 _encoder = msgspec.msgpack.Encoder()
@@ -79,4 +80,6 @@ def find(state: State, run: Run, number: int) -> Revision | Rejected:
         if number in (0, revision.number):
             return revision
     which = f"no change of revision {number}" if number else "no change"
-    return Rejected("unknown_revision", f"run {run.id}: {which} is known (any more)")
+    return Rejected(
+        "unknown_revision", msg("run {}: {} found in the retained history", run.id, which)
+    )

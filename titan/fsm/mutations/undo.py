@@ -13,6 +13,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Job
 from titan.fsm.state.records import ChangedJob, Revision
 from titan.ids import JobId
+from titan.spec.messages import msg
 
 if TYPE_CHECKING:
     from titan.fsm.mutations.edits import Draft
@@ -22,7 +23,7 @@ def undo(draft: Draft, revision: Revision) -> Rejected | None:
     """The opposite of a revision, where there is one."""
     what = f"revision {revision.number} cannot be undone"
     if revision.reruns or revision.restarted:
-        return Rejected("cannot_undo", f"{what}: jobs run again because of it; cancel them instead")
+        return Rejected("cannot_undo", msg("{}: it reran jobs; cancel them instead", what))
     if revision.removed:
         return Rejected("cannot_undo", f"{what}: add the jobs again instead")
     draft.undone = revision.number

@@ -51,7 +51,7 @@ def graph(state: State, query: GetGraph) -> GraphView:
     first = known[0].before if known else run.revision
     at = query.at or run.revision
     if not first <= at <= run.revision:
-        why = f"run {run.id} is known from revision {first} to {run.revision}, not at {at}"
+        why = f"run {run.id} has revisions {first} to {run.revision}, not {at}"
         raise NotFound(why)
     later = [revision for revision in known if revision.number > at]
     last = run.jobs.get(JobId(query.after))
@@ -76,7 +76,7 @@ def graph(state: State, query: GetGraph) -> GraphView:
 def _run(state: State, run_id: RunId) -> Run:
     run = state.runs.get(run_id)
     if run is None:
-        raise NotFound(f"there is no run {run_id}")
+        raise NotFound(f"run {run_id} not found")
     return run
 
 
@@ -134,7 +134,7 @@ def _edits(run: Run, revision: Revision) -> Iterator[str]:
         names = [job.id for job in run.jobs.values() if _added(revision, job)]
         yield f"added {_listed(names)}"
     if revision.removed:
-        yield f"took back {revision.removed} added jobs"
+        yield f"removed {revision.removed} added jobs"
     for changed in revision.changed:
         yield from _changes(changed)
     for done, those in (
@@ -145,7 +145,7 @@ def _edits(run: Run, revision: Revision) -> Iterator[str]:
         if those:
             yield f"{done} {_listed(those)}"
     if revision.reruns:
-        yield f"ran again {_listed(revision.rerun, revision.reruns)}"
+        yield f"reran {_listed(revision.rerun, revision.reruns)}"
 
 
 def _changes(changed: ChangedJob) -> Iterator[str]:
@@ -192,7 +192,7 @@ def _after(letters: Iterator[tuple[Run, Job]], last: str) -> Iterator[tuple[Run,
         for run, job in letters:
             if f"{run.id}/{job.id}" == last:
                 return letters
-        raise NotFound(f"'{last}' is not in the dead-letter queue any more; begin again")
+        raise NotFound(f"'{last}' is no longer in the dead-letter queue; restart the listing")
     died_ms = int(moment)
     together: list[tuple[Run, Job]] = []
     for run, job in letters:

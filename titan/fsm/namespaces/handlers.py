@@ -14,6 +14,7 @@ from titan.fsm.state.tables import BY_NAME
 from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of
 
 _NOUNS: Final = {"kv": "keys", "artifact_keys": "artifacts"}  # where people use another word
@@ -58,7 +59,7 @@ def remove_namespace(state: State, cmd: RemoveNamespace, _at: Stamp) -> Outcome:
     if cmd.name == DEFAULT_NAMESPACE:
         return Rejected("invalid", "the default namespace cannot be removed")
     if cmd.name not in state.namespaces:
-        return Rejected("unknown_namespace", f"there is no namespace {cmd.name[:100]}")
+        return Rejected("unknown_namespace", msg("namespace {} not found", cmd.name[:100]))
     if held := holdings(state).get(cmd.name):
         what = ", ".join(f"{noun}: {count}" for noun, count in held.items())
         return Rejected("namespace_in_use", f"the namespace {cmd.name} is not empty; {what}")

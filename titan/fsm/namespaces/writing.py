@@ -19,6 +19,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId
 from titan.limits import NAMESPACES_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import MARK, plain_text, qualified, why_not_namespace
 from titan.spec.version_gates import Since
 
@@ -51,7 +52,9 @@ def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Outcome:
 
 def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
     if at.attempt and (own := _of_attempt(state, at.attempt)) != namespace:
-        why = f"a job acts in the namespace of its run, {own}, and not in {namespace[:100]}"
+        why = msg(
+            "a job can only act in the namespace of its run, {}, not in {}", own, namespace[:100]
+        )
         return Rejected("other_namespace", why)
     if namespace == DEFAULT_NAMESPACE or namespace in state.namespaces:
         return None
@@ -60,7 +63,9 @@ def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
     if problem := why_not_namespace(namespace):
         return Rejected("invalid", problem)
     if len(state.namespaces) >= NAMESPACES_MAX:
-        why = f"there are {NAMESPACES_MAX} namespaces; make room by `titan namespaces remove`"
+        why = msg(
+            "there are {} namespaces; delete one with `titan namespaces remove`", NAMESPACES_MAX
+        )
         return Rejected("too_large", why)
     return None
 
@@ -74,7 +79,9 @@ def _confined(state: State, command: Command | Wait, namespace: str) -> msgspec.
     for field in scope.names:
         name = getattr(command, field)
         if name[:1] == MARK:
-            return Rejected("invalid", f"{field}: no name begins with the character U+FDD0")
+            return Rejected(
+                "invalid", msg("{}: a name cannot begin with the character U+FDD0", field)
+            )
         if namespace != DEFAULT_NAMESPACE:
             changes[field] = qualified(namespace, name)
     if field := scope.parts:
@@ -94,10 +101,10 @@ def _why_not_about(state: State, command: Any, namespace: str, *, scope: Scope) 
         return Rejected("attempt_not_live")
     if "run" in fields:
         if _of_run(state, command.run) not in ("", namespace):
-            return Rejected("unknown_run", f"there is no run {command.run}")
+            return Rejected("unknown_run", msg("run {} not found", command.run))
     elif namespace != DEFAULT_NAMESPACE and scope is RUN:
         tag = command.__struct_config__.tag
-        return Rejected("invalid", f"{tag} can be given in the default namespace only")
+        return Rejected("invalid", msg("{} is only allowed in the default namespace", tag))
     return None
 
 

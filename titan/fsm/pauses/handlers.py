@@ -13,6 +13,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.records import Pause
 from titan.ids import RunId
 from titan.limits import NAME_CHARS_MAX, NOTICE_CHARS_MAX, PAUSES_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 
@@ -21,9 +22,9 @@ def pause_run(state: State, cmd: PauseRun, at: Stamp) -> Outcome:
     """Hold one run, or let it go on."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     if cmd.is_paused and run.ended_ms:
-        return Rejected("invalid", f"run {cmd.run} is over: it starts nothing any more")
+        return Rejected("invalid", msg("run {} has already finished", cmd.run))
     outcome = _set(state, cmd, at, key=key_of(run=cmd.run))
     if isinstance(outcome, Applied) and outcome.events:  # whoever shows the run shows this as well
         shown = RunChanged(run.id, run.state.value, bool(run.ended_ms))
@@ -35,7 +36,7 @@ def pause_run(state: State, cmd: PauseRun, at: Stamp) -> Outcome:
 def pause_starts(state: State, cmd: PauseStarts, at: Stamp) -> Outcome:
     """Hold a pipeline or everything, or let it go on."""
     if len(plain(cmd.pipeline)) > NAME_CHARS_MAX:
-        return Rejected("too_large", f"a name has at most {NAME_CHARS_MAX} characters")
+        return Rejected("too_large", msg("a name can have at most {} characters", NAME_CHARS_MAX))
     return _set(state, cmd, at, key=key_of(pipeline=cmd.pipeline, namespace=at.namespace))
 
 

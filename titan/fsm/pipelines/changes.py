@@ -28,6 +28,7 @@ from titan.limits import (
     PIPELINE_BATCH_STEPS_MAX,
     STAGE_TTL_MS,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 _PART_BYTES: Final = 4096  # charged per part, so that the byte limit also bounds their number
@@ -38,7 +39,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[Step, ...])
 def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Outcome:
     """Keep one more part of a batch."""
     if not 0 < len(plain(cmd.batch)) <= NAME_CHARS_MAX:
-        return Rejected("invalid", f"a batch id has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", f"a batch id must have 1 to {NAME_CHARS_MAX} characters")
     parts = _why_not_declared(state, cmd.steps) or _staged(state, cmd.batch, at, count=cmd.part)
     if isinstance(parts, Rejected):
         return parts
@@ -110,9 +111,9 @@ def _why_not(
     state: State, cmd: ApplyPipelineChanges, steps: Sequence[Step], at: Stamp
 ) -> Rejected | None:
     if len(steps) > PIPELINE_BATCH_STEPS_MAX:
-        return Rejected("too_large", f"a change has at most {PIPELINE_BATCH_STEPS_MAX} steps")
+        return Rejected("too_large", f"a change can have at most {PIPELINE_BATCH_STEPS_MAX} steps")
     if len(cmd.owner) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"owner has at most {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("owner can have at most {} characters", NAME_CHARS_MAX))
     for name in dict.fromkeys(map(name_of, steps)):
         if refusal := why_stale(state, cmd, name):
             return refusal

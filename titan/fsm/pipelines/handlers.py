@@ -35,6 +35,7 @@ from titan.limits import (
 )
 from titan.spec.budgets import problem_of
 from titan.spec.inputs import as_typed, fill, why_not_input, with_truths
+from titan.spec.messages import msg
 from titan.spec.model import SCHEDULED_TIME, USES_SCHEDULED_TIME, JobSpec, Scalar
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.version_gates import Since
@@ -130,18 +131,20 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
 
 def _why_not(cmd: SavePipeline) -> Rejected | None:
     if not cmd.name or len(plain(cmd.name)) > NAME_CHARS_MAX or len(cmd.owner) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a name must have 1 to {} characters", NAME_CHARS_MAX))
     if not cmd.jobs:
-        return Rejected("invalid", "a pipeline has at least one job")
+        return Rejected("invalid", msg("a pipeline must have at least one job"))
     if len(cmd.jobs) > PIPELINE_JOBS_MAX:
-        why = f"{len(cmd.jobs)} jobs; a saved pipeline has at most {PIPELINE_JOBS_MAX}"
-        return Rejected("too_large", f"{why}: submit larger ones as they are")
+        why = msg("{} jobs; a saved pipeline can have at most {}", len(cmd.jobs), PIPELINE_JOBS_MAX)
+        return Rejected("too_large", msg("{}: submit larger ones directly", why))
     if not all(map(is_digest, filter(None, (cmd.bundle, cmd.bundle_times)))):
-        return Rejected("invalid", "bundle is a SHA-256 in hex")
+        return Rejected("invalid", msg("bundle must be a SHA-256 in hex"))
     if cmd.source is not None and len(_encoder.encode(cmd.source)) > SOURCE_NAME_BYTES_MAX:
-        return Rejected("too_large", f"a source has at most {SOURCE_NAME_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("a source can have at most {} bytes", SOURCE_NAME_BYTES_MAX)
+        )
     if len(cmd.inputs) > INPUTS_MAX:
-        return Rejected("too_large", f"a pipeline has at most {INPUTS_MAX} parameters")
+        return Rejected("too_large", msg("a pipeline can have at most {} parameters", INPUTS_MAX))
     for name, one in cmd.inputs.items():
         problem = why_not_input(one)
         if problem:
@@ -219,7 +222,7 @@ def find_version(state: State, name: str, number: int) -> PipelineVersion | Reje
     """The version of that number, the latest for 0, or why there is none."""
     saved = state.pipelines.get(name)
     if saved is None:
-        return Rejected("unknown_pipeline", f"there is no saved pipeline '{plain(name)[:200]}'")
+        return Rejected("unknown_pipeline", msg("saved pipeline '{}' not found", plain(name)[:200]))
     version = saved.versions.get(number) if number else saved.latest
     if version is None:
         numbers = list(saved.versions)

@@ -28,8 +28,6 @@ Owns the bookkeeping. What the work does is in `lifecycle.py`, `cancel.py`, `ret
 
 from __future__ import annotations
 
-from typing import Final
-
 from titan.fsm.jobs.triggers import as_parent
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import SETTLING, Rejected
@@ -43,8 +41,7 @@ from titan.fsm.state.propagation import (
     Unsettled,
 )
 from titan.ids import AttemptId, RunId
-
-_SUPERSEDED: Final = Rejected("attempt_not_live", "the attempt that asks was superseded")
+from titan.spec.messages import msg
 
 
 def why_not_now(state: State, run: Run) -> Rejected | None:
@@ -76,12 +73,12 @@ def why_not_live(state: State, number: AttemptId) -> Rejected | None:
     """Why an attempt that asks for something was superseded, or must wait to be told whether it was."""
     attempt = state.attempts.get(number)
     if attempt is None:
-        return _SUPERSEDED
+        return Rejected("attempt_not_live", msg("the requesting attempt was superseded"))
     unsettled = state.unsettled.get(attempt.run)
     if unsettled is None:
         return None
     if isinstance(unsettled.operation, CancellingRun):
-        return _SUPERSEDED
+        return Rejected("attempt_not_live", msg("the requesting attempt was superseded"))
     if isinstance(unsettled.operation, CancellingJob | Mutating):
         return _refusal(state.runs[attempt.run], unsettled)
     return None

@@ -19,6 +19,7 @@ from titan.ids import is_digest, is_job_id
 from titan.spec import cache, conditions, globs, isolation
 from titan.spec.gates import has_gate
 from titan.spec.isolation import capability_for
+from titan.spec.messages import msg
 from titan.spec.model import (
     DEFAULT_CAPABILITY,
     DEFAULT_TIMEOUT_MS,
@@ -57,7 +58,11 @@ def make_job(spec: JobSpec, *, version: int) -> Job | Rejected:
         return refusal
     data = encode_spec(spec)
     if len(data) > limits.JOB_SPEC_BYTES_MAX:
-        why = f"job '{spec.id}': more than {limits.JOB_SPEC_BYTES_MAX} bytes; larger data is a file"
+        why = msg(
+            "job '{}': more than {} bytes; put large data in a file",
+            spec.id,
+            limits.JOB_SPEC_BYTES_MAX,
+        )
         return Rejected("too_large", why)
     return Job(
         id=spec.id,
@@ -74,8 +79,10 @@ def make_job(spec: JobSpec, *, version: int) -> Job | Rejected:
 def make_jobs(specs: Sequence[JobSpec], *, version: int) -> list[Job] | Rejected:
     """All the jobs, or the first refusal. Equal demands are one object."""
     if len(specs) > limits.JOBS_PER_COMMAND_MAX:
-        why = (
-            f"{len(specs)} jobs in one command; more than {limits.JOBS_PER_COMMAND_MAX} are staged"
+        why = msg(
+            "{} jobs in one command; more than {} must be staged",
+            len(specs),
+            limits.JOBS_PER_COMMAND_MAX,
         )
         return Rejected("too_large", why)
     made: list[Job] = []
@@ -92,9 +99,12 @@ def make_jobs(specs: Sequence[JobSpec], *, version: int) -> list[Job] | Rejected
 
 def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
     if not is_job_id(spec.id):
-        return Rejected("invalid_job", f"'{spec.id[:200]}' is no job id: [A-Za-z0-9._-]{{1,128}}")
+        return Rejected(
+            "invalid_job",
+            msg("invalid job id '{}': must match [A-Za-z0-9._-]{1,128}", spec.id[:200]),
+        )
     if spec.type not in JOB_TYPES:
-        return Rejected("invalid_job", f"job '{spec.id}': there is no type '{spec.type[:100]}'")
+        return Rejected("invalid_job", msg("job '{}': unknown type '{}'", spec.id, spec.type[:100]))
     problem = problem_of(spec) if spec.type in UNATTENDED else _problem(spec)
     problem = problem or conditions.why_not(spec, version=version)
     if spec.cache_files:
@@ -105,7 +115,7 @@ def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
 def _problem(spec: JobSpec) -> str:
     works = bool(spec.file) + bool(spec.argv) + bool(spec.shell) + (spec.call is not None)
     if spec.cache_ms and spec.type != "run":
-        return "only a job that ends has a result to cache"
+        return msg("only a job of type run can be cached")
     if works != 1:
         return "give exactly one of file, argv, shell and call"
     if spec.on_oom is not None and not {MEMORY, f"resources.{MEMORY}"} & {
@@ -116,15 +126,15 @@ def _problem(spec: JobSpec) -> str:
     if spec.call is not None and (problem := _problem_of_call(spec.call, spec)):
         return problem
     if has_gate(spec):
-        return "its gate has to be a job of its own, after it"
+        return msg("its gate must be a separate downstream job")
     if spec.trigger not in TRIGGERS:
-        return f"there is no trigger '{spec.trigger[:100]}'"
+        return msg("unknown trigger '{}'", spec.trigger[:100])
     if not spec.requirement or "" in spec.requirement:
-        return "requirement names at least one capability"
+        return msg("requirement must name at least one capability")
     if not 0 <= spec.retries <= limits.RETRIES_MAX:
-        return f"retries is 0 to {limits.RETRIES_MAX}"
+        return msg("retries must be 0 to {}", limits.RETRIES_MAX)
     if spec.resources and ("" in spec.resources or min(spec.resources.values()) < 0):
-        return "resources have names and are not negative"
+        return msg("resources must have names and non-negative amounts")
     if len(spec.depends_on) > limits.PARENTS_PER_JOB_MAX:
         return f"at most {limits.PARENTS_PER_JOB_MAX} parents"
     if spec.artifacts_out or spec.artifacts_in:
@@ -139,20 +149,23 @@ def _problem_of_service(spec: JobSpec) -> str:
         has_any = spec.port or spec.health is not None or spec.restart is not None
         return "only a service has port, health and restart" if has_any else ""
     if not 0 <= spec.port <= PORT_MAX:
-        return f"port is 0 to {PORT_MAX}"
+        return msg("port must be 0 to {}", PORT_MAX)
     if spec.timeout_ms != DEFAULT_TIMEOUT_MS:
-        return "a service has no timeout_ms"
+        return msg("a service cannot have timeout_ms")
     health, restart = spec.health or DEFAULT_HEALTH, spec.restart or DEFAULT_RESTART
     if health.kind not in HEALTH_KINDS:
-        return f"there is no health '{health.kind[:100]}'"
+        return msg("unknown health check type '{}'", health.kind[:100])
     if (health.kind == "command") != (bool(health.argv) + bool(health.shell) == 1):
-        return "health by command has exactly one of argv and shell, and no other health has"
+        return msg(
+            "a command health check needs exactly one of argv and shell; other types accept neither"
+        )
     counts = (health.healthy_after, health.unhealthy_after)
     if min(counts) < 1 or max(counts) > limits.PROBES_IN_A_ROW_MAX:
-        return f"health needs 1 to {limits.PROBES_IN_A_ROW_MAX} answers in a row"
+        return msg("health thresholds must be 1 to {}", limits.PROBES_IN_A_ROW_MAX)
     if health.interval_ms < limits.PROBE_INTERVAL_MS_MIN or health.timeout_ms < 1:
-        return (
-            f"health has an interval_ms of at least {limits.PROBE_INTERVAL_MS_MIN} and a timeout_ms"
+        return msg(
+            "health needs an interval_ms of at least {} and a timeout_ms",
+            limits.PROBE_INTERVAL_MS_MIN,
         )
     times = (
         health.interval_ms,
@@ -162,8 +175,8 @@ def _problem_of_service(spec: JobSpec) -> str:
     )
     waits = (restart.backoff_ms, restart.backoff_cap_ms, restart.unhealthy_ms)
     if not 0 <= min(*times, *waits) <= max(*times, *waits) <= limits.DURATION_MS_MAX:
-        return f"times of health and restart are 0 to {limits.DURATION_MS_MAX}"
-    return "" if NO_LIMIT <= restart.limit <= limits.RETRIES_MAX else "restart has no such limit"
+        return msg("health and restart durations must be 0 to {}", limits.DURATION_MS_MAX)
+    return "" if NO_LIMIT <= restart.limit <= limits.RETRIES_MAX else msg("invalid restart limit")
 
 
 def _problem_of_artifacts(spec: JobSpec) -> str:
@@ -175,35 +188,37 @@ def _problem_of_artifacts(spec: JobSpec) -> str:
         for text in spec.artifacts_in:
             globs.read_input(text)
     except ValueError:
-        return "artifacts are patterns inside a job's folder, and 'job:pattern' for those it needs"
+        return msg(
+            "artifacts must be patterns inside the job's folder, or 'job:pattern' for inputs"
+        )
     return ""
 
 
 def _problem_of_call(call: Call, spec: JobSpec) -> str:
     if spec.type != "run" or spec.isolation != "process":
-        return "a call is a job of type run without isolation"
+        return msg("a call must be a job of type run without isolation")
     if not call.module or not call.name:
-        return "a call names a module and a function"
+        return msg("a call must name a module and a function")
     if call.serializer not in SERIALIZERS:
-        return f"there is no serializer '{call.serializer[:100]}'"
+        return msg("unknown serializer '{}'", call.serializer[:100])
     if not set(call.inputs) <= set(spec.depends_on):
-        return "a call takes the results of parents only"
+        return msg("a call can only use the results of its parents")
     return _problem_of_blobs(call)
 
 
 def _problem_of_blobs(call: Call) -> str:
     if len(call.blobs) > limits.CALL_BLOBS_MAX:
-        return f"a call has at most {limits.CALL_BLOBS_MAX} large arguments"
+        return msg("a call can have at most {} large arguments", limits.CALL_BLOBS_MAX)
     if any(not is_digest(one.digest) or one.size < 0 for one in call.blobs):
-        return "a large argument is named by its SHA-256 in hex, with its size"
+        return msg("a large argument must be named by its SHA-256 in hex, with its size")
     if call.args_are_blob and (call.args or not call.blobs):
-        return "arguments are in a blob or in the call, not both"
+        return msg("arguments must be in a blob or in the call, not both")
     return ""
 
 
 def _problem_of_times(spec: JobSpec) -> str:
     if spec.timeout_ms == 0:
-        return "timeout_ms is at least 1"
+        return msg("timeout_ms must be at least 1")
     for name, value in (
         ("delay_ms", spec.delay_ms),
         ("retry_backoff_ms", spec.retry_backoff_ms),
@@ -214,5 +229,5 @@ def _problem_of_times(spec: JobSpec) -> str:
         ("lost_after_ms", spec.lost_after_ms or 0),
     ):
         if not 0 <= value <= limits.DURATION_MS_MAX:
-            return f"{name} is 0 to {limits.DURATION_MS_MAX}"
+            return msg("{} must be 0 to {}", name, limits.DURATION_MS_MAX)
     return ""

@@ -18,6 +18,7 @@ from titan.fsm.propagation import pending
 from titan.fsm.runs import added, subrun_links
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.propagation import CancellingJob, CancellingRun
+from titan.spec.messages import msg
 
 
 @handles(CancelRun)
@@ -25,7 +26,7 @@ def cancel_run(state: State, cmd: CancelRun, at: Stamp) -> Outcome:
     """Cancel what has not ended. Answers how many jobs that ends; 0 when the run was over."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     refusal = pending.why_not_now(state, run)
     if refusal is not None:
         return refusal
@@ -71,7 +72,7 @@ def cancel_job(state: State, cmd: CancelJob, at: Stamp) -> Outcome:
     """
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     job = run.jobs.get(cmd.job)
     if job is None:
         return Rejected("unknown_job", f"run {cmd.run} has no job '{cmd.job}'")

@@ -16,6 +16,7 @@ from titan.fsm.state.model import Job
 from titan.ids import JobId
 from titan.spec.ancestry import Ancestry
 from titan.spec.conditions import asked_by
+from titan.spec.messages import msg
 
 
 def why_not_graph(
@@ -27,12 +28,14 @@ def why_not_graph(
     """
     total = len(jobs) + len(known)
     if total > limits.JOBS_PER_RUN_MAX:
-        return Rejected("too_large", f"{total} jobs; a run has at most {limits.JOBS_PER_RUN_MAX}")
+        return Rejected(
+            "too_large", msg("{} jobs; a run can have at most {}", total, limits.JOBS_PER_RUN_MAX)
+        )
     new: dict[JobId, Job] = {}
     in_order = True
     for job in jobs:
         if job.id in new or job.id in known:
-            return Rejected("duplicate_job", f"there are two jobs '{job.id}'")
+            return Rejected("duplicate_job", msg("duplicate job id '{}'", job.id))
         if in_order:
             for parent in job.parents:
                 if parent not in new and parent not in known:

@@ -10,6 +10,7 @@ from titan.fsm.mutations.revisions import who
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunNote
 from titan.limits import NAME_CHARS_MAX, RUN_NOTE_CHARS_MAX, RUN_NOTES_MAX
+from titan.spec.messages import msg
 
 
 @handles(AddNote)
@@ -17,13 +18,17 @@ def add_note(state: State, cmd: AddNote, at: Stamp) -> Outcome:
     """Append a note."""
     run, text = state.runs.get(cmd.run), cmd.text.strip()
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     if not text:
-        return Rejected("invalid", "a note needs a text")
+        return Rejected("invalid", msg("a note cannot be empty"))
     if len(text) > RUN_NOTE_CHARS_MAX:
-        return Rejected("too_large", f"a note has at most {RUN_NOTE_CHARS_MAX} characters")
+        return Rejected(
+            "too_large", msg("a note can have at most {} characters", RUN_NOTE_CHARS_MAX)
+        )
     if len(run.notes) >= RUN_NOTES_MAX:
-        return Rejected("limit", f"a run has at most {RUN_NOTES_MAX} notes; remove one first")
+        return Rejected(
+            "limit", msg("a run can have at most {} notes; remove one first", RUN_NOTES_MAX)
+        )
     run.last_note += 1
     by = who(state, at, cmd.by[:NAME_CHARS_MAX])
     run.notes += (RunNote(run.last_note, text, by, at.now_ms),)
@@ -35,7 +40,7 @@ def remove_note(state: State, cmd: RemoveNote, _: Stamp) -> Outcome:
     """Answers whether the note was there."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     left = tuple([note for note in run.notes if note.number != cmd.number])
     if left == run.notes:
         return Applied(False)

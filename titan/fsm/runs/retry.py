@@ -26,6 +26,7 @@ from titan.fsm.runs import subrun_links
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.propagation import Retrying
 from titan.fsm.state.records import Revision
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 _BAD: Final = (JobState.SKIPPED, JobState.CANCELLED, JobState.FAILED, JobState.DEAD)
@@ -39,7 +40,7 @@ def retry_job(state: State, cmd: RetryJob, at: Stamp) -> Outcome:
     """
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     job = run.jobs.get(cmd.job)
     if job is None:
         return Rejected("unknown_job", f"run {cmd.run} has no job '{cmd.job}'")

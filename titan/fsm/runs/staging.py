@@ -22,10 +22,10 @@ from titan.fsm.runs.graph import why_not_graph
 from titan.fsm.state.model import Job, Run, StagedRun, State, TimedRoot
 from titan.ids import RunId
 from titan.limits import JOBS_PER_RUN_MAX, STAGE_PARTS_AHEAD_MAX, STAGE_TTL_MS, STAGED_BYTES_MAX
+from titan.spec.messages import msg
 
 _PART_BYTES: Final = 1024  # what a part costs besides its jobs, so that empty ones are not free
 _JOB_BYTES: Final = 128  # what a job costs besides what its declaration says, roughly
-_NOT_SO_FAR: Final = "which no part so far has: a parent comes in the same part or an earlier one"
 
 
 @handles(StageJobs)
@@ -77,7 +77,11 @@ def why_not_part(stage: StagedRun, new: Sequence[Job]) -> Rejected | None:
     """Why these jobs cannot follow the parts that are built in."""
     if not stage.next_part:
         return why_not_graph(new, known={})
-    return why_not_graph(new, known=stage.run.jobs, absent=_NOT_SO_FAR)
+    return why_not_graph(
+        new,
+        known=stage.run.jobs,
+        absent=msg("which is not staged: a parent must be in the same part or an earlier one"),
+    )
 
 
 def _build(state: State, stage: StagedRun) -> None:

@@ -51,6 +51,7 @@ from titan.limits import (
 from titan.spec.budgets import BudgetSpec
 from titan.spec.conditions import why_not_keys
 from titan.spec.labels import problem_of
+from titan.spec.messages import msg
 from titan.spec.model import Concurrency, Scalar
 from titan.spec.version_gates import Since
 
@@ -69,7 +70,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     if isinstance(made, Rejected):
         return made
     if not made and not stage.run.jobs:
-        return Rejected("invalid", "a run has at least one job")
+        return Rejected("invalid", msg("a run must have at least one job"))
     refusal = (
         stages.why_not_part(stage, made)
         or why_not_jobs(
@@ -214,9 +215,9 @@ def _why_not(cmd: SubmitRun) -> Rejected | None:
     if refusal is not None:
         return refusal
     if not all(map(is_digest, filter(None, (cmd.bundle, cmd.bundle_times)))):
-        return Rejected("invalid", "bundle is a SHA-256 in hex")
+        return Rejected("invalid", msg("bundle must be a SHA-256 in hex"))
     if not 0 <= cmd.parts <= JOBS_PER_RUN_MAX:
-        return Rejected("invalid", f"parts is 0 to {JOBS_PER_RUN_MAX}")
+        return Rejected("invalid", msg("parts must be 0 to {}", JOBS_PER_RUN_MAX))
     return (
         why_not_labels(cmd.labels)
         or why_not_parameters(cmd.parameters)
@@ -241,17 +242,21 @@ def why_not_labels(labels: Mapping[str, str]) -> Rejected | None:
 def why_not_named(*, run: RunId, **texts: str) -> Rejected | None:
     """Why no run can be called that."""
     if not run or len(run) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"a run id has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a run id must have 1 to {} characters", NAME_CHARS_MAX))
     for field, text in texts.items():
         if len(text) > NAME_CHARS_MAX:
-            return Rejected("too_large", f"{field} has at most {NAME_CHARS_MAX} characters")
+            return Rejected(
+                "too_large", msg("{} can have at most {} characters", field, NAME_CHARS_MAX)
+            )
     return None
 
 
 def why_not_parameters(parameters: dict[str, Scalar]) -> Rejected | None:
     """Why a run cannot have these."""
     if len(msgspec.msgpack.encode(parameters)) > JOB_SPEC_BYTES_MAX:
-        return Rejected("too_large", f"parameters have at most {JOB_SPEC_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("parameters can have at most {} bytes", JOB_SPEC_BYTES_MAX)
+        )
     return None
 
 
@@ -277,7 +282,7 @@ def _check_addition(
     """The jobs, or why the run cannot have them, `beside` others that it is about to get."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     refusal = settling.why_not_now(state, run)
     if refusal is not None:
         return refusal
@@ -342,7 +347,7 @@ def check_in_batch(draft: Draft, cmd: AddJobs) -> BatchPart | Rejected:
     if isinstance(attempt, Rejected):
         return attempt
     if cmd.run != attempt.run:
-        return Rejected("invalid", "a task commits jobs to its own run only")
+        return Rejected("invalid", msg("a task can only commit jobs to its own run"))
     pad = draft.pad(PendingJobs)
     found = _check_addition(draft.state, cmd, draft.at, beside=pad.jobs)
     if isinstance(found, Rejected):

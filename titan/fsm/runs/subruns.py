@@ -32,6 +32,7 @@ from titan.limits import (
     SUBRUN_DEPTH_MAX,
     SUBRUNS_PER_RUN_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
@@ -74,9 +75,13 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
     root = run.root if run.root in state.runs else run.id
     below = subrun_links.subrun_id(run.id, job.id, job.attempts + 1)
     if run.depth >= SUBRUN_DEPTH_MAX:
-        return f"runs are nested at most {SUBRUN_DEPTH_MAX} deep: {_path(turn, run, spec.pipeline)}"
+        return msg(
+            "runs can be nested at most {} deep: {}",
+            SUBRUN_DEPTH_MAX,
+            _path(turn, run, spec.pipeline),
+        )
     if len(state.families.get(root, ())) >= SUBRUNS_PER_RUN_MAX:
-        return f"run {root} has {SUBRUNS_PER_RUN_MAX} sub-runs, which is as many as there may be"
+        return msg("run {} has reached the limit of {} sub-runs", root, SUBRUNS_PER_RUN_MAX)
     if below in state.runs:
         return f"the id of its run, {below}, is taken"
     saved = qualified(run.namespace, spec.pipeline)

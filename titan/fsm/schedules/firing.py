@@ -26,6 +26,7 @@ from titan.limits import (
     SCHEDULE_FIRINGS_KEPT,
     SCHEDULE_QUEUE_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.model import SCHEDULED_TIME
 
 
@@ -34,9 +35,9 @@ def fire_schedule(state: State, cmd: FireSchedule, at: Stamp) -> Outcome:
     """A nominal time has come. Answers the outcome and the id of the run, if one was started."""
     schedule = state.schedules.get(cmd.name)
     if schedule is None:
-        return Rejected("unknown_schedule", f"there is no schedule '{cmd.name}'")
+        return Rejected("unknown_schedule", msg("schedule '{}' not found", cmd.name))
     if cmd.revision != schedule.revision:
-        return Rejected("stale_schedule", f"'{cmd.name}' was declared anew")
+        return Rejected("stale_schedule", msg("'{}' was redefined", cmd.name))
     refusal = _REFUSALS.get(cmd.kind, _unknown_kind)(schedule, cmd, at)
     refusal = refusal or _why_not_now(state, schedule)
     if refusal is not None:
@@ -65,25 +66,25 @@ def _why_not_due(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected |
     if cmd.nominal_ms <= fired_until_ms(schedule, at):
         return Rejected("already_fired", f"'{cmd.name}' has fired for {cmd.nominal_ms}")
     if cmd.nominal_ms + jitter_of(schedule, cmd.nominal_ms) > max(at.now_ms, at.time_of_day_ms):
-        return Rejected("too_early", f"{cmd.nominal_ms} has not come")
+        return Rejected("too_early", msg("{} is not due yet", cmd.nominal_ms))
     return None
 
 
 def _why_not_queued(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected | None:  # noqa: ARG001
     if not schedule.queue or schedule.queue[0] != cmd.nominal_ms:
-        return Rejected("already_fired", f"{cmd.nominal_ms} is not the first that waits")
+        return Rejected("already_fired", msg("{} is not the first queued firing", cmd.nominal_ms))
     return None
 
 
 def _why_not_backfill(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected | None:  # noqa: ARG001
     asked = schedule.backfill
     if asked is None or (cmd.nominal_ms and not asked.done_ms < cmd.nominal_ms < asked.until_ms):
-        return Rejected("already_fired", f"{cmd.nominal_ms} is not to be made up for")
+        return Rejected("already_fired", msg("{} is not part of a backfill", cmd.nominal_ms))
     return None
 
 
 def _unknown_kind(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected:  # noqa: ARG001
-    return Rejected("invalid", f"there is no kind of firing '{cmd.kind}'")
+    return Rejected("invalid", msg("unknown firing kind '{}'", cmd.kind))
 
 
 _REFUSALS = {
@@ -122,15 +123,17 @@ def _fire(turn: Turn, schedule: Schedule, cmd: FireSchedule) -> Firing | None:
     is_repeat = cmd.nominal_ms <= schedule.last_nominal_ms  # its day has come, after all
     schedule.last_nominal_ms = cmd.nominal_ms
     if cmd.kind == "missed":
-        why = "nobody could fire it in time"
+        why = msg("the scheduled time was missed")
         telling.firing_failed(turn, schedule, why=why)
         return _note(turn, schedule, cmd, outcome="missed", why=why)
     overlap = schedule.spec.overlap if schedule.live or schedule.queue else "allow"
     if overlap == "skip":
-        return _note(turn, schedule, cmd, outcome="skipped", why="the run before has not ended")
+        return _note(
+            turn, schedule, cmd, outcome="skipped", why=msg("the previous run has not finished")
+        )
     if overlap == "queue":
         if len(schedule.queue) >= SCHEDULE_QUEUE_MAX:
-            why = f"{SCHEDULE_QUEUE_MAX} firings wait already"
+            why = msg("{} firings are already queued", SCHEDULE_QUEUE_MAX)
             return _note(turn, schedule, cmd, outcome="skipped", why=why)
         schedule.queue = (*schedule.queue, cmd.nominal_ms)
         return _note(turn, schedule, cmd, outcome="queued")

@@ -32,6 +32,7 @@ from titan.limits import (
     NAME_CHARS_MAX,
     SCHEDULES_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.version_gates import Since
@@ -88,15 +89,17 @@ def _times(spec: ScheduleSpec) -> tuple[str, str]:
 def _why_not(state: State, cmd: SetSchedule) -> Rejected | None:
     spec = cmd.spec
     if not cmd.name or max(map(len, (plain(cmd.name), cmd.owner, spec.timezone))) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a name must have 1 to {} characters", NAME_CHARS_MAX))
     if not spec.cron or len(spec.cron) > CRON_CHARS_MAX:
-        return Rejected("invalid", f"cron has 1 to {CRON_CHARS_MAX} characters")
+        return Rejected("invalid", msg("cron must have 1 to {} characters", CRON_CHARS_MAX))
     if spec.catchup not in CATCHUPS or spec.overlap not in OVERLAPS:
-        return Rejected("invalid", "there is no such catchup or overlap")
+        return Rejected("invalid", msg("invalid catchup or overlap policy"))
     if not 0 <= spec.jitter_ms <= DURATION_MS_MAX:
-        return Rejected("invalid", f"jitter_ms is 0 to {DURATION_MS_MAX}")
+        return Rejected("invalid", msg("jitter_ms must be 0 to {}", DURATION_MS_MAX))
     if len(msgspec.msgpack.encode(cmd.parameters)) > JOB_SPEC_BYTES_MAX:
-        return Rejected("too_large", f"parameters have at most {JOB_SPEC_BYTES_MAX} bytes")
+        return Rejected(
+            "too_large", msg("parameters can have at most {} bytes", JOB_SPEC_BYTES_MAX)
+        )
     version = pipelines.find_version(state, cmd.pipeline, cmd.version)
     if isinstance(version, Rejected):
         return version
@@ -148,11 +151,13 @@ def backfill_schedule(state: State, cmd: BackfillSchedule, at: Stamp) -> Outcome
     if schedule is None:
         return _unknown(cmd.name)
     if not 0 < cmd.from_ms < cmd.until_ms:
-        return Rejected("invalid", "a range begins before it ends")
+        return Rejected("invalid", msg("a range must begin before it ends"))
     if cmd.until_ms - cmd.from_ms > BACKFILL_SPAN_MS_MAX:
-        return Rejected("too_large", f"a range spans at most {BACKFILL_SPAN_MS_MAX} ms")
+        return Rejected("too_large", msg("a range can span at most {} ms", BACKFILL_SPAN_MS_MAX))
     if schedule.backfill is not None:
-        return Rejected("backfill_running", f"'{cmd.name}' is making up for another range")
+        return Rejected(
+            "backfill_running", msg("'{}' already has a backfill in progress", cmd.name)
+        )
     turn = Turn(state, at)
     schedule.backfill = Backfill(cmd.from_ms, cmd.until_ms, cmd.from_ms - 1)
     turn.events.append(ScheduleChanged(cmd.name))
@@ -160,4 +165,4 @@ def backfill_schedule(state: State, cmd: BackfillSchedule, at: Stamp) -> Outcome
 
 
 def _unknown(name: str) -> Rejected:
-    return Rejected("unknown_schedule", f"there is no schedule '{name[:200]}'")
+    return Rejected("unknown_schedule", msg("schedule '{}' not found", name[:200]))

@@ -50,5 +50,5 @@ def get_schedule(state: State, query: GetSchedule) -> ScheduleView:
     """Answers `GetSchedule`."""
     schedule = state.schedules.get(query.name)
     if schedule is None:
-        raise NotFound(f"there is no schedule '{query.name}'")
+        raise NotFound(f"schedule '{query.name}' not found")
     return schedule_view(state, schedule, with_firings=True)

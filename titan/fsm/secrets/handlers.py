@@ -14,6 +14,7 @@ from titan.limits import (
     SECRETS_MAX,
     WHO_CHARS_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain, spelt
 from titan.spec.secrets import why_not_name
 
@@ -44,16 +45,22 @@ def _why_not(cmd: KeepSecret, *, is_new: bool, count: int) -> Rejected | None:
     if problem := why_not_name(plain(cmd.name)):
         return Rejected("invalid", problem)
     if len(cmd.sealed) > SECRET_BYTES_MAX + _SEAL_BYTES_MAX:
-        return Rejected("too_large", f"a secret has at most {SECRET_BYTES_MAX} bytes")
+        return Rejected("too_large", msg("a secret can have at most {} bytes", SECRET_BYTES_MAX))
     if is_new and count >= SECRETS_MAX:
-        return Rejected("limit", f"a cluster keeps at most {SECRETS_MAX} secrets; remove some")
+        return Rejected(
+            "limit", msg("a cluster can have at most {} secrets; remove some", SECRETS_MAX)
+        )
     allowed = cmd.allowed or ()
     if len(allowed) > SECRET_PATTERNS_MAX:
-        return Rejected("invalid", f"a secret is for at most {SECRET_PATTERNS_MAX} patterns")
+        return Rejected(
+            "invalid", msg("a secret can have at most {} patterns", SECRET_PATTERNS_MAX)
+        )
     if any(not 0 < len(pattern) <= NAME_CHARS_MAX for pattern in allowed):
-        return Rejected("invalid", f"a pattern has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a pattern must have 1 to {} characters", NAME_CHARS_MAX))
     if max(len(cmd.by), len(cmd.key)) > WHO_CHARS_MAX:
-        return Rejected("too_large", f"who sets it has at most {WHO_CHARS_MAX} characters")
+        return Rejected(
+            "too_large", msg("the author can have at most {} characters", WHO_CHARS_MAX)
+        )
     return None
 
 
@@ -64,7 +71,7 @@ def reseal_secret(state: State, cmd: ResealSecret, _at: Stamp) -> Outcome:
     if known is None or known.revision != cmd.revision:
         return Rejected("conflict", f"the secret {cmd.name[:100]} was set or removed meanwhile")
     if len(cmd.sealed) > SECRET_BYTES_MAX + _SEAL_BYTES_MAX or len(cmd.key) > WHO_CHARS_MAX:
-        return Rejected("too_large", f"a secret has at most {SECRET_BYTES_MAX} bytes")
+        return Rejected("too_large", msg("a secret can have at most {} bytes", SECRET_BYTES_MAX))
     known.sealed, known.key = cmd.sealed, cmd.key
     return Applied()
 
@@ -84,5 +91,5 @@ def finish_rotation(state: State, cmd: FinishRotation, _at: Stamp) -> Outcome:
 def remove_secret(state: State, cmd: RemoveSecret, _at: Stamp) -> Outcome:
     """What its jobs have got already they keep."""
     if state.secrets.pop(cmd.name, None) is None:
-        return Rejected("unknown_secret", f"there is no secret {cmd.name[:100]}")
+        return Rejected("unknown_secret", msg("secret {} not found", cmd.name[:100]))
     return Applied()

@@ -12,6 +12,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.secrets import Secret
 from titan.spec import secrets
+from titan.spec.messages import msg
 from titan.spec.namespaces import as_option, qualified
 
 
@@ -54,12 +55,19 @@ def why_not(
     """Why a run of that name cannot use the secret, with the remedy; "" when it can."""
     secret = known.get(qualified(namespace, name))
     if secret is None:
-        return f"there is no secret {name}; set it: titan secrets set {name}{as_option(namespace)}"
+        return msg(
+            "secret {} not found; set it: titan secrets set {}{}", name, name, as_option(namespace)
+        )
     if secrets.is_allowed(secret.allowed, (run, pipeline)):
         return ""
-    return (
-        f"the secret {name} is for {', '.join(secret.allowed)}, not for '{run}'; "
-        f"set it again with one more --for: titan secrets set {name}{as_option(namespace)}"
+    return msg(
+        "the secret {} is restricted to {}, which excludes '{}'; set it again with another --for: "
+        "titan secrets set {}{}",
+        name,
+        ", ".join(secret.allowed),
+        run,
+        name,
+        as_option(namespace),
     )
 
 

@@ -30,6 +30,7 @@ from titan.limits import (
     WAITS_FOR_MAX,
     WORKER_CERTIFICATE_DAYS,
 )
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 
@@ -38,11 +39,13 @@ def rotate(state: State, cmd: RotateAuthority, at: Stamp) -> Outcome:
     """Let another authority sign. Whoever has a certificate of unknown origin has one of the old."""
     trust = state.trust
     if not trust.issuer:
-        return Rejected("not_safe", "this cluster is open: it has no authority")
+        return Rejected(
+            "not_safe", msg("TLS is not enabled, so this cluster has no certificate authority")
+        )
     if cmd.replaces != trust.issuer or cmd.digest in trust.roots:
-        return Rejected("conflict", "another authority signs already")
+        return Rejected("conflict", msg("another CA is already active"))
     if len(trust.roots) >= ROOTS_MAX:
-        return Rejected("limit", f"a cluster trusts at most {ROOTS_MAX} authorities at once")
+        return Rejected("limit", msg("a cluster can trust at most {} CAs at once", ROOTS_MAX))
     for holder, days in _known(state):
         if holder not in state.certificates:
             until_ms = at.now_ms + days * DAY_MS
@@ -72,7 +75,7 @@ def _known(state: State) -> Iterator[tuple[str, int]]:
 def hurry(state: State, _: HurryRotation, at: Stamp) -> Outcome:
     """Wait for nobody who is away."""
     if len(state.trust.roots) < 2:
-        return Rejected("not_found", "there is no old authority")
+        return Rejected("not_found", msg("there is no old CA"))
     state.trust.hurries = True
     return _changed(state, at)
 
@@ -85,9 +88,11 @@ def record(state: State, cmd: RecordCertificate, at: Stamp) -> Outcome:
         held.pop(cmd.holder, None)
         return Turn(state, at).done()
     if cmd.authority not in state.trust.roots:
-        return Rejected("not_found", "the authority that signed this certificate counts no more")
+        return Rejected(
+            "not_found", msg("the CA that signed this certificate is no longer trusted")
+        )
     if len(cmd.holder) > 2 * NAME_CHARS_MAX:
-        return Rejected("too_large", f"a name has at most {NAME_CHARS_MAX} characters")
+        return Rejected("too_large", msg("a name can have at most {} characters", NAME_CHARS_MAX))
     if cmd.launch and (refusal := _why_no_launch(state, cmd)):
         return refusal
     keep(state, cmd.holder, Certificate(authority=cmd.authority, until_ms=cmd.until_ms), at=at)
@@ -98,9 +103,9 @@ def _why_no_launch(state: State, cmd: RecordCertificate) -> Rejected | None:
     """The token of a launch is for one worker, which may ask again when it got no answer."""
     launch = state.launches.get(cmd.launch)
     if launch is None:
-        return Rejected("not_found", f"nobody waits for a worker of launch {cmd.launch}")
+        return Rejected("not_found", msg("launch {} is not expecting a worker", cmd.launch))
     if launch.holder not in ("", cmd.holder):
-        return Rejected("used_up", f"launch {cmd.launch} has its worker")
+        return Rejected("used_up", msg("launch {} already has a worker", cmd.launch))
     launch.holder = cmd.holder
     return None
 

@@ -49,6 +49,7 @@ from titan.limits import (
 )
 from titan.security.permissions import MASTER
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.namespaces import why_not_roles, written_roles
 from titan.spec.portable import quoted
 from titan.spec.scopes import why_not_scopes
@@ -63,7 +64,7 @@ def trust_root(state: State, cmd: TrustRoot, at: Stamp) -> Outcome:
     """Add an authority, or let one that is known sign."""
     trust = state.trust
     if cmd.digest not in trust.roots and len(trust.roots) >= ROOTS_MAX:
-        return Rejected("limit", f"a cluster trusts at most {ROOTS_MAX} authorities at once")
+        return Rejected("limit", msg("a cluster can trust at most {} CAs at once", ROOTS_MAX))
     known = trust.roots.get(cmd.digest)
     if known is None:
         trust.roots[cmd.digest] = Root(
@@ -78,9 +79,9 @@ def trust_root(state: State, cmd: TrustRoot, at: Stamp) -> Outcome:
 def drop_root(state: State, cmd: DropRoot, at: Stamp) -> Outcome:
     """Forget an authority."""
     if cmd.digest == state.trust.issuer:
-        return Rejected("in_use", "this authority signs; let another one do so first")
+        return Rejected("in_use", msg("this CA is active; rotate to another one first"))
     if state.trust.roots.pop(cmd.digest, None) is None:
-        return Rejected("not_found", f"no authority {cmd.digest}")
+        return Rejected("not_found", msg("CA {} not found", cmd.digest))
     held = state.certificates
     for holder in [name for name, one in held.items() if one.authority == cmd.digest]:
         del held[holder]  # nobody accepts it any more
@@ -92,24 +93,29 @@ def drop_root(state: State, cmd: DropRoot, at: Stamp) -> Outcome:
 def add_join_token(state: State, cmd: AddJoinToken, at: Stamp) -> Outcome:
     """Keep a token until it has expired or is used up."""
     if not state.trust.issuer:
-        return Rejected("not_safe", "this cluster is open: machines join it without a token")
+        return Rejected(
+            "not_safe", msg("TLS is not enabled, so machines join this cluster without a token")
+        )
     if cmd.role not in ROLES:
         return Rejected(
-            "invalid", f"a token is for one of {', '.join(ROLES)}, not {quoted(cmd.role)}"
+            "invalid",
+            msg("a token must be for one of {}, not {}", ", ".join(ROLES), quoted(cmd.role)),
         )
     if cmd.policy is not None and not (cmd.role == "worker" and cmd.policy.is_valid):
         return Rejected("invalid", "only a worker token can be limited, and to valid namespaces")
     if cmd.valid_ms <= 0 or cmd.uses < 0:
-        return Rejected("invalid", "a token is valid for some time and for some uses")
+        return Rejected("invalid", msg("a token needs a valid lifetime and number of uses"))
     if refusal := _why_too_long(cmd.id, cmd.issuer):
         return refusal
     tokens = state.trust.tokens
     for name in [name for name, one in tokens.items() if one.is_over(now_ms=at.now_ms)]:
         del tokens[name]
     if len(tokens) >= JOIN_TOKENS_MAX:
-        return Rejected("limit", f"at most {JOIN_TOKENS_MAX} tokens can wait; revoke some")
+        return Rejected(
+            "limit", msg("at most {} tokens can be pending; revoke some", JOIN_TOKENS_MAX)
+        )
     if cmd.id in tokens:
-        return Rejected("conflict", f"there is a token {cmd.id} already")
+        return Rejected("conflict", msg("token {} already exists", cmd.id))
     tokens[cmd.id] = JoinToken(
         role=cmd.role,
         digest=cmd.digest,
@@ -181,7 +187,7 @@ def revoke_logins(state: State, cmd: RevokeLogins, at: Stamp) -> Outcome:
     if refusal := _why_no_certificates(state):
         return refusal
     if (user := trust.users.get(cmd.name)) is None:
-        return Rejected("not_found", f"there is no user {cmd.name[:100]}")
+        return Rejected("not_found", msg("user {} not found", cmd.name[:100]))
     trust.users[cmd.name] = msgspec.structs.replace(
         user, added_at=at.index, sessions_from=at.index, joined_with=""
     )
@@ -205,7 +211,7 @@ def record_login(_state: State, _cmd: RecordLogin, _at: Stamp) -> Outcome:
 def revoke_join_token(state: State, cmd: RevokeJoinToken, at: Stamp) -> Outcome:
     """It works no more."""
     if state.trust.tokens.pop(cmd.id, None) is None:
-        return Rejected("not_found", f"no token {cmd.id}")
+        return Rejected("not_found", msg("token {} not found", cmd.id))
     return Turn(state, at).done()
 
 
@@ -214,13 +220,13 @@ def use_join_token(state: State, cmd: UseJoinToken, at: Stamp) -> Outcome:
     """Answers the role. Each refusal says what is wrong, but for a wrong secret, which is no token."""
     token = state.trust.tokens.get(cmd.id)
     if token is None or not hmac.compare_digest(token.digest, cmd.digest):
-        return Rejected("not_found", "the cluster knows no such token, or it was revoked")
+        return Rejected("not_found", msg("the token is unknown or was revoked"))
     if at.now_ms >= token.expires_ms:
         return Rejected("expired", "the token has expired")
     if token.uses and token.used >= token.uses:
-        return Rejected("used_up", "the token has been used as often as it may")
+        return Rejected("used_up", msg("the token has reached its usage limit"))
     if cmd.holder in state.trust.barred:
-        return Rejected("barred", f"{cmd.holder} was shut out of the cluster")
+        return Rejected("barred", msg("access for {} was revoked", cmd.holder))
     name = cmd.holder.partition("/")[2]
     is_checked = state.version >= Since.TOKEN_ISSUERS
     if is_checked and (refusal := _why_not_as(state, cmd.id, name=name)):
@@ -282,9 +288,15 @@ def bar(state: State, cmd: Bar, at: Stamp) -> Outcome:
         return refusal
     if cmd.lift:
         if barred.pop(cmd.holder, None) is None:
-            return Rejected("not_found", f"{cmd.holder} is not shut out")
+            return Rejected("not_found", msg("access for {} is not revoked", cmd.holder))
     elif cmd.holder not in barred and len(barred) >= BARRED_MAX:
-        return Rejected("limit", f"at most {BARRED_MAX} are shut out; let some in that are gone")
+        return Rejected(
+            "limit",
+            msg(
+                "the limit of {} revocations is reached; remove those of retired machines",
+                BARRED_MAX,
+            ),
+        )
     else:
         gone = _expire(state, cmd.holder, at)
         if isinstance(gone, Rejected):
@@ -324,10 +336,16 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
     made = msgspec.structs.replace(known or new_user(state, at, role="viewer"), **given)
     if made.may and made.role in ("operator", "admin"):
         return Rejected(
-            "invalid", f"only a submitter can be narrowed, and {cmd.name} is an {made.role}"
+            "invalid",
+            msg(
+                "only a submitter can have scoped permissions, and {} is an {}", cmd.name, made.role
+            ),
         )
     if made.namespaces and made.role == "admin":
-        return Rejected("invalid", "an admin has rights in all namespaces: name none, by --in ''")
+        return Rejected(
+            "invalid",
+            msg("an admin has permissions in all namespaces: clear the list with --in ''"),
+        )
     users[cmd.name] = made
     return _changed(state, at)
 
@@ -340,20 +358,23 @@ def new_user(state: State, at: Stamp, *, role: str) -> User:
 
 def _why_not_user(cmd: SetUser, *, is_known: bool, count: int) -> Rejected | None:
     if not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not portable.is_printable(cmd.name):
-        return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} printable characters")
+        return Rejected(
+            "invalid", msg("a name must have 1 to {} printable characters", NAME_CHARS_MAX)
+        )
     if cmd.role is not None and cmd.role not in USER_ROLES:
         return Rejected(
-            "invalid", f"a role is one of {', '.join(USER_ROLES)}, not {quoted(cmd.role)}"
+            "invalid",
+            msg("a role must be one of {}, not {}", ", ".join(USER_ROLES), quoted(cmd.role)),
         )
     if not is_known and count >= USERS_MAX:
-        return Rejected("limit", f"a cluster knows at most {USERS_MAX} people")
+        return Rejected("limit", msg("a cluster can have at most {} users", USERS_MAX))
     if problem := why_not_scopes(cmd.may or ()) or why_not_roles(cmd.namespaces or {}):
         return Rejected("invalid", problem)
     groups = cmd.groups or ()
     if len(groups) > APPROVERS_MAX:
-        return Rejected("invalid", f"a person is in at most {APPROVERS_MAX} groups")
+        return Rejected("invalid", msg("a user can be in at most {} groups", APPROVERS_MAX))
     if cmd.subject not in (None, "", ANYBODY):
-        return Rejected("invalid", "only the provider itself says who somebody is there")
+        return Rejected("invalid", msg("only the identity provider can set a user's SSO identity"))
     return _why_too_long(cmd.password or "", *groups)
 
 
@@ -361,7 +382,9 @@ def _why_too_long(*texts: str) -> Rejected | None:
     """Why these cannot be kept: they stay in the memory of every master."""
     if max(map(len, texts), default=0) <= ERROR_TEXT_BYTES_MAX:
         return None
-    return Rejected("too_large", f"each text has at most {ERROR_TEXT_BYTES_MAX} characters")
+    return Rejected(
+        "too_large", msg("each field can have at most {} characters", ERROR_TEXT_BYTES_MAX)
+    )
 
 
 def _is_last_admin(state: State, name: str) -> bool:
@@ -373,7 +396,7 @@ def _is_last_admin(state: State, name: str) -> bool:
 def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Outcome:
     """Before version 7, tokens have no issuer, so only the user's own are revoked."""
     if cmd.name not in state.trust.users:
-        return Rejected("not_found", f"there is no user {cmd.name}")
+        return Rejected("not_found", msg("user {} not found", cmd.name))
     if _is_last_admin(state, cmd.name):
         return Rejected("last_admin", f"{cmd.name} is the only admin")
     order = HandOver(name=cmd.name, successor=cmd.successor, pause=cmd.pause)
@@ -392,9 +415,9 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
     """Keep a token until it expires."""
     access = state.trust.access
     if cmd.owner not in state.trust.users:
-        return Rejected("not_found", f"there is no user {cmd.owner}")
+        return Rejected("not_found", msg("user {} not found", cmd.owner))
     if cmd.valid_ms <= 0 or (cmd.role and cmd.role not in USER_ROLES):
-        return Rejected("invalid", "a token is valid for some time, and for a role there is")
+        return Rejected("invalid", msg("a token needs a valid lifetime and role"))
     if problem := why_not_scopes(cmd.may) or why_not_roles(cmd.namespaces):
         return Rejected("invalid", problem)
     if refusal := _why_too_long(cmd.id, cmd.about, cmd.issuer):
@@ -402,7 +425,9 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
     for name in [name for name, one in access.items() if at.now_ms >= one.expires_ms]:
         del access[name]
     if len(access) >= ACCESS_TOKENS_MAX:
-        return Rejected("limit", f"at most {ACCESS_TOKENS_MAX} tokens count at once; revoke some")
+        return Rejected(
+            "limit", msg("at most {} tokens can be active; revoke some", ACCESS_TOKENS_MAX)
+        )
     access[cmd.id] = AccessToken(
         digest=cmd.digest,
         owner=cmd.owner,
@@ -420,7 +445,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
 def revoke_access_token(state: State, cmd: RevokeAccessToken, at: Stamp) -> Outcome:
     """It opens nothing any more."""
     if state.trust.access.pop(cmd.id, None) is None:
-        return Rejected("not_found", f"no token {cmd.id}")
+        return Rejected("not_found", msg("token {} not found", cmd.id))
     return _changed(state, at)
 
 
@@ -430,7 +455,7 @@ def end_sessions(state: State, cmd: EndSessions, at: Stamp) -> Outcome:
     trust = state.trust
     user = trust.users.get(cmd.owner)
     if user is None:
-        return Rejected("not_found", f"there is no user {cmd.owner}")
+        return Rejected("not_found", msg("user {} not found", cmd.owner))
     if refusal := _why_too_long(cmd.id):
         return refusal
     for name in [name for name, expires_ms in trust.ended.items() if at.now_ms >= expires_ms]:

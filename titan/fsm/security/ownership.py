@@ -18,6 +18,7 @@ from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import LIST_PAGE_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import ALL, namespace_of, plain
 
 
@@ -124,7 +125,7 @@ def _why_not(state: State, cmd: HandOver) -> Rejected | None:
         return None
     successor = state.trust.users.get(cmd.successor)
     if successor is None:
-        return Rejected("not_found", f"there is no user {cmd.successor[:100]}")
+        return Rejected("not_found", msg("user {} not found", cmd.successor[:100]))
     for one in _work(state, cmd.name):
         if not _may_submit(successor, one.namespace):
             where = f"namespace {one.namespace}, which has {one.kind} {one.name}"

@@ -17,6 +17,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.security import ANYBODY, User
 from titan.limits import ERROR_TEXT_BYTES_MAX, GRANTS_MAX, NAME_CHARS_MAX, USERS_MAX
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 
 _ISSUERS = ("https://", "http://127.0.0.1:", "http://localhost:", "http://[::1]:")
@@ -27,21 +28,26 @@ def set_sign_in(state: State, cmd: SetSignIn, at: Stamp) -> Outcome:
     """Replace the provider."""
     given = cmd.provider
     if not state.trust.issuer:
-        return Rejected("not_safe", "this cluster is open: nobody signs in to it")
+        return Rejected(
+            "not_safe", msg("TLS is not enabled, so this cluster has no authentication")
+        )
     if not given.issuer.startswith(_ISSUERS):
-        return Rejected("invalid", "an issuer is an address that begins with https://")
+        return Rejected("invalid", msg("an issuer must be an address that begins with https://"))
     if not given.client_id or not given.name_claim:
         return Rejected("invalid", "a provider needs a client id and a claim for names")
     if unknown := [grant.role for grant in given.grants if grant.role not in USER_ROLES]:
         return Rejected(
-            "invalid", f"a role is one of {', '.join(USER_ROLES)}, not {quoted(unknown[0])}"
+            "invalid",
+            msg("a role must be one of {}, not {}", ", ".join(USER_ROLES), quoted(unknown[0])),
         )
     if len(given.grants) > GRANTS_MAX or len(given.scopes) > GRANTS_MAX:
         return Rejected("limit", f"at most {GRANTS_MAX} grants and scopes")
     texts = [given.issuer, given.client_id, given.secret, given.name_claim, *given.scopes]
     texts += [text for grant in given.grants for text in (grant.claim, grant.value)]
     if max(map(len, texts)) > ERROR_TEXT_BYTES_MAX:
-        return Rejected("too_large", f"each text has at most {ERROR_TEXT_BYTES_MAX} characters")
+        return Rejected(
+            "too_large", msg("each field can have at most {} characters", ERROR_TEXT_BYTES_MAX)
+        )
     state.trust.provider = given
     return _changed(state, at)
 
@@ -50,7 +56,7 @@ def set_sign_in(state: State, cmd: SetSignIn, at: Stamp) -> Outcome:
 def remove_sign_in(state: State, _: RemoveSignIn, at: Stamp) -> Outcome:
     """People stay, with the roles that they have; those with a password can go on signing in by it."""
     if state.trust.provider is None:
-        return Rejected("not_found", "no provider is set")
+        return Rejected("not_found", msg("no identity provider is configured"))
     state.trust.provider = None
     return _changed(state, at)
 
@@ -79,19 +85,27 @@ def _why_not(cmd: AdmitPerson, user: User | None, *, count: int) -> Rejected | N
     if user is None and (
         not cmd.name or len(cmd.name) > NAME_CHARS_MAX or not portable.is_printable(cmd.name)
     ):
-        return Rejected("invalid", f"a name has 1 to {NAME_CHARS_MAX} printable characters")
+        return Rejected(
+            "invalid", msg("a name must have 1 to {} printable characters", NAME_CHARS_MAX)
+        )
     if len(cmd.subject) > ERROR_TEXT_BYTES_MAX:
-        return Rejected("too_large", f"each text has at most {ERROR_TEXT_BYTES_MAX} characters")
+        return Rejected(
+            "too_large", msg("each field can have at most {} characters", ERROR_TEXT_BYTES_MAX)
+        )
     if user is not None and user.subject not in (ANYBODY, cmd.subject):
         return Rejected(
             "name_taken",
-            f"{cmd.name} is somebody else here, or signs in by other means; "
-            f"an admin allows it: titan users set {cmd.name} --sso",
+            msg(
+                "user {} has a different identity or sign-in method; an admin can enable SSO: titan "
+                "users set {} --sso",
+                cmd.name,
+                cmd.name,
+            ),
         )
     if (user is None or user.is_provided) and cmd.role not in USER_ROLES:
-        return Rejected("no_role", f"nothing gives {cmd.name} a role in this cluster; ask an admin")
+        return Rejected("no_role", msg("{} has no role in this cluster; ask an admin", cmd.name))
     if user is None and count >= USERS_MAX:
-        return Rejected("limit", f"a cluster knows at most {USERS_MAX} people")
+        return Rejected("limit", msg("a cluster can have at most {} users", USERS_MAX))
     return None
 
 

@@ -28,6 +28,7 @@ from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import qualified
 from titan.spec.service import DEFAULT_HEALTH
 from titan.spec.version_gates import Since
@@ -42,7 +43,9 @@ _HEALTHS = (STARTING, HEALTHY, UNHEALTHY)
 def set_service_health(state: State, cmd: SetServiceHealth, at: Stamp) -> Outcome:
     """The first time it is healthy lets its dependants go, and finishes a replacement."""
     if cmd.health not in _HEALTHS or len(cmd.detail) * 4 > ERROR_TEXT_BYTES_MAX:
-        return Rejected("invalid", f"health is one of {', '.join(_HEALTHS)}, in few words")
+        return Rejected(
+            "invalid", msg("health must be one of {}, with a short reason", ", ".join(_HEALTHS))
+        )
     attempt = state.attempts.get(cmd.attempt)
     if attempt is None:
         return attempts.NOT_LIVE
@@ -53,7 +56,7 @@ def set_service_health(state: State, cmd: SetServiceHealth, at: Stamp) -> Outcom
         return refusal
     service = run.services.get(attempt.job)
     if service is None:
-        return Rejected("invalid", f"'{attempt.job}' is no service")
+        return Rejected("invalid", msg("'{}' is not a service", attempt.job))
     if (service.health, service.detail) == (cmd.health, cmd.detail):
         return Applied()
     if cmd.health == STARTING != service.health:
@@ -88,13 +91,13 @@ def stop_service(state: State, cmd: StopService, at: Stamp) -> Outcome:
     Answers whether it ran until now."""
     run = state.runs.get(cmd.run)
     if run is None:
-        return Rejected("unknown_run", f"there is no run {cmd.run}")
+        return Rejected("unknown_run", msg("run {} not found", cmd.run))
     job = run.jobs.get(cmd.job)
     if job is None:
         return Rejected("unknown_job", f"run {cmd.run} has no job '{cmd.job}'")
     service = run.services.get(cmd.job)
     if service is None:
-        return Rejected("invalid", f"'{cmd.job}' is no service; cancel it")
+        return Rejected("invalid", msg("'{}' is not a service; cancel it", cmd.job))
     refusal = settling.why_not_now(state, run)
     if refusal is not None:
         return refusal
@@ -178,9 +181,9 @@ def _why_not(
     state: State, cmd: DeployServices, names: list[JobId], *, namespace: str
 ) -> Rejected | None:
     if not names:
-        return Rejected("invalid", "there is no service in it: a job of type 'service'")
+        return Rejected("invalid", msg("the pipeline has no job of type 'service'"))
     if not 1 <= cmd.wait_ms <= ROLLOUT_MS_MAX:
-        return Rejected("invalid", f"wait_ms is 1 to {ROLLOUT_MS_MAX}")
+        return Rejected("invalid", msg("wait_ms must be 1 to {}", ROLLOUT_MS_MAX))
     if len(state.services) + len(names) > SERVICES_DEPLOYED_MAX:
         return Rejected("too_large", f"at most {SERVICES_DEPLOYED_MAX} services are deployed")
     for name in names:
@@ -275,7 +278,7 @@ def _make_room(turn: Turn, known: Deployment, *, for_name: JobId) -> None:
     elif not job.waiting_for and not job.unpaid:
         jobs.hold_again(turn, run, job, delay_ms=delay_ms)
     if job.state is JobState.PENDING:
-        job.reason = f"makes room for run {known.candidate}"
+        job.reason = msg("stopped to make room for run {}", known.candidate)
     jobs.refresh_run(turn, run)
 
 

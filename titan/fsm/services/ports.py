@@ -14,6 +14,7 @@ from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import Service
 from titan.fsm.workers.policies import accepts
 from titan.ids import AttemptId
+from titan.spec.messages import msg
 
 
 def holder(state: State, machine: str, port: int) -> Attempt | None:
@@ -28,7 +29,7 @@ def choose(state: State, worker: Worker, service: Service) -> int | Rejected:
     One that may choose keeps the port it had on the same machine, if it is free.
     """
     if not worker.ports[1]:
-        return Rejected("no_services", f"worker {worker.id} runs no services: it is too old")
+        return Rejected("no_services", msg("worker {} is too old to run services", worker.id))
     taken = state.ports.get(worker.machine, {})
     refusal = _why_not_known(state, taken)
     if refusal is not None:

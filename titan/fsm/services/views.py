@@ -89,7 +89,7 @@ def list_services(state: State, query: ListServices) -> list[ServiceView]:
 
 def _live(state: State, run_id: str) -> Iterator[tuple[Run, Job]]:
     if run_id and RunId(run_id) not in state.runs:
-        raise NotFound(f"there is no run {run_id}")
+        raise NotFound(f"run {run_id} not found")
     for run in [state.runs[RunId(run_id)]] if run_id else state.runs.values():
         for name in run.services:
             if not run.jobs[name].state.is_over:
@@ -102,4 +102,4 @@ def get_service(state: State, query: GetService) -> ServiceView:
         found = find_service(state, JobId(name))
         if found is not None:
             return service_view(state, *found)
-    raise NotFound(f"no service '{query.name}' runs")
+    raise NotFound(f"service '{query.name}' is not running")

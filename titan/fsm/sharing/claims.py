@@ -30,6 +30,7 @@ from titan.fsm.sharing import lineage
 from titan.fsm.state.model import Job, Run, State, Timer
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, ConcurrencyKey, KeyClaim
 from titan.ids import JobId, RunId
+from titan.spec.messages import msg
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
@@ -180,7 +181,7 @@ def _cancel_oldest(turn: Turn, claim: KeyClaim) -> None:
         if claim.cancels_on_resume:
             return
     for one in replacing:
-        reason = f"{claimant(claim)} has taken its place at concurrency key '{one.key}'"
+        reason = msg("superseded by {} on concurrency key '{}'", claimant(claim), one.key)
         wanting = _key(state, claim, one).wanting
         for number in wanting[: bisect_left(wanting, claim.number) + 1][: -one.limit]:
             older = state.key_claims[number]

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State
 from titan.fsm.state.sharing import Team
+from titan.spec.messages import msg
 from titan.spec.sharing import counted, written_amounts
 
 
@@ -51,8 +52,10 @@ def why_not(state: State, run: Run, job: Job) -> str:
     if most == 1 and unit in ("slots", "gpus", "cpus"):
         unit = unit.removesuffix("s")
     if used == most:
-        return f"{run.namespace} has its {most} {unit}"
-    return f"{run.namespace} has {used} of its {most} {unit}, and it needs {needed}"
+        return msg("{} is using all of its {} {}", run.namespace, most, unit)
+    return msg(
+        "{} is using {} of its {} {}, and the job needs {}", run.namespace, used, most, unit, needed
+    )
 
 
 def fits_again(state: State, attempt: Attempt, *, beside: Mapping[str, int] | None = None) -> bool:

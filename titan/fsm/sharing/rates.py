@@ -17,6 +17,7 @@ from titan.fsm.kernel.events import RateRefunded
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.sharing import RateWindow, WindowId
+from titan.spec.messages import msg
 from titan.spec.operations import ExpressionError
 from titan.spec.sharing import rate_words, units_of
 from titan.spec.version_gates import Since
@@ -99,8 +100,8 @@ def why_not(state: State, costs: list[Cost], *, now_ms: int) -> str:
         if free_at_ms(state, cost, now_ms=now_ms):
             _, name, period_ms = cost.window
             if cost.window not in state.rates:
-                return f"{limits.RATES_MAX} other rates are in use, as many as there may be"
-            return f"rate '{name}' of {rate_words(cost.limit, period_ms)} is used up"
+                return msg("the maximum of {} rate limits is already in use", limits.RATES_MAX)
+            return msg("rate limit '{}' of {} is reached", name, rate_words(cost.limit, period_ms))
     return ""
 
 

@@ -10,6 +10,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
 from titan.fsm.state.sharing import Team
+from titan.spec.messages import msg
 from titan.spec.namespaces import why_not_namespace
 
 
@@ -31,13 +32,13 @@ def set_team(state: State, cmd: SetTeam, _: Stamp) -> Outcome:
 
 def _why_not(cmd: SetTeam) -> str:
     if cmd.share is not None and not 1 <= cmd.share <= limits.SHARE_MAX:
-        return f"a share is 1 to {limits.SHARE_MAX}, not {cmd.share}"
+        return msg("a share must be 1 to {}, not {}", limits.SHARE_MAX, cmd.share)
     quota = cmd.quota or {}
     if len(quota) > limits.QUOTAS_PER_TEAM_MAX:
-        return f"a team has at most {limits.QUOTAS_PER_TEAM_MAX} quotas"
+        return msg("a team can have at most {} quotas", limits.QUOTAS_PER_TEAM_MAX)
     for name, amount in quota.items():
         if not 1 <= len(name) <= limits.NAME_CHARS_MAX or amount < 0:
-            return "a quota names a resource and is not negative"
+            return msg("a quota needs a resource name and a non-negative amount")
     return why_not_namespace(cmd.name)
 
 

@@ -12,6 +12,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.sharing import WHOLE_RUN, KeyClaim
 from titan.ids import JobId, RunId
 from titan.limits import ANCESTORS_SEARCHED_MAX, WAITERS_SEARCHED_MAX
+from titan.spec.messages import msg
 
 
 class KeyWait(NamedTuple):
@@ -45,7 +46,7 @@ def blocks_below(state: State, run: Run, job: Job) -> str:
                 _above(state, other.run, other.job), ANCESTORS_SEARCHED_MAX
             ):
                 who = f"'{other.job}'" if other.run == run.id else claimant(other)
-                return f"{who} {_in_line(state, other).text}"
+                return f"{who} is {_in_line(state, other).text}"
     return ""
 
 
@@ -58,7 +59,13 @@ def _in_line(state: State, claim: KeyClaim) -> KeyWait:
     if above is not None:
         who = "its own run" if (holder.run, holder.job) == (claim.run, "") else f"its parent, {who}"
     more = f" and {len(key.holders) - 1} more" if len(key.holders) > 1 else ""
-    text = f"waits for concurrency key '{wanted.key}' (limit {wanted.limit}), held by {who}{more}"
+    text = msg(
+        "waiting for concurrency key '{}' (limit {}), held by {}{}",
+        wanted.key,
+        wanted.limit,
+        who,
+        more,
+    )
     ahead = sum(bisect_left(line, claim.number) for line in key.lines.values())
     return KeyWait(text, claim, ahead, holder, above is not None)
 

@@ -35,6 +35,7 @@ from titan.limits import (
     TRIGGER_REMEMBERED_MAX,
 )
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.triggers import FAILED, FILES, REJECTED, SKIPPED, STARTED, WEBHOOK
 from titan.spec.version_gates import Since
 
@@ -56,7 +57,7 @@ def take_event(state: State, cmd: TakeEvent, at: Stamp) -> Outcome:
         return turn.done([*_repeated(trigger, cmd.id, run), True])
     subject, waiting = _waiting(trigger, cmd.id)
     if trigger.spec.on in INSIDE and waiting is None:
-        return Rejected("stale_event", "nobody waits for this event any more")
+        return Rejected("stale_event", msg("this event is no longer pending"))
     found = _settle(turn, trigger, cmd, run, hops=0 if waiting is None else waiting.hops + 1)
     if waiting is not None and cmd.id == f"{subject}@{waiting.at}":
         del trigger.waiting[subject]  # else it has changed again meanwhile
@@ -73,16 +74,20 @@ def _why_not(trigger: Trigger | None, cmd: TakeEvent) -> Rejected | None:
     if trigger is None:
         return unknown(cmd.name)
     if cmd.revision != trigger.revision:
-        return Rejected("stale_trigger", f"'{cmd.name}' was declared anew")
+        return Rejected("stale_trigger", msg("'{}' was redefined", cmd.name))
     if not 0 < len(cmd.id) <= EVENT_ID_CHARS_MAX or len(cmd.what) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"an event's id has 1 to {EVENT_ID_CHARS_MAX} characters")
+        return Rejected(
+            "invalid", msg("an event's id must have 1 to {} characters", EVENT_ID_CHARS_MAX)
+        )
     if cmd.outcome not in (STARTED, SKIPPED, FAILED):
-        return Rejected("invalid", f"no event is '{cmd.outcome[:50]}'")
+        return Rejected("invalid", msg("unknown event outcome '{}'", cmd.outcome[:50]))
     is_full = trigger.spec.on == FILES and len(trigger.seen) >= TRIGGER_FILES_MAX
     if (
         is_full and trigger.run_of(cmd.id) not in trigger.seen
     ):  # one that is forgotten would come again
-        return Rejected("too_large", f"'{cmd.name}' remembers {TRIGGER_FILES_MAX} files already")
+        return Rejected(
+            "too_large", msg("'{}' already tracks {} files", cmd.name, TRIGGER_FILES_MAX)
+        )
     return None
 
 
@@ -118,7 +123,7 @@ def _repeated(trigger: Trigger, event: str, run: RunId) -> tuple[str, str, str]:
     """Count it, as long as the event itself is remembered."""
     known = next((one for one in reversed(trigger.events) if one.id == event), None)
     if known is None:
-        return (STARTED, run, "") if trigger.seen[run] else (SKIPPED, "", "it came before")
+        return (STARTED, run, "") if trigger.seen[run] else (SKIPPED, "", msg("duplicate event"))
     again = msgspec.structs.replace(known, repeats=known.repeats + 1)
     trigger.events = tuple([again if one is known else one for one in trigger.events])
     return known.outcome, known.run, known.why
@@ -129,7 +134,7 @@ def _settle(turn: Turn, trigger: Trigger, cmd: TakeEvent, run: RunId, *, hops: i
     if trigger.is_paused:
         outcome, why = SKIPPED, PAUSED
     elif outcome == STARTED and hops > TRIGGER_HOPS_MAX:
-        outcome, why = FAILED, f"{TRIGGER_HOPS_MAX} triggers have led to it, one after the other"
+        outcome, why = FAILED, msg("the limit of {} chained triggers is reached", TRIGGER_HOPS_MAX)
     if outcome == STARTED:
         why = start_saved(
             turn,
@@ -164,7 +169,7 @@ def note_trigger(state: State, cmd: NoteTrigger, at: Stamp) -> Outcome:
     if trigger is None:
         return unknown(cmd.name)
     if cmd.revision != trigger.revision:
-        return Rejected("stale_trigger", f"'{cmd.name}' was declared anew")
+        return Rejected("stale_trigger", msg("'{}' was redefined", cmd.name))
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
     _set_problem(turn, trigger, cmd.problem[:ERROR_TEXT_BYTES_MAX])
     for run in cmd.gone if trigger.spec.on == FILES else ():

@@ -14,6 +14,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers import outbox
 from titan.limits import NAME_CHARS_MAX, TRIGGERS_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.triggers import PIPELINE, why_not, why_not_filled
 
@@ -71,7 +72,7 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
 
 def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
     if len(cmd.owner) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"owner has at most {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("owner can have at most {} characters", NAME_CHARS_MAX))
     if not cmd.triggers:
         return None
     if problem := why_not(cmd.triggers):
@@ -79,7 +80,8 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
     if others + len(cmd.triggers) > TRIGGERS_MAX:
         most = capacity.largest_holder(state, state.triggers)
         return Rejected(
-            "too_large", f"a cluster has at most {TRIGGERS_MAX} triggers{most}; delete some"
+            "too_large",
+            msg("a cluster can have at most {} triggers{}; delete some", TRIGGERS_MAX, most),
         )
     version = pipelines.find_version(state, cmd.pipeline, 0)
     if isinstance(version, Rejected):
@@ -87,9 +89,7 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
     namespace, pipeline = namespace_of(cmd.pipeline), plain(cmd.pipeline)
     for name, spec in cmd.triggers.items():
         if (spec.on, spec.what) == (PIPELINE, pipeline):
-            return Rejected(
-                "invalid", f"triggers: {name}: a pipeline that starts itself never ends"
-            )
+            return Rejected("invalid", msg("triggers: {}: a pipeline cannot trigger itself", name))
         if problem := why_not_filled(spec, version.inputs):
             return Rejected("invalid", f"triggers: {name}: {problem}")
         if spec.secret and (
@@ -123,4 +123,4 @@ def delete_trigger(state: State, cmd: DeleteTrigger, at: Stamp) -> Outcome:
 
 def unknown(name: str) -> Rejected:
     """There is none of that name."""
-    return Rejected("unknown_trigger", f"there is no trigger '{name[:200]}'")
+    return Rejected("unknown_trigger", msg("unknown trigger '{}'", name[:200]))

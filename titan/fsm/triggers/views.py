@@ -117,5 +117,5 @@ def try_trigger(state: State, query: TryTrigger) -> TrialView:
 def _known(state: State, name: str) -> Trigger:
     trigger = state.triggers.get(name)
     if trigger is None:
-        raise NotFound(f"there is no trigger '{name}'")
+        raise NotFound(f"unknown trigger '{name}'")
     return trigger

@@ -22,6 +22,7 @@ from titan.fsm.waits.awaited import has_happened, suspension_of
 from titan.fsm.waits.loans import why_not_back
 from titan.fsm.workers.resources import occupy, vacate
 from titan.limits import SUSPENDED_MS_MAX, WAITS_CHARS_MAX, WAITS_MAX
+from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 
@@ -124,12 +125,14 @@ def _waiter(state: State, waits: tuple[Wait, ...], at: Stamp) -> Attempt | Rejec
     if isinstance(attempt, Rejected):
         return attempt
     if attempt.job in state.runs[attempt.run].services:
-        return Rejected("invalid", "a service keeps its place while it waits")
+        return Rejected("invalid", msg("a service cannot release its slot while it waits"))
     names = (
         plain(name) for one in waits for name in (one.run, one.signal, one.key, one.lock, *one.jobs)
     )
     if not 0 < len(waits) <= WAITS_MAX or sum(len(name) + 1 for name in names) > WAITS_CHARS_MAX:
-        why = f"a task names 1 to {WAITS_MAX} waits in at most {WAITS_CHARS_MAX} characters"
+        why = msg(
+            "a task must name 1 to {} waits in at most {} characters", WAITS_MAX, WAITS_CHARS_MAX
+        )
         return Rejected("too_large", why)
     return attempt
 

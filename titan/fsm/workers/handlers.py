@@ -33,6 +33,7 @@ from titan.limits import (
     WORKER_FORGET_MS,
     WORKERS_MAX,
 )
+from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 MODES: Final = ("open", "cordoned", "draining")
@@ -93,19 +94,19 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
 
 def _why_not(state: State, cmd: JoinWorker) -> Rejected | None:
     if not cmd.worker or len(cmd.worker) > NAME_CHARS_MAX:
-        return Rejected("invalid", f"a worker id has 1 to {NAME_CHARS_MAX} characters")
+        return Rejected("invalid", msg("a worker id must have 1 to {} characters", NAME_CHARS_MAX))
     if state.version >= Since.BARRED_WORKERS and f"worker/{cmd.worker}" in state.trust.barred:
-        return Rejected("barred", "this worker was shut out of the cluster")
+        return Rejected("barred", msg("this worker's access was revoked"))
     if not 1 <= cmd.slots <= SLOTS_PER_WORKER_MAX:
-        return Rejected("invalid", f"a worker has 1 to {SLOTS_PER_WORKER_MAX} slots")
+        return Rejected("invalid", msg("a worker must have 1 to {} slots", SLOTS_PER_WORKER_MAX))
     if cmd.policy is not None and not cmd.policy.is_valid:
         return Rejected("invalid", "the worker's policy has invalid namespaces")
     if any(amount < 0 for amount in cmd.resources.values()):
-        return Rejected("invalid", "a worker cannot offer less than nothing")
+        return Rejected("invalid", msg("worker resources cannot be negative"))
     if cmd.worker not in state.workers and len(state.workers) >= WORKERS_MAX:
-        return Rejected("too_large", f"the cluster already knows {WORKERS_MAX} workers")
+        return Rejected("too_large", msg("the cluster already has {} workers", WORKERS_MAX))
     if not 0 <= cmd.idle_ms <= DURATION_MS_MAX:
-        return Rejected("invalid", "an idle time is 0 or more")
+        return Rejected("invalid", msg("the idle timeout cannot be negative"))
     if not 0 <= (cmd.lost_after_ms or 0) <= DURATION_MS_MAX:
         return Rejected("invalid", f"lost_after_ms must be between 0 and {DURATION_MS_MAX}")
     return pools.refuses(state, cmd.launch, cmd.worker) if cmd.launch else None
@@ -170,9 +171,9 @@ def _departing(state: State, cmd: DisconnectWorker | ExpireWorker) -> Worker | O
     """The worker that the command applies to, or the outcome if it has no effect."""
     worker = state.workers.get(cmd.worker)
     if worker is None:
-        return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
+        return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     if worker.incarnation != cmd.incarnation:
-        return Rejected("stale_incarnation", f"worker {cmd.worker} has begun another life")
+        return Rejected("stale_incarnation", msg("worker {} has restarted", cmd.worker))
     if worker.is_gone:
         return Applied()
     return attempts.why_not_lost(state, worker.live) or worker
@@ -201,13 +202,15 @@ def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
 def set_worker_mode(state: State, cmd: SetWorkerMode, at: Stamp) -> Outcome:
     """Open, cordon or drain a worker. A drain may have a limit, and a second one may change it."""
     if cmd.mode not in MODES:
-        return Rejected("invalid", f"a worker is {', '.join(MODES[:-1])} or {MODES[-1]}")
+        return Rejected(
+            "invalid", msg("a worker must be {} or {}", ", ".join(MODES[:-1]), MODES[-1])
+        )
     timeout_ms = cmd.timeout_ms
     if timeout_ms is not None and (cmd.mode != "draining" or not 0 <= timeout_ms < DURATION_MS_MAX):
-        return Rejected("invalid", "only a drain has a time limit, and that is 0 or more")
+        return Rejected("invalid", msg("a timeout applies only to a drain and cannot be negative"))
     worker = state.workers.get(cmd.worker)
     if worker is None:
-        return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
+        return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     if worker.mode == cmd.mode and timeout_ms is None:
         return Applied()
     if cmd.mode == "draining":
@@ -248,7 +251,7 @@ def retire_worker(state: State, cmd: RetireWorker, at: Stamp) -> Outcome:
     """Let an ephemeral worker go that has nothing to do: what was true when it was asked may not be now."""
     worker = state.workers.get(cmd.worker)
     if worker is None or worker.incarnation != cmd.incarnation:
-        return Rejected("unknown_worker", f"there is no such worker {cmd.worker}")
+        return Rejected("unknown_worker", msg("worker {} does not exist", cmd.worker))
     if not worker.ephemeral:
         return Rejected("permanent", f"worker {cmd.worker} is permanent")
     if worker.live:
@@ -266,11 +269,16 @@ def describe_worker(state: State, cmd: DescribeWorker, at: Stamp) -> Outcome:
     """Note where a worker's services can be reached."""
     worker = state.workers.get(cmd.worker)
     if worker is None:
-        return Rejected("unknown_worker", f"there is no worker {cmd.worker}")
+        return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     first, last = cmd.ports
     if not 0 < first <= last <= PORT_MAX or max(len(cmd.host), len(cmd.machine)) > HOST_CHARS_MAX:
         return Rejected(
-            "invalid", f"ports are 1 to {PORT_MAX}, names have {HOST_CHARS_MAX} characters"
+            "invalid",
+            msg(
+                "ports must be 1 to {}, and host names at most {} characters",
+                PORT_MAX,
+                HOST_CHARS_MAX,
+            ),
         )
     if (worker.host, worker.machine, worker.ports) == (cmd.host, cmd.machine, cmd.ports):
         return Applied()

@@ -30,6 +30,7 @@ from titan.limits import (
     URL_CHARS_MAX,
 )
 from titan.spec import portable
+from titan.spec.messages import msg
 from titan.spec.portable import quoted
 
 PROVIDERS: Final = ("local", "webhook")
@@ -64,18 +65,21 @@ def set_pool(state: State, cmd: SetPool, at: Stamp) -> Outcome:
 
 def _wrong_pool(cmd: SetPool) -> str:
     if not is_job_id(cmd.name):
-        return "a pool's name has 1 to 128 characters of A-Z a-z 0-9 . _ -"
+        return msg("a pool's name must have 1 to 128 characters of A-Z a-z 0-9 . _ -")
     if cmd.provider not in PROVIDERS:
-        return f"a provider is {' or '.join(PROVIDERS)}, not {cmd.provider}"
+        return msg("a provider must be {}, not {}", " or ".join(PROVIDERS), cmd.provider)
     if not 0 <= cmd.workers_min <= cmd.workers_max <= POOL_WORKERS_MAX:
-        return f"min and max are 0 to {POOL_WORKERS_MAX}, and min is not above max"
+        return msg("min and max must be 0 to {}, and min cannot exceed max", POOL_WORKERS_MAX)
     if not 1 <= cmd.slots <= SLOTS_PER_WORKER_MAX:
-        return f"a worker has 1 to {SLOTS_PER_WORKER_MAX} slots"
+        return msg("a worker must have 1 to {} slots", SLOTS_PER_WORKER_MAX)
     if any(amount < 0 for amount in cmd.resources.values()):
-        return "a worker cannot offer less than nothing"
+        return msg("worker resources cannot be negative")
     times = (cmd.idle_ms, cmd.cooldown_ms, cmd.register_ms)
     if not all(0 <= time_ms <= DURATION_MS_MAX for time_ms in times) or not cmd.register_ms:
-        return "idle and cool-down times are 0 or more, the time to register is more than 0"
+        return msg(
+            "idle and cooldown times cannot be negative, and the registration timeout must be "
+            "positive"
+        )
     for tag in cmd.capabilities:
         if not tag or "," in tag or tag != tag.strip() or len(tag) > NAME_CHARS_MAX:
             return f"{quoted(tag)} is not a capability tag"
@@ -87,19 +91,23 @@ def _wrong_webhook(cmd: SetPool, known: Pool | None) -> str:
         has_its = cmd.url or cmd.secret or cmd.secret_name
         return "only a webhook has a URL and a secret" if has_its else ""
     if cmd.secret and cmd.secret_name:
-        return "a webhook has a secret or names one, not both"
+        return msg("a webhook accepts a secret or a secret name, not both")
     is_known = known is not None and bool(known.secret or known.secret_name)
     if not (cmd.secret or cmd.secret_name or is_known):
-        return "a webhook needs a secret: what it gets is signed with it"
+        return msg("a webhook needs a secret to sign its requests")
     if len(cmd.url) > URL_CHARS_MAX or len(cmd.secret) > SECRET_CHARS_MAX:
-        return f"a URL has at most {URL_CHARS_MAX} characters, a secret {SECRET_CHARS_MAX}"
+        return msg(
+            "a URL can have at most {} characters, a secret {}", URL_CHARS_MAX, SECRET_CHARS_MAX
+        )
     try:
         parts = portable.split_url(cmd.url)
         is_whole = parts.scheme in ("http", "https") and portable.has_host(parts)
     except ValueError:
-        return "the URL of a webhook cannot be read"
+        return msg("invalid webhook URL")
     if not is_whole or parts.username or parts.password:
-        return "the URL of a webhook is http:// or https:// with a host and without a password"
+        return msg(
+            "the URL of a webhook must be http:// or https:// with a host and without a password"
+        )
     return ""
 
 
@@ -114,7 +122,7 @@ def remove_pool(state: State, cmd: RemovePool, at: Stamp) -> Outcome:
     """Give up what is on its way; let its ephemeral workers finish and leave."""
     pool = state.pools.get(cmd.name)
     if pool is None or pool.is_removed:
-        return Rejected("unknown_pool", f"there is no pool {cmd.name}")
+        return Rejected("unknown_pool", msg("pool {} not found", cmd.name))
     turn = Turn(state, at)
     pool.is_removed = True
     for launch in [launch for launch in state.launches.values() if launch.pool == cmd.name]:
@@ -146,12 +154,16 @@ def record_launch(state: State, cmd: RecordLaunch, at: Stamp) -> Outcome:
     """Note that workers are to be started, if the pool may have them."""
     pool = state.pools.get(cmd.pool)
     if pool is None or pool.is_removed:
-        return Rejected("unknown_pool", f"there is no pool {cmd.pool}")
+        return Rejected("unknown_pool", msg("pool {} not found", cmd.pool))
     fresh = [name for name in dict.fromkeys(cmd.launches) if name not in state.launches]
     if len(cmd.launches) > LAUNCHES_PER_COMMAND_MAX:
-        return Rejected("too_large", f"at most {LAUNCHES_PER_COMMAND_MAX} can be asked for at once")
+        return Rejected(
+            "too_large", msg("at most {} can be requested at once", LAUNCHES_PER_COMMAND_MAX)
+        )
     if not all(is_job_id(name) for name in fresh):
-        return Rejected("invalid", "a launch id has 1 to 128 characters of A-Z a-z 0-9 . _ -")
+        return Rejected(
+            "invalid", msg("a launch id must have 1 to 128 characters of A-Z a-z 0-9 . _ -")
+        )
     present = population(state, pool.name)
     if present + len(fresh) > pool.workers_max:
         why = f"pool {pool.name} has {present} workers and may have {pool.workers_max}"
@@ -185,10 +197,13 @@ def population(state: State, pool: str) -> int:
 def settle_launch(state: State, cmd: SettleLaunch, at: Stamp) -> Outcome:
     """Take in what a provider said. What comes late, after the worker itself, changes nothing."""
     if cmd.outcome not in _OUTCOMES:
-        return Rejected("invalid", f"a launch has {', '.join(_OUTCOMES[:-1])} or {_OUTCOMES[-1]}")
+        return Rejected(
+            "invalid",
+            msg("a launch outcome must be {} or {}", ", ".join(_OUTCOMES[:-1]), _OUTCOMES[-1]),
+        )
     launch = state.launches.get(cmd.launch)
     if launch is None:
-        return Rejected("unknown_launch", f"there is no launch {cmd.launch}")
+        return Rejected("unknown_launch", msg("launch {} not found", cmd.launch))
     turn = Turn(state, at)
     if cmd.outcome == "ended" and launch.state == ENDING:
         forget_launch(turn, launch)
@@ -229,9 +244,9 @@ def refuses(state: State, launch_id: str, worker: str) -> Rejected | None:
     """
     launch = state.launches.get(launch_id)
     if launch is None or launch.state == ENDING:
-        return Rejected("launch_over", f"launch {launch_id} is not awaited, or not any more")
+        return Rejected("launch_over", msg("launch {} is not pending", launch_id))
     if launch.worker and launch.worker != worker:
-        return Rejected("launch_over", f"launch {launch_id} has its worker already")
+        return Rejected("launch_over", msg("launch {} already has a registered worker", launch_id))
     return None
 
 

@@ -12,53 +12,55 @@ _TIMEOUT: Final = seconds(low_ms=1)
 _STOP_TIMEOUT: Final = seconds()
 
 ATTEMPTS: Final[tuple[Field, ...]] = (
-    Field("retries", "retries", *whole(0, RETRIES_MAX), "Further attempts after the first."),
+    Field(
+        "retries", "retries", *whole(0, RETRIES_MAX), "Number of retries after the first attempt."
+    ),
     Field(
         "retry_backoff_ms",
         "retry_backoff_ms",
         *milliseconds(0, DURATION_MS_MAX),
-        "Milliseconds before the first retry; doubles.",
+        "Backoff before the first retry, in milliseconds. Doubles with each retry.",
     ),
     Field(
         "retry_backoff_cap_ms",
         "retry_backoff_cap_ms",
         *milliseconds(0, DURATION_MS_MAX),
-        "The longest wait before a retry, in milliseconds.",
+        "Maximum retry backoff, in milliseconds.",
     ),
     Field(
         "no_retry_exit_codes",
         "no_retry_exit_codes",
         values.exit_codes,
         {"type": "array", "items": {"type": "integer", "minimum": 0, "maximum": 255}},
-        "Exit codes that end the job at once.",
+        "Exit codes that fail the job without a retry.",
     ),
     Field(
         "cache",
         "",
         cache.read_cache,
         cache.SCHEMA,
-        "How long its result is reused for the same inputs: 7d, or {for: 7d, files: [uv.lock]}.",
+        "How long the result is cached for the same inputs: 7d, or {for: 7d, files: [uv.lock]}.",
     ),
     Field(
         "on_oom",
         "on_oom",
         more_memory.read_more_memory,
         more_memory.SCHEMA,
-        "What a retry asks for after the job ran out of memory: {memory_mb: x2, max: 64000}.",
+        "Memory increase for a retry after the job runs out of memory: {memory_mb: x2, max: 64000}.",
     ),
     Field(
         "timeout",
         "timeout_ms",
         filled_in(_TIMEOUT[0]),
         _TIMEOUT[1],
-        "Seconds until the process group is killed.",
+        "Timeout per attempt, in seconds. The process group is killed when it expires.",
     ),
     Field(
         "stop_timeout",
         "stop_timeout_ms",
         filled_in(_STOP_TIMEOUT[0]),
         _STOP_TIMEOUT[1],
-        "Seconds that the job may take to end when it is told to; 0: as its worker has it.",
+        "Grace period for the job to exit when stopped, in seconds. 0 uses the worker's setting.",
     ),
     Field(
         "lost_after",
@@ -70,6 +72,6 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
         "queue_timeout",
         "queue_timeout_ms",
         *seconds(),
-        "Seconds until a job that found no worker fails; 0 waits for ever.",
+        "Seconds to wait for a worker before the job fails. 0 waits indefinitely.",
     ),
 )

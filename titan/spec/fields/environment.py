@@ -24,13 +24,13 @@ _PATTERNS: Final = {
 }
 
 SURROUNDINGS: Final[tuple[Field, ...]] = (
-    Field("isolation", "isolation", *choice("isolation", ISOLATIONS), "How it is fenced off."),
+    Field("isolation", "isolation", *choice("isolation", ISOLATIONS), "Isolation mode of the job."),
     Field(
         "image",
         "image",
         values.text_of,
         {"type": "string"},
-        "Image of a container.",
+        "Container image.",
         verbatim=True,
     ),
     Field(
@@ -38,7 +38,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
         "network",
         values.flag,
         {"type": "boolean"},
-        "Whether a sandbox or container reaches the network; false unless it says so.",
+        "Allow network access from a sandbox or container. Disabled by default.",
     ),
     Field(
         "limits",
@@ -51,7 +51,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
             },
             "additionalProperties": False,
         },
-        "open_files, output_mb, processes; cpus and memory_mb are resources.",
+        "Process limits: open_files, output_mb, processes. Set cpus and memory_mb in resources.",
     ),
     Field(
         "python",
@@ -78,7 +78,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
             "properties": {"out": _PATTERNS, "in": _PATTERNS, "optional": {"type": "boolean"}},
             "additionalProperties": False,
         },
-        "Files between jobs: out are patterns of what it leaves, in are 'job:pattern' of what it needs.",
+        "Files passed between jobs: out lists patterns to upload, in lists 'job:pattern' to download.",
         verbatim=True,
     ),
     Field(
@@ -86,7 +86,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
         "secrets",
         secrets.by_name,
         LIST_OR_ONE,
-        "Names of the cluster's secrets: each is the variable of its name, and *** in the job's log.",
+        "Secrets to set as environment variables of the same name. Values are masked in the job's log.",
         verbatim=True,
     ),
 )

@@ -24,7 +24,7 @@ GATES: Final[tuple[Field, ...]] = (
         "hitl_message",
         values.line,
         {"type": "string"},
-        "What people are asked: by a gate, or by the gate this puts after a job.",
+        "Message shown to approvers. On a job that is not a gate, adds an approval gate after it.",
         verbatim=True,
         aliases=("message",),
     ),
@@ -32,14 +32,14 @@ GATES: Final[tuple[Field, ...]] = (
         "max_wait_seconds",
         "max_wait_ms",
         *seconds(low_ms=1),
-        "Seconds until a gate that nobody decided fails.",
+        "Approval timeout, in seconds. The gate fails when it expires.",
     ),
     Field(
         "approvers",
         "approvers",
         gates.approvers,
         {"anyOf": [{"type": "integer", "minimum": 1}, _APPROVERS]},
-        "How many people have to approve at the gate, and who may.",
+        "Number of approvals required, and the users or roles who can approve.",
         verbatim=True,
     ),
     Field(
@@ -47,6 +47,6 @@ GATES: Final[tuple[Field, ...]] = (
         "form",
         gates.form,
         {"type": "object", "additionalProperties": {"anyOf": [INPUT, {"enum": TYPES}]}},
-        "What people fill in at the gate; the answers are its output.",
+        "Form that approvers fill in. The submitted values become the gate's output.",
     ),
 )

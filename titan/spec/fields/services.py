@@ -13,7 +13,7 @@ SERVICES: Final[tuple[Field, ...]] = (
         "port",
         service_values.port,
         service_values.PORT_SCHEMA,
-        "Services: where it listens, as $TITAN_PORT; 0 means that Titan picks one.",
+        "Port that a service listens on, passed as $TITAN_PORT. 0 assigns one automatically.",
         per_job=False,
     ),
     Field(
@@ -21,7 +21,7 @@ SERVICES: Final[tuple[Field, ...]] = (
         "health",
         service_values.health,
         service_values.HEALTH_SCHEMA,
-        "Services: tcp, http: /path or command; interval, timeout, start_period, thresholds.",
+        "Service health check: tcp, http: /path or command; interval, timeout, start_period, thresholds.",
         verbatim=True,
         per_job=False,
     ),
@@ -30,7 +30,7 @@ SERVICES: Final[tuple[Field, ...]] = (
         "restart",
         service_values.restart,
         service_values.RESTART_SCHEMA,
-        "Services: limit, backoff, backoff_cap, unhealthy, in seconds.",
+        "Service restart policy: limit, backoff, backoff_cap, unhealthy, in seconds.",
         per_job=False,
     ),
 )

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from titan.limits import COMMAND_NESTING_MAX
+from titan.spec.messages import msg
 from titan.spec.quoting.slots import (
     MARK,
     NO_SUBSTITUTION,
@@ -341,7 +342,7 @@ class _Parser:
         if self._take(f"\\{MARK}"):
             self._value(word, place)
             if not word.slots[-1].is_nested:
-                why = "a backslash stands before it; $${{ writes the text itself"
+                why = msg("it is preceded by a backslash; use $${{ for the literal text")
                 raise CannotQuote(word.slots[-1].number, why)
             restrict(word.slots[-1:], WORD)
         elif place is Place.ANSI and (found := self._match(_ANSI_ESCAPE)):
