@@ -13,7 +13,7 @@ from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
-PAGE = Path(__file__).parents[2] / "docs/control-flow.md"
+PAGE = Path(__file__).parents[2] / "docs/workflows/dags.md"
 
 
 async def states(cluster: Cluster, run: str) -> dict[str, str]:

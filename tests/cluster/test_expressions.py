@@ -14,7 +14,7 @@ from titan.api.gates import GateView
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
-PAGE = Path(__file__).parents[2] / "docs/expressions.md"
+PAGE = Path(__file__).parents[2] / "docs/workflows/expressions.md"
 EVIL: Final = 'two $(touch hit) `touch hit` it\'s "so" \\ $HOME; touch hit'
 VALUES: Final[dict[str, str]] = {
     "outputs.count.rows": "7",

@@ -96,7 +96,7 @@ async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
 
 
 async def test_the_example_of_the_manual_does_as_it_says(single: Cluster, tmp_path: Path) -> None:
-    text = (ROOT / "docs/secrets.md").read_text()
+    text = (ROOT / "docs/workflows/secrets.md").read_text()
     (example,) = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
     (said,) = re.findall(r"titan logs load\n(.*?)```", text, re.DOTALL)
     (tmp_path / "etl.yaml").write_text(example)
