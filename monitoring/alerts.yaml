@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: `rule_files: [alerts.yaml]`. Scrape every master, so that one is always asked.
+# Alert rules for Prometheus: `rule_files: [alerts.yaml]`. Scrape every master, so metrics survive a failover.
 groups:
   - name: titan
     rules:
@@ -7,14 +7,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No master leads, so nothing starts and nothing is accepted.
-          remedy: A majority of the masters has to run and to reach one another. See `titan doctor`.
+          summary: The cluster has no leader and cannot start jobs or accept writes.
+          remedy: A quorum of masters must be running and connected. See `titan doctor`.
       - alert: TitanMasterDown
         expr: max(titan_raft_peers_up) + 1 < max(titan_raft_voters)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A master is down; the cluster survives one fewer failure than it should.
+          summary: A master is down; fault tolerance is reduced.
           remedy: Start it with its data, or replace it (docs/operations.md).
       - alert: TitanRunsFail
         # increase() misses the value that a series starts with. The second term finds new series,
@@ -30,7 +30,7 @@ groups:
           ) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.pipeline }}: runs fail."
+          summary: "{{ $labels.pipeline }}: runs are failing."
           remedy: "`titan runs --name {{ $labels.pipeline }} --state FAILED`, then `titan logs`."
       - alert: TitanJobsWait
         expr: |
@@ -39,7 +39,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Jobs wait and no worker is online.
+          summary: Jobs are pending and no worker is online.
           remedy: "`titan workers`, and `titan why JOB` for one of them."
       - alert: TitanAttemptsAreLost
         expr: |
@@ -49,14 +49,14 @@ groups:
           ) > 10
         labels: {severity: warning}
         annotations:
-          summary: Workers disappear with their jobs, which start again elsewhere.
-          remedy: "`titan workers` shows which are lost. Look at their memory and network."
+          summary: Workers are being lost and their jobs rescheduled.
+          remedy: "`titan workers` shows which are lost. Check their memory and network."
       - alert: TitanCommitsAreSlow
         expr: histogram_quantile(0.95, sum by (le) (rate(titan_commit_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The leader needs more than half a second for a change.
+          summary: The p95 commit latency is above 500 ms.
           remedy: "`titan doctor` on the masters shows slow disks and networks."
       - alert: TitanStorageBudgetNearlyUsed
         expr: max by (namespace, resource) (titan_storage_used_bytes / titan_storage_budget_bytes) > 0.8
@@ -86,5 +86,5 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "No backup arrives in {{ $labels.to }}."
-          remedy: "`titan cluster backups show` says why."
+          summary: "Backups to {{ $labels.to }} are failing or overdue."
+          remedy: "`titan cluster backups show` reports the error."

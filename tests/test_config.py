@@ -15,7 +15,7 @@ def test_an_address_is_printed_as_it_can_be_typed(address: str) -> None:
 
 @pytest.mark.parametrize("address", ["::1", "fe80::7", "10.0.0.1:", ":9090", "a:99999"])
 def test_an_address_without_a_port_is_refused(address: str) -> None:
-    with pytest.raises(UserError, match="is not an address"):
+    with pytest.raises(UserError, match="invalid address"):
         split_address(address)
 
 

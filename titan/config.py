@@ -28,11 +28,11 @@ def split_address(address: str, *, default_port: int | None = None) -> tuple[str
     ):
         if "//" in address:
             raise UserError(
-                f"{address!r} is a web address, not that of a master",
-                hint="give the host:port of its --listen, e.g. 127.0.0.1:9090",
+                f"{address!r} is a URL, not a master address",
+                hint="use the host:port of its --listen, e.g. 127.0.0.1:9090",
             )
         raise UserError(
-            f"{address!r} is not an address",
+            f"invalid address {address!r}",
             hint="write it as host:port, e.g. 127.0.0.1:9090 or [::1]:9090",
         )
     return host.removeprefix("[").removesuffix("]"), int(port)

@@ -4,22 +4,22 @@
     ├── UserError            the caller's input is at fault; exit 2
     │   ├── InvalidSpec      a pipeline or job that cannot run; lists every problem
     │   ├── NotFound         no such run, job, key, blob or worker
-    │   ├── Conflict         the state machine refused: the world is not as assumed
+    │   ├── Conflict         the request conflicts with the cluster's state
     │   └── LimitExceeded    larger than `titan.limits` allows
     │       └── ReplyTooLarge  for one message; the SDK then fetches it in chunks
-    ├── Unavailable          nobody could serve it now; retryable; exit 69
+    ├── Unavailable          no master could serve it; retryable; exit 69
     │   ├── NotLeader        ask the leader instead
-    │   ├── ConnectionLost   the peer went away before it answered
+    │   ├── ConnectionLost   the peer disconnected before responding
     │   ├── TimedOut         the deadline passed
     │   └── DiskFull         the master is read-only until space is freed
     ├── UnknownOutcome       it may or may not have happened; retry with the same ids; exit 75
     ├── DeployFailed         a new version of a service never became healthy; exit 1
     ├── ProtocolError        the peer does not speak our protocol
-    ├── AccessDenied         the peer may not do that; exit 77
-    ├── NotSignedIn          nobody has said who asks; exit 77
+    ├── AccessDenied         permission denied; exit 77
+    ├── NotSignedIn          authentication required; exit 77
     └── Fatal                this process must stop rather than serve wrong answers; exit 70
 
-Clients decide on `code` and `retryable`, never on the text. `hint` says how to mend it.
+Clients decide on `code` and `retryable`, never on the text. `hint` says how to fix it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from typing import ClassVar
 
 
 class TitanError(Exception):
-    """Base of every error that Titan raises on purpose."""
+    """Base class for Titan errors."""
 
     code: ClassVar[str] = "error"  # stable on the wire, in logs and in tests
     retryable: ClassVar[bool] = False
@@ -42,14 +42,14 @@ class TitanError(Exception):
 
 
 class UserError(TitanError):
-    """The request cannot be right as it stands."""
+    """The request is invalid."""
 
     code = "user_error"
     exit_code = 2
 
 
 class InvalidSpec(UserError):
-    """The pipeline cannot run as declared."""
+    """The pipeline or job definition is invalid."""
 
     code = "invalid_spec"
 
@@ -62,14 +62,17 @@ class InvalidSpec(UserError):
 
 
 class NotFound(UserError):
-    """There is no such thing."""
+    """The requested object was not found."""
 
     code = "not_found"
     exit_code = 4
 
 
 class Conflict(UserError):
-    """The cluster's state does not allow it. `reason` is the state machine's stable refusal code."""
+    """The request conflicts with the cluster's state.
+
+    `reason` is a stable code that identifies the conflict.
+    """
 
     code = "conflict"
     exit_code = 5
@@ -80,7 +83,7 @@ class Conflict(UserError):
 
 
 class LimitExceeded(UserError):
-    """Larger than a limit of `titan.limits`."""
+    """A size or count limit was exceeded."""
 
     code = "limit_exceeded"
 
@@ -92,7 +95,7 @@ class ReplyTooLarge(LimitExceeded):
 
 
 class Unavailable(TitanError):
-    """No master could serve this now; the same request may succeed later."""
+    """No master could serve the request; a retry may succeed."""
 
     code = "unavailable"
     retryable = True
@@ -100,7 +103,10 @@ class Unavailable(TitanError):
 
 
 class NotLeader(Unavailable):
-    """This master does not lead. Retry at `leader`, or at any master when it is None."""
+    """This master is not the leader.
+
+    Retry at `leader`, or at any master if it is None.
+    """
 
     code = "not_leader"
 
@@ -110,25 +116,25 @@ class NotLeader(Unavailable):
 
 
 class ConnectionLost(Unavailable):
-    """The connection ended before the answer came."""
+    """The connection closed before a response arrived."""
 
     code = "connection_lost"
 
 
 class TimedOut(Unavailable):
-    """The deadline passed before the answer came."""
+    """The request timed out."""
 
     code = "timed_out"
 
 
 class DiskFull(Unavailable):
-    """The disk of this master is too full to accept writes; reads go on."""
+    """This master's disk is too full to accept writes; reads still work."""
 
     code = "disk_full"
 
 
 class UnknownOutcome(TitanError):
-    """The write may or may not have taken effect; repeat it with the same ids to learn which."""
+    """The write may or may not have taken effect; retry it with the same ids."""
 
     code = "unknown_outcome"
     retryable = True
@@ -136,20 +142,23 @@ class UnknownOutcome(TitanError):
 
 
 class DeployFailed(TitanError):
-    """A new version of a service never became healthy; the one before it stays."""
+    """The new version of a service never became healthy; the previous version is kept."""
 
     code = "deploy_failed"
 
 
 class ProtocolError(TitanError):
-    """The peer sent something outside the protocol; the connection is closed."""
+    """The peer violated the protocol; the connection is closed."""
 
     code = "protocol_error"
     exit_code = 76
 
 
 class AccessDenied(TitanError):
-    """The peer's role does not allow this. `reason`: a row of `titan/wire/distrust.py`, or ""."""
+    """Permission denied.
+
+    `reason` is a code from `titan/wire/distrust.py`, or "".
+    """
 
     code = "access_denied"
     exit_code = 77
@@ -160,14 +169,14 @@ class AccessDenied(TitanError):
 
 
 class NotSignedIn(TitanError):
-    """The cluster wants to know who asks."""
+    """Authentication is required."""
 
     code = "not_signed_in"
     exit_code = 77
 
 
 class Fatal(TitanError):
-    """Continuing could give wrong answers, so the process leaves with this reason."""
+    """The process is exiting because continuing could produce wrong results."""
 
     code = "fatal"
     exit_code = 70

@@ -1,8 +1,8 @@
-"""Titan v1's client library, for scripts that were written for it: its names, arguments and answers.
+"""A compatibility layer with the names, arguments and return values of Titan v1's client.
 
     from titan_sdk import TitanClient, TitanJob
 
-What it does is `titan.sdk`'s work, which answers with more: new code uses that. `docs/v1.md` has the table.
+Use `titan.sdk` in new code. `docs/reference/migrating-from-v1.md` lists the differences.
 """
 
 from __future__ import annotations

@@ -26,10 +26,10 @@ _LIVE: Final = ("PENDING", "RUNNING", "WAITING")
 
 
 class Accepted(str):
-    """ "DAG_ACCEPTED", with the run that has begun: `wait()`, `logs()` and the others are its."""
+    """The string "DAG_ACCEPTED", with the new run's methods, such as `wait()` and `logs()`."""
 
     def __new__(cls, run: sdk.RunHandle) -> Self:
-        """The text of it."""
+        """Creates the string for a submitted run."""
         made = super().__new__(cls, "DAG_ACCEPTED")
         made.run = run
         return made
@@ -41,14 +41,14 @@ class Accepted(str):
 
 
 class TitanClient(sdk.TitanClient):
-    """A client of the cluster. What is not written here does and answers what `titan.sdk` says."""
+    """A v1-compatible client. Methods that are not overridden here behave as in `titan.sdk`."""
 
     def submit_dag(self, name: str, jobs: Iterable[Any], *args: Any, **more: Any) -> Any:
-        """Start a run of `jobs`; answers "DAG_ACCEPTED"."""
+        """Submits `jobs` as a new run. Returns "DAG_ACCEPTED"."""
         return Accepted(super().submit_dag(name, jobs, *args, **more))
 
     def submit_job(self, job: Any, **more: Any) -> Any:
-        """Start a run of one job; answers "DAG_ACCEPTED"."""
+        """Submits one job as a new run. Returns "DAG_ACCEPTED"."""
         return self.submit_dag(job.id, [job], **more)
 
     def submit_yaml(
@@ -60,8 +60,11 @@ class TitanClient(sdk.TitanClient):
         timeout: float = 300,
         **more: Any,
     ) -> Any:
-        """Start a run of a pipeline's file. With `wait`: whether all its jobs are done, and its services
-        answer, within `timeout` seconds."""
+        """Submits a pipeline YAML file.
+
+        With `wait`, returns whether all jobs completed and all services became ready within `timeout`
+        seconds.
+        """
         begun = Accepted(super().submit_yaml(path, agent_run_id, **more))
         if not wait:
             return begun
@@ -79,21 +82,21 @@ class TitanClient(sdk.TitanClient):
         return "COMPLETED" if job.health == "healthy" else job.state
 
     def get_job_status(self, job_id: object, run: object | None = None) -> str:
-        """The state of a job; "NULL" when there is none. A service is COMPLETED once it answers."""
+        """Returns a job's state, or "NULL" if it does not exist. A ready service is COMPLETED."""
         try:
             return self._state(self.get_job(str(job_id), run))
         except NotFound:
             return "NULL"
 
     def fetch_logs(self, job_id: object, run: object | None = None, **more: Any) -> str:
-        """What a job has written; "" when there is none."""
+        """Returns a job's log, or "" if there is none."""
         try:
             return super().fetch_logs(job_id, run, **more)
         except NotFound:
             return ""
 
     def store_put(self, key: str, value: Any, **more: Any) -> Any:
-        """Set a key; answers "OK". What is no text becomes one. The key of a gate decides it."""
+        """Stores a value as text and returns "OK". Setting a gate's key approves or rejects the gate."""
         gate = key.removeprefix(_GATE)
         if gate != key and value in _DECISIONS:
             (self.approve if value == "APPROVED" else self.reject)(gate)
@@ -102,29 +105,31 @@ class TitanClient(sdk.TitanClient):
         return "OK"
 
     def deploy_script(self, path: Any, args: Any = None) -> Any:
-        """Keep a script in the cluster, for later; it does not run. Answers "DEPLOY_SUCCESS"."""
+        """Uploads a script without running it. Returns "DEPLOY_SUCCESS"."""
         answer = self.upload_file(path)
         return "DEPLOY_SUCCESS" if answer == "UPLOAD_SUCCESS" else answer
 
     def upload_file(self, path: Any) -> str:
-        """Keep a file in the cluster; answers "UPLOAD_SUCCESS", or a text that begins with "ERROR"."""
+        """Uploads a file. Returns "UPLOAD_SUCCESS", or a message that starts with "ERROR"."""
         return _told(lambda: super(TitanClient, self).upload_file(path))
 
     def upload_project_folder(self, folder: Any, name: str | None = None) -> str:
-        """Keep a folder in the cluster, for jobs by "<name>.zip/main.py"; answers as `upload_file`."""
+        """Uploads a folder for use as `"<name>.zip/main.py"`. Returns the same values as
+        `upload_file`.
+        """
         return _told(lambda: super(TitanClient, self).upload_project_folder(folder, name or ""))
 
     def publish_artifact(self, key: str, file: Any) -> Any:
-        """Keep a file under a key; answers True."""
+        """Stores a file under a key. Returns True."""
         super().publish_artifact(key, file)
         return True
 
     def get_artifact(self, key: str, save_path: Any = None) -> Any:
-        """Bring the file of a key here, by default into this folder; answers whether there was one."""
+        """Downloads an artifact, by default to the current directory. Returns whether it exists."""
         return super().get_artifact(key, save_path or Path.cwd()) is not None
 
     def fetch_artifact(self, name: str, save_path: Any = None, run: object | None = None) -> Any:
-        """Bring a file that was uploaded; answers whether there was one."""
+        """Downloads an uploaded file. Returns whether it exists."""
         return super().fetch_artifact(name, save_path or Path.cwd(), run) is not None
 
 

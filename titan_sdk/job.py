@@ -11,7 +11,7 @@ from titan.spec.text_files import read_text
 
 
 class TitanJob(sdk.TitanJob):
-    """One job. A text of `args` is split at blanks, whatever quotes are in it."""
+    """A v1-compatible job. An `args` string is split at whitespace, ignoring quotes."""
 
     def __init__(
         self,

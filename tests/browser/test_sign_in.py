@@ -68,7 +68,7 @@ async def test_a_page_of_a_safe_cluster_asks_for_a_name_and_a_password(
         await dialog.get_by_label("name").fill("eve")
         await dialog.get_by_label("password").fill("battery staple")
         await page.keyboard.press("Enter")
-        await dialog.get_by_text("the password is wrong").wait_for()
+        await dialog.get_by_text("invalid username or password").wait_for()
         for _ in range(3):  # a browser lets a page refuse only the first
             await page.keyboard.press("Escape")
         await dialog.get_by_label("password").fill("correct horse")

@@ -85,7 +85,7 @@ async def test_an_open_cluster_becomes_safe_without_losing_a_run(machines):
     await steps.titan("ca rotate --drop-old")
     code, said = await machines.titan("runs", *steps.at, person="bob")
     assert code, "whoever has no certificate is still let in"
-    assert "TLS only" in said
+    assert "requires TLS" in said
     end.touch()
     await machines.until("runs", *steps.at, says="COMPLETED")
     await watching  # whoever looked on without a certificate was turned away by then

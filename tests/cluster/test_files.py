@@ -79,7 +79,7 @@ async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none
         "build": "COMPLETED", "use": "COMPLETED", "none": "FAILED", "lacks": "FAILED",
     }, {name: job.reason for name, job in jobs.items()}  # fmt: skip
     assert "no file matches 'nothing/*'" in jobs["none"].reason
-    assert "has left no file '*.deb'" in jobs["lacks"].reason
+    assert "has no artifact '*.deb'" in jobs["lacks"].reason
     assert await run.logs("use") == "wheel\nx\n750\n755\n"
     files = {file.path: file for file in await run.artifacts("build")}
     assert sorted(files) == ["dist/a.whl", "dist/deep/b.whl"]

@@ -60,7 +60,7 @@ async def test_a_key_reaches_masters_that_were_off_or_come_later_and_no_other_fi
     await exchange.share(first)
     assert [first.id in Keyring(each) for each in folders] == [True, True, False]
     kill(masters.masters[1])
-    with pytest.raises(Unavailable, match="1 of 3 masters can keep the key k2"):
+    with pytest.raises(Unavailable, match="1 of 3 masters can store the key k2"):
         await exchange.share(second)
 
     for each in masters.masters[1:]:
@@ -109,10 +109,10 @@ async def test_clients_get_no_keys_and_older_masters_are_not_asked(
     masters: Cluster, tmp_path: Path
 ) -> None:
     client = await dial(masters.addresses[0], Hello(role=ROLE_CLIENT), Refusing())
-    with pytest.raises(AccessDenied, match="masters alone"):
+    with pytest.raises(AccessDenied, match="only masters"):
         await client.call(GetRingKeys(), timeout_s=5)
     client.close()
     during_upgrade, _ = one_more(masters, tmp_path / "mine", version=3)
-    with pytest.raises(Unavailable, match="not every master can keep") as refused:
+    with pytest.raises(Unavailable, match="not every master can store") as refused:
         await during_upgrade.share(new_secrets_key("k"))
-    assert "upgrade" in refused.value.hint
+    assert "upgrading" in refused.value.hint

@@ -59,11 +59,11 @@ async def test_people_hear_of_each_thing_once_though_the_leader_dies_as_it_tells
 
         (tmp_path / "etl.yaml").write_text(FILE)
         run = await client.submit_yaml(tmp_path / "etl.yaml")
-        begun = ("etl is late", "etl waits for a person at ok")
-        await told(cluster, hook, *begun, "Jobs wait for a worker that is not there")
+        begun = ("etl is late", "etl is waiting for approval at ok")
+        await told(cluster, hook, *begun, "Jobs are waiting for a matching worker")
         await client.cancel(run.id)
-        over = ("etl has ended, late", "etl no longer waits at ok")
-        await told(cluster, hook, *over, "No job waits any more for such a worker")
+        over = ("etl finished late", "etl is no longer waiting at ok")
+        await told(cluster, hook, *over, "Jobs are no longer waiting for a matching worker")
         ids = [one["id"] for one in hook.got[2:]]
         assert len(ids) == len(set(ids)) == 8
 

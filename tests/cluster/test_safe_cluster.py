@@ -119,10 +119,10 @@ async def test_only_those_who_were_let_in_get_in(machines):
     code, said = await machines.titan("status", *at)
     assert code
     assert "TLS" in said or "certificate" in said
-    assert "cut off" in (await machines.titan("login", first, "--token", admin[:-9]))[1]
+    assert "truncated" in (await machines.titan("login", first, "--token", admin[:-9]))[1]
     assert "for a worker" in (await machines.titan("login", first, "--token", worker))[1]
     assert (await machines.titan("login", first, "--token", admin, "--name", "ann"))[0] == 0
-    assert "as often as it may" in (await machines.titan("login", first, "--token", admin))[1]
+    assert "no uses left" in (await machines.titan("login", first, "--token", admin))[1]
 
     await machines.until("cluster", "status", *at, says="follower")
     await machines.until("workers", *at, says="online")

@@ -127,7 +127,7 @@ async def test_without_its_key_ring_a_cluster_says_what_to_do_and_loses_nothing(
     run = await finished(single, job)
     reason = (await single.jobs(run))["a"].reason
     assert "keyring.json has no key k" in reason
-    assert "put the key ring of this cluster there" in reason
+    assert "copy this cluster's key ring there" in reason
     with pytest.raises(TitanError, match=r"has no key .*, which the secret PW needs"):
         await client.set_secret("OTHER", VALUE)  # by a second ring, which the first would replace
     shutil.copy(kept, ring)

@@ -173,7 +173,7 @@ async def test_a_bad_version_on_a_fixed_port_gives_way_to_the_old_one(
     masters = ("--masters", ",".join(single.addresses))
     code, _out, err = await titan("services", "deploy", str(bad), "--timeout", "2", *masters)
     assert code == 1
-    assert "it was not healthy in time: nobody answers at 127.0.0.1:" in err
+    assert "it was not healthy in time: cannot connect to 127.0.0.1:" in err
     assert f"; the version of run {old} stays" in err
     view = await is_healthy(single, after=view.attempt)
     assert (view.run, ask(view.address)) == (old.id, "v1")

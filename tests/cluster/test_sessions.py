@@ -161,7 +161,7 @@ async def test_a_session_counts_at_every_master_until_it_has_to_end(
     for method, path in (("GET", "runs"), ("PUT", "store/k"), ("DELETE", "session")):
         url = f"{three.pages[1]}/{path}"
         assert await first.ask(method, url, headers=foreign, body={"value": "v"}) == 403
-        assert "another site" in first.said
+        assert "cross-origin" in first.said
 
     left = await three.kill_leader()
     for page in left:

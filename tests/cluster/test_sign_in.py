@@ -109,7 +109,7 @@ async def test_whom_the_provider_knows_gets_in_as_the_claims_say(signing: Signin
     gone = ["--issuer", f"http://{signing.address}", "--client-id", "titan", *signing.at]
     code, said = await signing.machines.titan("sign-in", "set", *gone)
     assert code, said
-    assert "cannot be asked who signs in" in said or "did not answer" in said
+    assert "cannot reach the identity provider" in said or "did not respond" in said
     assert (await signing.arrives("ann"))["role"] == "admin"
 
     # The secret lies beside the log alone.

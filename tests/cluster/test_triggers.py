@@ -213,7 +213,7 @@ async def _nobody_leads(cluster: Cluster) -> None:
     async with aiohttp.ClientSession(headers=headers) as session:
         async with session.post(url, data=body) as answer:
             refused = await answer.json()
-            assert (answer.status, refused["hint"]) == (503, "send it again"), refused
+            assert (answer.status, refused["hint"]) == (503, "retry the request"), refused
         for other in others:
             other.start()
 

@@ -49,7 +49,7 @@ def test_noise_is_refused_and_nothing_else(noise: bytes) -> None:
 
 
 def test_another_format_is_refused_with_a_remedy() -> None:
-    with pytest.raises(ProtocolError, match="speaks Raft format 07") as caught:
+    with pytest.raises(ProtocolError, match="uses Raft format 07") as caught:
         codec.decode(b"\x07rest")
     assert "release" in caught.value.hint
 

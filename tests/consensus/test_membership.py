@@ -300,7 +300,7 @@ def test_a_roster_comes_back_as_it_was_and_garbage_stops_the_member() -> None:
 
 def test_a_member_is_its_id_whatever_it_is_called() -> None:
     roster = bootstrap(("a:1", "b:1")).identified({"a:1": "m-a", "b:1": "m-b"})
-    with pytest.raises(Conflict, match="m-b is a member already, as b:1"):
+    with pytest.raises(Conflict, match="m-b is already a member, as b:1"):
         roster.with_learner("other:1", member_id="m-b")
 
 
@@ -326,7 +326,7 @@ def test_a_founder_cannot_be_added_by_another_name() -> None:
     waiter = Waiter()
     met = {name: c[name].member_id for name in "BC"}
     for member in "AB":
-        with pytest.raises(Conflict, match=f"is a member already, as {member}"):
+        with pytest.raises(Conflict, match=f"is already a member, as {member}"):
             c["A"].live.add_member(
                 f"other name of {member}", member_id=c[member].member_id, waiter=waiter, ids=met
             )

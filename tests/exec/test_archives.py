@@ -88,7 +88,7 @@ ATTACKS: dict[str, tuple[Build, str]] = {
     "absolute": (lambda tar: add(tar, "/tmp/evil", b"x"), "'/tmp/evil'"),
     "link to parent": (
         lambda tar: add(tar, "d/l", kind=tarfile.SYMTYPE, link="../../x"),
-        "'d/l' leads out",
+        "'d/l' points outside",
     ),
     "hard link out": (
         lambda tar: add(tar, "h", kind=tarfile.LNKTYPE, link="../../etc/passwd"),
@@ -96,7 +96,7 @@ ATTACKS: dict[str, tuple[Build, str]] = {
     ),
     "device": (lambda tar: add(tar, "dev", kind=tarfile.CHRTYPE), "'dev' is neither"),
     "fifo": (lambda tar: add(tar, "pipe", kind=tarfile.FIFOTYPE), "'pipe' is neither"),
-    "long name": (lambda tar: add(tar, "n" * 5000, b"x"), "too long a name"),
+    "long name": (lambda tar: add(tar, "n" * 5000, b"x"), "is too long"),
 }
 
 
@@ -133,7 +133,7 @@ def test_a_link_that_leaves_through_another_link_is_refused(tmp_path: Path, targ
         add(tar, "up", kind=tarfile.SYMTYPE, link="a")
         add(tar, "x/y/z", kind=tarfile.SYMTYPE, link="../../up/../..")
 
-    with pytest.raises(ArchiveRefused, match="leads out"):
+    with pytest.raises(ArchiveRefused, match="points outside"):
         unpack(tar_of(tmp_path / "a", build), target)
 
 

@@ -131,7 +131,7 @@ async def test_damage_is_fetched_again_and_then_refused(tmp_path: Path, blobs: B
     with pytest.raises(CannotStart, match="SHA-256"):
         await read(cache_in(tmp_path, blobs), digest)
     assert len(blobs.offsets) == 3
-    with pytest.raises(CannotStart, match="not the digest"):
+    with pytest.raises(CannotStart, match="invalid bundle digest"):
         await read(cache_in(tmp_path, blobs), Digest("../../etc"))
 
 

@@ -216,7 +216,7 @@ async def test_fetching_an_image_has_a_deadline_and_leaves_no_process(
         master.say(contained(1, image=f"127.0.0.1:{server.getsockname()[1]}/slow:1"))
         ended = await result(master, 1)
     assert ended.cause == "not_prepared"
-    assert "did not end within 1.5 s" in ended.detail
+    assert "timed out after 1.5 s" in ended.detail
     await until(lambda: not procfs.descendants(running.worker._runner._warden.pid))
 
 
@@ -253,7 +253,7 @@ async def test_without_an_engine_a_job_fails_before_it_starts(
     master.say(contained(1))
     ended = await result(master, 1)
     assert ended.cause == "not_prepared"
-    assert "there is no no-such-engine in PATH" in ended.detail
+    assert "no-such-engine not found in PATH" in ended.detail
 
 
 def test_a_pull_policy_that_is_none_is_refused(tmp_path: Path) -> None:

@@ -70,7 +70,7 @@ def test_paths_that_leave_the_bundle_are_refused(tmp_path: Path, name: str) -> N
 
 def test_a_link_out_of_the_bundle_is_refused(tmp_path: Path) -> None:
     (tmp_path / "a.py").symlink_to("/etc/passwd")
-    assert "leads out" in refusal(tmp_path, file="a.py")
+    assert "points outside" in refusal(tmp_path, file="a.py")
 
 
 def test_what_cannot_be_executed_is_refused_with_advice(tmp_path: Path) -> None:

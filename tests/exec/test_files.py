@@ -137,9 +137,9 @@ async def test_inputs_come_out_of_single_files_and_of_packs(tmp_path: Path, blob
     assert (home / "d").stat().st_mode & 0o777 == 0o750
     assert (home / "empty").read_bytes() == b""
     assert (home / "y/two").read_bytes() == b"ab"
-    with pytest.raises(CannotStart, match=r"job 's' has left no file 'q'; it has left d/a, empty"):
+    with pytest.raises(CannotStart, match=r"job 's' has no artifact 'q'; it has d/a, empty"):
         await choose(["s:q"], manifests, cache=cache)
-    with pytest.raises(CannotStart, match="it has left nothing"):
+    with pytest.raises(CannotStart, match="it has no artifacts"):
         await choose(["gone:q"], manifests, cache=cache)
 
 
@@ -159,7 +159,7 @@ async def test_files_of_one_name_are_told_apart_by_their_content(
         JobId("z"): left(b"x", "r"),
     }
     assert len(await choose(["x:out", "z:out"], manifests, cache=cache)) == 3
-    with pytest.raises(CannotStart, match=r"'out/r' comes from job 'x' and, .* from job 'y'"):
+    with pytest.raises(CannotStart, match=r"'out/r' comes from both job 'x' and job 'y'"):
         await choose(["x:out", "y:out"], manifests, cache=cache)
     await choose(["x:out", "y:out -> other"], manifests, cache=cache)
 
@@ -174,9 +174,9 @@ async def test_an_input_from_a_foreach_job_means_the_files_of_all_instances(
     }
     chosen = await choose(["part:*.txt -> in"], manifests, cache=cache)
     assert [one.target for one in chosen] == ["in/0.txt", "in/1.txt", "in/2.txt"]
-    with pytest.raises(CannotStart, match=r"has left 0\.txt, 1\.txt, 2\.txt"):
+    with pytest.raises(CannotStart, match=r"it has 0\.txt, 1\.txt, 2\.txt"):
         await choose(["part:*.csv"], manifests, cache=cache)
-    with pytest.raises(CannotStart, match="too many files"):
+    with pytest.raises(CannotStart, match="too many artifacts"):
         await choose(["part:*"], {JobId("part.0"): Manifest(count=9)}, cache=cache)
 
 
@@ -190,7 +190,7 @@ async def test_a_link_in_the_bundle_does_not_lead_an_input_out(
     (home / "d").symlink_to(outside)
     left = manifest_of([FileEntry("d/a", blobs.put(b"a"), 1, 0o644)])
     chosen = await choose(["j:d/a"], {JobId("j"): left}, cache=cache)
-    with pytest.raises(CannotStart, match="leads out"):
+    with pytest.raises(CannotStart, match="points outside"):
         await place(chosen, home, cache=cache)
     assert list(outside.iterdir()) == []
 

@@ -311,7 +311,7 @@ async def test_a_module_that_cannot_be_imported_is_the_users_error(
     assert (ended.exit_code, ended.detail) == (1, "ModuleNotFoundError: No module named 'missing'")
     assert "titan/" not in log_text(running, do.last)
     ended = await do("missing")
-    assert "there is no function 'missing' in module 'mod'" in ended.detail
+    assert "function 'missing' not found in module 'mod'" in ended.detail
 
 
 @pytest.mark.parametrize(
@@ -415,7 +415,7 @@ async def test_results_of_parents_are_given_as_values(
     master.say(order(2, call=one, bundle=do.digest, results=()))
     ended = await result(master, 2)
     assert ended.cause == "start_failed"
-    assert "take more than" in ended.detail
+    assert "total more than" in ended.detail
 
 
 async def test_wrong_arguments_and_results_are_told_by_name(start: StartWorker, do: Caller) -> None:
@@ -423,7 +423,7 @@ async def test_wrong_arguments_and_results_are_told_by_name(start: StartWorker, 
     ended = await do("add", "one")
     assert ended.detail == "TypeError: argument 'x' of add: Expected `int`, got `str`"
     ended = await do("thing")
-    assert ended.detail.startswith("the result of thing cannot be kept")
+    assert ended.detail.startswith("the result of thing cannot be serialized")
     assert ended.cause == "call_failed"  # it would go the same way again
 
 
@@ -525,4 +525,4 @@ async def test_a_python_that_cannot_use_what_is_lent_says_what_it_lacks(
     running = await start(slots=1)
     bare = do.give("add", 1, spec={"python": sys.base_prefix + "/bin/python3", "retries": 0})
     assert (await result(master, bare)).exit_code == 1
-    assert "add 'msgspec' and 'pathspec' to what is installed in it" in log_text(running, bare)
+    assert "install 'msgspec' and 'pathspec' in it" in log_text(running, bare)

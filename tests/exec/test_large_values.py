@@ -139,14 +139,16 @@ async def test_an_output_beyond_the_limit_fails_the_call_by_name(
     master.say(order(1, call=call("write", OUTPUT_BLOB_BYTES_MAX + 1), bundle=digest))
     ended = await result(master, 1)
     assert (ended.exit_code, ended.artifacts) == (1, None)
-    assert f"put out {OUTPUT_BLOB_BYTES_MAX + 1} bytes; at most" in ended.detail
+    assert f"output is {OUTPUT_BLOB_BYTES_MAX + 1} bytes; the limit is" in ended.detail
     assert values_on(running) == []
 
 
 def test_a_result_beyond_the_limit_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resolving, "OUTPUT_BLOB_BYTES_MAX", 10)
     one = CallOrder(1, 1, 1, "r", "j", "m", "name", "", b"", "", (), False, {})
-    with pytest.raises(resolving.CallFailed, match="the result of name takes 14 bytes; at most 10"):
+    with pytest.raises(
+        resolving.CallFailed, match="the result of name is 14 bytes; the limit is 10"
+    ):
         resolving._encoded("x" * 12, one)
 
 
@@ -183,7 +185,7 @@ async def test_values_that_are_gone_or_too_much_keep_a_call_from_starting(
     master.say(order(2, call=taker, bundle=digest, **many))
     ended = await result(master, 2)
     assert ended.cause == "start_failed"
-    assert "take 4294967297 bytes together; at most 4294967296" in ended.detail
+    assert "total 4294967297 bytes; the limit is 4294967296" in ended.detail
 
 
 @pytest.mark.parametrize("how", KINDS)

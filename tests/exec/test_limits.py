@@ -55,7 +55,7 @@ async def test_a_job_that_takes_too_much_memory_ends_as_out_of_memory(
     master.say(order(1, file="hog.py", bundle=digest, isolation=isolation, resources=resources))
     ended = await result(master, 1)
     assert (ended.exit_code, ended.cause) == (137, "out_of_memory"), log_text(running, 1)
-    assert "its limit is 64 MiB; it had 6" in ended.detail
+    assert "its limit is 64 MiB; peak usage was 6" in ended.detail
     assert "kept" not in log_text(running, 1)
 
 
@@ -114,7 +114,7 @@ async def test_a_limit_that_the_worker_may_not_give_fails_before_the_start(
     master.say(order(1, limits={"open_files": hard + 1}))
     ended = await result(master, 1)
     assert ended.cause == "not_prepared"
-    assert f"may give {hard}" in ended.detail
+    assert f"limit is {hard}" in ended.detail
 
 
 @needs("cpu")

@@ -130,7 +130,7 @@ def test_lines_with_a_text_are_chosen_wherever_the_pieces_are_cut() -> None:
 @pytest.mark.parametrize("run", ["", "..", "a/b", "r" * 200])
 def test_ids_that_name_no_folder_are_refused(tmp_path: Path, run: str) -> None:
     store = LogStore(tmp_path, bytes_max=1000)
-    with pytest.raises(ValueError, match="not a run id"):
+    with pytest.raises(ValueError, match="invalid run id"):
         store.begin(RunId(run), JOB, AttemptId(1))
     with pytest.raises(NotFound):
         store.find(RunId(run), JOB, AttemptId(1))

@@ -55,7 +55,7 @@ async def test_a_folder_that_became_a_link_leads_nobody_out(
     master.say(order(1, shell=f"{away}; sleep 0.5".encode(), artifacts_out=("*",)))
     left = await result(master, 1)
     assert (left.cause, left.artifacts) == ("artifacts_not_stored", None)
-    assert "is a link" in left.detail
+    assert "replaced by a symlink" in left.detail
     master.say(order(2, shell=f"{away}; exit 1".encode()))  # keeps its checkpoint
     assert (await result(master, 2)).exit_code == 1
     assert [one for one in master.commands if isinstance(one, PublishCheckpoint)] == []
@@ -75,7 +75,7 @@ async def test_odd_names_links_and_deep_folders_are_kept_and_removed(
     left = await result(master, 2)
     assert (left.exit_code, left.cause) == (0, "")
     assert [one.path for one in left.artifacts.files] == [r"caf\xe9.ckpt", "latest"]
-    assert left.detail.endswith("lead out of the job's folder: etc")
+    assert left.detail.endswith("point outside the job's directory: etc")
     taking = order(3, argv=python("print(open(b'caf\\xe9.ckpt').read())"), artifacts_in=("a:*",))
     master.say(msgspec.structs.replace(taking, inputs={JobId("a"): left.artifacts}))
     taken = await result(master, 3)
@@ -120,7 +120,7 @@ async def test_a_defect_is_the_failure_of_one_attempt(
     assert sum(bool(one.exc_info) for one in caplog.records) == len(cases)
     patch = broken(checkpoints, "_take")
     master.say(order(8, shell=b"touch $TITAN_CHECKPOINT_DIR/a; sleep 60"))
-    await until(lambda: "no checkpoint of attempt 8" in caplog.text)
+    await until(lambda: "checkpoints of attempt 8 are disabled" in caplog.text)
     patch.undo()
     await goes_on(master, running, 9)
 

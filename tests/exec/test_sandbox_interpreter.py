@@ -17,5 +17,5 @@ def test_only_installed_interpreters_are_accepted(tmp_path):
     (tmp_path / "link").symlink_to(tmp_path / "bundles" / "script")
     sandbox.check_interpreter(Path(sys.executable))
     for name in ("bundles/script", "bundles/python", "link"):
-        with pytest.raises(CannotStart, match="among the files of jobs"):
+        with pytest.raises(CannotStart, match="inside the job directories"):
             sandbox.check_interpreter(tmp_path / name)

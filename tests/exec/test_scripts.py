@@ -60,7 +60,7 @@ def test_a_shell_script_is_run_as_its_first_line_says(
 
 
 def test_a_shell_that_is_not_here_may_be_elsewhere(tmp_path: Path) -> None:
-    with pytest.raises(NotHere, match=r"go\.sh asks for /opt/no/zsh in its first line"):
+    with pytest.raises(NotHere, match=r"go\.sh requires /opt/no/zsh in its #! line"):
         by(tmp_path, "go.sh", "#!/opt/no/zsh -f")
 
 
@@ -123,7 +123,7 @@ def test_a_command_is_run_as_its_first_line_says(text: str, said: tuple[int, str
 
 
 def test_a_command_for_what_takes_no_text_belongs_into_a_file(tmp_path: Path) -> None:
-    with pytest.raises(CannotStart, match="its command asks for awk in its first line"):
+    with pytest.raises(CannotStart, match="its command requires awk in its #! line"):
         command(order(1, shell=b"#!/usr/bin/awk -f\n{}").spec, cwd=tmp_path, env=ENV, python=PYTHON)
 
 
@@ -151,22 +151,22 @@ def test_a_program_that_cannot_be_found_comes_with_the_likely_reason(tmp_path: P
             command(order(1, argv=(name,)).spec, cwd=tmp_path, env={b"PATH": path}, python=PYTHON)
         return caught.value
 
-    assert refusal(b"tool").hint == "the project has such a file: ./tool"
+    assert refusal(b"tool").hint == "to run the project's file, use ./tool"
     assert "not expanded" in refusal(b"ls", b"/opt/x:$PATH").hint
-    assert "line ends of Windows" in str(refusal(b"./tool"))
+    assert "Windows line endings" in str(refusal(b"./tool"))
 
 
 SHELL_TEXTS = {
-    "false\necho $? $_": "line 1 ended with 1",
-    "(exit 7) | (exit 2)\necho ${PIPESTATUS[*]} $?": "line 1 ended with 2",
-    "echo a\n\n(exit 3) # why\necho b": "line 3 ended with 3",
-    "f() {\n false\n return 4\n}\nf\necho $?": "line 5 ended with 4",
-    "set -E\nf() {\n false\n true\n}\necho\nf\necho": "line 7 ended with 1",
-    "set -ux\nfalse\necho x": "line 2 ended with 1",
-    "echo 'false; true' >in\n. ./in\necho": "line 2 ended with 1",
-    "ls /no/such \\\n  file 2>/dev/null\necho $_ $LINENO": "line 1 ended with 2",
-    "set -- 1 2\nfalse\necho $@ $0": "line 2 ended with 1",
-    "unset TITAN_OUTPUT\nfalse\ntrue": "line 2 ended with 1",
+    "false\necho $? $_": "line 1 exited with 1",
+    "(exit 7) | (exit 2)\necho ${PIPESTATUS[*]} $?": "line 1 exited with 2",
+    "echo a\n\n(exit 3) # why\necho b": "line 3 exited with 3",
+    "f() {\n false\n return 4\n}\nf\necho $?": "line 5 exited with 4",
+    "set -E\nf() {\n false\n true\n}\necho\nf\necho": "line 7 exited with 1",
+    "set -ux\nfalse\necho x": "line 2 exited with 1",
+    "echo 'false; true' >in\n. ./in\necho": "line 2 exited with 1",
+    "ls /no/such \\\n  file 2>/dev/null\necho $_ $LINENO": "line 1 exited with 2",
+    "set -- 1 2\nfalse\necho $@ $0": "line 2 exited with 1",
+    "unset TITAN_OUTPUT\nfalse\ntrue": "line 2 exited with 1",
     "if false; then\n:\nfi\nfalse || true\n! true\nwhile false; do :; done": "",
     "i=0\n((i++))\n[ $i = 0 ]\n[[ $i = 0 ]]\ntest $i = 0\necho $i": "",
     "(false; true)\nx=$(false; true)\nfalse | true\necho": "",
@@ -196,7 +196,7 @@ def test_noting_a_failed_line_changes_nothing_for_the_command(tmp_path: Path, te
         ends[1] = (ends[1][0], b"".join(_without_own_trap(ends[1][1])), ends[1][2])
     assert ends[0] == ends[1]
     said = remark_on(spec, cwd=tmp_path, output=tmp_path / "out put", exit_code=ends[0][0])
-    assert said == (f"{SHELL_TEXTS[text]} and the command went on" if SHELL_TEXTS[text] else "")
+    assert said == (f"{SHELL_TEXTS[text]} and the command continued" if SHELL_TEXTS[text] else "")
     assert not list(tmp_path.glob("*.line"))
 
 
@@ -215,8 +215,8 @@ def test_the_same_holds_for_scripts(tmp_path: Path, text: str) -> None:
         ends.append((done.returncode, said, done.stderr))
     assert ends[0] == ends[1]
     said = remark_on(spec, cwd=tmp_path, output=tmp_path / "output", exit_code=ends[0][0])
-    what = SHELL_TEXTS[text].replace(" ended", " of go.sh ended")
-    assert said == (f"{what} and the script went on" if what else "")
+    what = SHELL_TEXTS[text].replace(" exited", " of go.sh exited")
+    assert said == (f"{what} and the script continued" if what else "")
 
 
 def _without_own_trap(lines: bytes) -> list[bytes]:
@@ -286,6 +286,6 @@ async def test_a_job_says_which_line_failed_and_that_its_file_comes_from_windows
     master.say(order(3, file="load.sh", bundle=files))
     went_on = await result(master, 1)
     assert (went_on.exit_code, went_on.log) == (0, b"built\n")
-    assert went_on.detail == "line 1 ended with 2 and the command went on"
-    assert "win.sh has the line ends of Windows" in (await result(master, 2)).detail
+    assert went_on.detail == "line 1 exited with 2 and the command continued"
+    assert "win.sh has Windows line endings" in (await result(master, 2)).detail
     assert (await result(master, 3)).exit_code == 1

@@ -124,7 +124,7 @@ async def test_a_worker_hands_on_the_variables_that_it_is_told_to(
     for attempt in (1, 2, 3):
         assert (await result(master, attempt)).log == b"%d\n" % len(PW)
     assert holding(running.data) == []
-    with pytest.raises(UserError, match="NOPE is not set where this worker starts"):
+    with pytest.raises(UserError, match="NOPE is not set in this worker's environment"):
         await start(env=("NOPE",))
     with pytest.raises(UserError, match="the prefix TITAN_ is reserved"):
         await start(env=("TITAN_X",))
@@ -147,4 +147,4 @@ async def test_a_container_has_them_and_no_command_line_or_file_of_the_worker(
     led = order(2, secrets={"DOCKER_HOST": "${{ secrets.PW }}"}, given={"PW": PW}, shell=b"true",
                 isolation="container", image=IMAGE)  # fmt: skip
     master.say(led)
-    assert "the container engine itself reads DOCKER_HOST" in (await result(master, 2)).detail
+    assert "DOCKER_HOST cannot hold a secret" in (await result(master, 2)).detail

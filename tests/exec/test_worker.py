@@ -100,7 +100,7 @@ async def test_bundles_that_are_missing_damaged_or_unsafe_fail_the_start_with_th
         ended = await result(master, attempt)
         assert (ended.exit_code, ended.cause) == (-1, "start_failed")
         reasons[attempt] = ended.detail
-    assert "does not hold bundle" in reasons[1]
+    assert "not found in the cluster" in reasons[1]
     assert "SHA-256" in reasons[2]
     assert "damaged" in reasons[3]
     assert "'nothere.sh'" in reasons[4]

@@ -112,7 +112,7 @@ async def test_workers_that_could_not_follow_keep_the_authority_from_changing(le
         SimpleNamespace(worker="w-new", reads=VERSION),
         SimpleNamespace(worker="w-old", reads=3),
     ]
-    with pytest.raises(Conflict, match="too old to follow to a new authority: w-old"):
+    with pytest.raises(Conflict, match="too old for CA rotation: w-old"):
         await leader.rotate()
     assert leader.keyring.newest(AUTHORITY) == leader.old
 

@@ -35,13 +35,13 @@ def test_a_public_url_is_known_however_it_is_typed(url: str, known: PublicUrl) -
 @pytest.mark.parametrize(
     ("wrong", "said"),
     [
-        ({"public_url": "titan.example"}, "not the address of a site"),
-        ({"public_url": "https://titan.example:port"}, "not the address of a site"),
-        ({"public_url": "https://ann@titan.example"}, "not the address of a site"),
-        ({"public_url": "ftp://titan.example"}, "not the address of a site"),
-        ({"public_url": "https://titan.example/runs"}, "cannot lie below /runs"),
-        ({"public_url": 'https://titan.example/"x'}, "cannot lie below"),
-        ({"public_url": "http://titan.example", "tls": True}, "browsers keep no session"),
+        ({"public_url": "titan.example"}, "not a valid site URL"),
+        ({"public_url": "https://titan.example:port"}, "not a valid site URL"),
+        ({"public_url": "https://ann@titan.example"}, "not a valid site URL"),
+        ({"public_url": "ftp://titan.example"}, "not a valid site URL"),
+        ({"public_url": "https://titan.example/runs"}, "cannot be served under /runs"),
+        ({"public_url": 'https://titan.example/"x'}, "cannot be served under"),
+        ({"public_url": "http://titan.example", "tls": True}, "do not keep a secure session"),
         ({"trusted_proxies": ("proxy.example",)}, "neither an address nor a network"),
     ],
 )

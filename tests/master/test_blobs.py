@@ -181,7 +181,7 @@ async def test_a_missing_blob_is_not_found(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("digest", ["../../etc/passwd", "A" * 64, "", "ab"])
 def test_only_digests_name_files(tmp_path: Path, digest: str) -> None:
-    with pytest.raises(UserError, match="not a digest"):
+    with pytest.raises(UserError, match="invalid digest"):
         BlobStore(tmp_path / "blobs").path(Digest(digest))
 
 

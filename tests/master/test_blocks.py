@@ -29,7 +29,7 @@ def test_blocks_come_back_as_they_were(blocks: list[bytes], size: int) -> None:
 
 def test_a_cut_off_end_is_refused() -> None:
     whole = b"".join(framed([b"one", b"two"]))
-    with pytest.raises(Fatal, match="cut off"):
+    with pytest.raises(Fatal, match="truncated"):
         list(unframed([whole[:-1]]))
 
 

@@ -30,7 +30,7 @@ def test_a_path_outside_is_refused_before_anything_is_written(path: str, tmp_pat
 
 
 def test_a_name_cannot_be_a_file_and_a_folder() -> None:
-    with pytest.raises(UserError, match="at once"):
+    with pytest.raises(UserError, match="both a file and a folder"):
         problems_of(Draft(yaml=ONE, files={"a": "x", "a/b": "y"}))
 
 

@@ -46,7 +46,7 @@ def test_a_store_is_listed_by_its_address() -> None:
 
 
 def test_what_cannot_be_listed_says_why(tmp_path: Path) -> None:
-    with pytest.raises(Unavailable, match="there is no folder"):
+    with pytest.raises(Unavailable, match="no such folder"):
         look(f"{tmp_path}/none/*")
     with pytest.raises(UserError, match="cannot be used"):
         look("nothing://x/*")
@@ -83,9 +83,9 @@ async def test_listings_that_hang_are_reported_and_delay_no_other_trigger(
         state = SimpleNamespace(triggers=triggers, version=7)
         term = SimpleNamespace(is_on=True, state=state, propose=notes.put)
         async with services.running([file_triggers.FileTriggers(term, None)]):
-            while "there is no folder" not in problems.get("last", ""):
+            while "no such folder" not in problems.get("last", ""):
                 note = await notes.get()
                 problems[note.name] = note.problem
             (lister,) = set(psutil.Process().children()) - before
-    assert all("takes more than" in problems[name] for name in places)
+    assert all("timed out after" in problems[name] for name in places)
     assert not lister.is_running()

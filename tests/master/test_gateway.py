@@ -194,5 +194,5 @@ async def test_what_an_old_master_can_do_without_is_not_in_what_it_gets() -> Non
 async def test_what_clients_may_not_command_is_refused(command: bytes) -> None:
     raft = Raft("new:1")
     bad = Write(client="c", request=1, floor=1, command=command)
-    with pytest.raises(UserError, match="not a command"):
+    with pytest.raises(UserError, match="invalid client command"):
         await gateway_of(raft, Elsewhere(raft, {})).write(bad, forwarded=False)

@@ -74,10 +74,10 @@ async def test_http_manners(tmp_path: Path) -> None:
 
 
 async def places_in_the_log_are_numbers_of_a_size(client: Client) -> None:
-    assert "no id of a fact" in await client.refused(
+    assert "invalid event id" in await client.refused(
         "GET", f"/api/v1/events?before={'9' * 5000}-1", 400
     )
-    assert "an index of the log" in await client.refused(
+    assert "a log index" in await client.refused(
         "GET", "/api/v1/stream", 400, Last_Event_ID="9" * 5000
     )
 
@@ -92,10 +92,10 @@ async def bodies_mean_what_they_say(client: Client) -> None:
     answer = await client.ask("PUT", "/api/v1/store/k", data=packed, Content_Encoding="gzip")
     assert answer.status == 200
     for body, said in (
-        (b'{"value": "a", "value": "b"}', "'value' is there twice"),
+        (b'{"value": "a", "value": "b"}', "duplicate key 'value'"),
         (b'{"value": "a", "ttl_ms": 1.5}', "ttl_ms"),
         (b'{"value": "a",}', "malformed"),
-        (b'{"value": "\xff"}', "utf-8"),
+        (b'{"value": "\xff"}', "not UTF-8"),
     ):
         assert said in await client.refused("PUT", "/api/v1/store/k", 400, data=body)
     said = await client.refused("PUT", "/api/v1/store/k", 400, data=text, Content_Encoding="gzip")
@@ -119,7 +119,7 @@ async def what_nothing_could_keep_is_refused_by_its_place(client: Client) -> Non
         ("GET", f"/api/v1/runs/r-1/jobs/a/log?offset={many}", None, "offset"),
     ):
         assert place in await client.refused(method, path, 400, data=body)
-    assert "'limit' is there twice" in await client.refused(
+    assert "duplicate parameter 'limit'" in await client.refused(
         "GET", "/api/v1/runs?limit=1&limit=2", 400
     )
 
@@ -178,7 +178,7 @@ async def an_idempotency_key_stands_for_one_request(client: Client) -> None:
     for key, by in (("count", 6), ("other", 5)):
         path = f"/api/v1/store/{key}/incr"
         said = await client.refused("POST", path, 422, data={"by": by}, Idempotency_Key="nightly")
-        assert "another request" in said
+        assert "a different request" in said
     assert (await client.ask("GET", "/api/v1/store/count")).body["value"] == "5"
     assert (await client.ask("GET", "/api/v1/store/other")).status == 404
 
@@ -243,6 +243,6 @@ async def test_who_says_little_keeps_no_place(
         )
         answer = await half[0].read()  # to its end: the connection is closed
         assert answer.startswith(b"HTTP/1.1 400")
-        assert b"the body was not there" in answer
+        assert b"the request body was not received" in answer
         for _, writer in (silent, half):
             writer.close()

@@ -148,14 +148,14 @@ async def test_an_empty_or_a_half_added_master_is_let_in(welcome: Welcome) -> No
 )
 async def test_a_master_of_another_cluster_is_not(welcome: Welcome) -> None:
     leader, raft = ours(Peers(welcome))
-    with pytest.raises(Conflict, match="cluster of its own"):
+    with pytest.raises(Conflict, match="belongs to another cluster"):
         await leader.add(AddMaster(address=STRANGER))
     assert raft.added == []
 
 
 async def test_a_newcomer_is_added_by_the_name_that_it_calls_itself() -> None:
     leader, raft = ours(Peers(Welcome(cluster_id="", id="fresh", address="m:7")))
-    with pytest.raises(Conflict, match="calls itself m:7") as refusal:
+    with pytest.raises(Conflict, match="advertises m:7") as refusal:
         await leader.add(AddMaster(address=STRANGER))
     assert refusal.value.hint == "titan cluster add m:7"
     assert raft.added == []
@@ -167,7 +167,7 @@ async def test_an_address_where_nobody_listens_is_named() -> None:
             raise ConnectionLost(f"cannot connect to {address}")
 
     leader, _ = ours(Nobody())
-    with pytest.raises(Conflict, match=f"no master answers at {STRANGER}"):
+    with pytest.raises(Conflict, match=f"cannot reach a master at {STRANGER}"):
         await leader.add(AddMaster(address=STRANGER))
     with pytest.raises(Unavailable):  # the release ends at every other refusal
         await leader.add(AddMaster(address=STRANGER, who=f"master {STRANGER}"))
@@ -186,6 +186,6 @@ def test_a_master_with_the_address_of_a_member_is_not_shown_as_that_member() -> 
 
 async def test_the_leadership_goes_to_members_only_and_others_are_told_at_once() -> None:
     leader, _ = ours(Peers())
-    with pytest.raises(Conflict, match="is no member that could lead") as refusal:
+    with pytest.raises(Conflict, match="is not a voting member") as refusal:
         await leader.transfer(TransferLeadership(address="another name:1"))
     assert OURS in refusal.value.hint

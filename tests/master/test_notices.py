@@ -96,7 +96,7 @@ async def test_a_web_hook_gets_json_and_the_id_of_the_message(hook: Receiver) ->
         (answering(503), "503 Service Unavailable", False),
         (answering(429, **{"Retry-After": "7"}), "429 Too Many Requests", False),
         (answering(404, "no_service"), "404 Not Found: no_service", True),
-        (answering(302, Location="http://127.0.0.1:1/"), "a redirect, which is not", True),
+        (answering(302, Location="http://127.0.0.1:1/"), "redirects are not", True),
     ],
 )
 async def test_what_a_web_hook_refuses_is_sent_again_when_that_may_help(
@@ -206,7 +206,7 @@ async def test_a_digest_is_one_message_and_what_is_urgent_does_not_wait_for_it()
     machine.do(SetChannel(name="ops", digest="", quiet="22:00-07:00"))
     machine.do(NoteTrouble(kind="no-worker", about="GPU", is_over=True))
     assert await told.look(8 * 60 * minute) == []
-    assert await told.look(45 * minute) == ["No job waits any more for such a worker"]
+    assert await told.look(45 * minute) == ["Jobs are no longer waiting for a matching worker"]
 
 
 async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it() -> None:
@@ -300,14 +300,14 @@ async def test_mail_arrives_with_the_same_id_each_time() -> None:
         address = f"mailto:ann@example.org,bob@example.org?smtp=127.0.0.1:{port}&from=t@example.org"
         for _ in range(2):
             said = await Mailer().send(address, MESSAGE, fill=str)
-        assert said == "127.0.0.1 took it for 2 of 2"
+        assert said == "127.0.0.1 accepted it for 2 of 2 recipients"
         first, again = box.got
         assert first["Subject"] == "etl failed at load"
         assert first["Message-ID"] == again["Message-ID"] == "<c-12-7@titan>"
         assert first.get_content().replace("\r\n", "\n") == MESSAGE.body + "\n"
         box.refuses = "550 no such person"
         error = await refused(Mailer(), address)
-        assert (str(error), error.is_final) == ("127.0.0.1 said 550 no such person", True)
+        assert (str(error), error.is_final) == ("127.0.0.1 returned 550 no such person", True)
         box.refuses = "451 later"
         assert not (await refused(Mailer(), address)).is_final
     assert not (await refused(Mailer(), address)).is_final  # nobody listens there now

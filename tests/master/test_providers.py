@@ -236,7 +236,7 @@ async def test_one_that_has_ended_is_not_started_a_second_time(
 ) -> None:
     await local.launch(order())
     await local.end(order())
-    with pytest.raises(ProviderFailed, match="ended before"):
+    with pytest.raises(ProviderFailed, match="exited before"):
         await local.launch(order())
     await local.end(order(launch="l-never"))
 

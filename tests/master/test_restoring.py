@@ -25,7 +25,7 @@ async def test_the_directory_of_a_stopped_master_is_restored_with_its_whole_log(
             await client.store_put(f"k/{number}", str(number))
         async with client.lock("l") as lock:
             token = lock.token
-        with pytest.raises(UserError, match="still runs"):
+        with pytest.raises(UserError, match="still running"):
             restore(old, data=new, address="127.0.0.1:1", now_ms=YEAR_2026_MS)
         last = await client.store_put("k/last", "1")
     address = master.config.listen

@@ -70,7 +70,7 @@ async def test_the_end_of_a_long_progress_bar_is_found_and_a_cut_line_is_admitte
     assert not finder.problem
     for piece in (b"x" * LOG_LINE_BYTES_MAX, b"error", b"\n"):
         await finder.send(piece)
-    assert finder.problem == "line 2 is too long to be searched to its end"
+    assert finder.problem == "line 2 is too long to search completely"
 
 
 async def turns_during(work: Awaitable[object]) -> int:

@@ -87,7 +87,7 @@ def test_gitlabs_signing_token_is_checked_where_there_is_one() -> None:
     check("gitlab", both, secret)
     with pytest.raises(AccessDenied):
         check("gitlab", both._replace(body=b"{}"), secret)
-    with pytest.raises(AccessDenied, match="no signing token"):
+    with pytest.raises(AccessDenied, match="not a valid signing token"):
         check("gitlab", both, base64.b64encode(b"x").decode() + "!")
 
 

@@ -99,7 +99,7 @@ def test_sftp_folders_are_listed_without_showing_the_password(sftp, tmp_path):
     found = look(f"{sftp}/?.csv")
     assert list(found.files) == [f"sftp://{sftp.partition('@')[2]}/{n}.csv" for n in "ab"]
     assert "\\xe9.csv" in found.problem
-    with pytest.raises(Unavailable, match=r"ann:\*\*\*@.*there is no folder"):
+    with pytest.raises(Unavailable, match=r"ann:\*\*\*@.*no such folder"):
         look(f"{sftp}/none/*")
     with pytest.raises(Unavailable, match=r"ann:\*\*\*@.*Authentication"):
         look(sftp.replace("p%40ss", "wrong"))

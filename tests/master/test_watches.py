@@ -296,5 +296,5 @@ async def test_a_master_that_hears_no_leader_ends_its_watches(
     done, _ = await asyncio.wait({watching}, timeout=0.1)
     assert not done
     log.heard_ms_ago = watcher.DEAF_MS + 1
-    with pytest.raises(Unavailable, match="lost touch"):
+    with pytest.raises(Unavailable, match="lost contact"):
         await asyncio.wait_for(watching, 5)

@@ -164,10 +164,10 @@ def timed(function: Any) -> Any:
 
 def test_what_is_no_task_is_told_how_to_become_one() -> None:
     client = TitanClient("127.0.0.1:1")
-    with pytest.raises(UserError, match="sorted is no task") as told:
+    with pytest.raises(UserError, match="sorted is not a task") as told:
         client.submit(sorted, [3, 1])  # type: ignore[arg-type]
-    assert "make it a task" in told.value.hint
-    with pytest.raises(UserError, match="add is no task") as told:
+    assert "decorate it with @task" in told.value.hint
+    with pytest.raises(UserError, match="add is not a task") as told:
         client.map(timed(add), [1])
     assert "above its other decorators" in told.value.hint
     graph, _ = call_graph(task(sorted), ([3, 1],), {})
@@ -247,7 +247,9 @@ def test_a_wrong_large_argument_and_one_beyond_the_limit_are_refused_by_name(
             gather(["x" * 100_000])  # type: ignore[list-item]
         monkeypatch.setattr(functions, "CALL_BLOB_BYTES_MAX", 100_000)
         monkeypatch.setattr(_check_size, "__defaults__", (100_000,))
-        with pytest.raises(LimitExceeded, match=r"argument 'values' of gather: \d+ bytes; at most"):
+        with pytest.raises(
+            LimitExceeded, match=r"argument 'values' of gather: \d+ bytes; the limit is"
+        ):
             gather([10**9] * 60_000)
         with pytest.raises(LimitExceeded, match="one of the arguments of anything: "):
             anything("x" * 100_001)
@@ -288,7 +290,7 @@ def test_functions_that_nobody_can_import_are_refused_in_a_pipeline_only() -> No
         return x
 
     assert inner(1) == 1
-    with pipeline("p"), pytest.raises(UserError, match="inside of a function"):
+    with pipeline("p"), pytest.raises(UserError, match="inside a function"):
         inner(1)
 
 

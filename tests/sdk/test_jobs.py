@@ -97,8 +97,8 @@ def test_gates_and_saved_pipelines_run_nothing_themselves() -> None:
     assert (v1.type, v1.hitl_message, v1.max_wait_ms) == ("run", "Go on?", 60_000)
     for wrong, match in (
         ({"job_type": "gate", "command": "x"}, "runs nothing itself"),
-        ({"job_type": "pipeline"}, "belongs to jobs of type pipeline"),
-        ({"command": "x", "pipeline": "p"}, "belongs to jobs of type pipeline"),
+        ({"job_type": "pipeline"}, "is required for jobs of type pipeline"),
+        ({"command": "x", "pipeline": "p"}, "is required for jobs of type pipeline"),
         ({"command": "x", "form": {"n": "int"}}, "give the job a hitl_message"),
         ({"job_type": "gate", "form": {"n": {"tipe": "int"}}}, "did you mean 'type'"),
         ({"job_type": "gate", "approvers": {"count": 3, "users": ["ann"]}}, "3 approvals"),

@@ -84,7 +84,7 @@ async def test_whoever_does_not_want_to_wait_is_told_and_leaves_no_trace(
         giving_up.cancel()
         await asyncio.wait({giving_up})
         await waiting(cluster, 0)
-        with pytest.raises(Conflict, match="acquired already"):
+        with pytest.raises(Conflict, match="already acquired"):
             await one.acquire()
         assert await one.release() is True
         assert await one.release() is False

@@ -69,7 +69,7 @@ async def test_wrong_edits_are_told_before_anything_is_sent(make_cluster: Make) 
             await client.set_job(run, "b", prioritty=3, retries=-1)
         assert len(wrong.value.problems) == 2
         assert "priority" in str(wrong.value)
-        with pytest.raises(InvalidSpec, match="nothing is to change"):
+        with pytest.raises(InvalidSpec, match="no changes specified"):
             await client.set_job(run, "b")
         with pytest.raises(InvalidSpec, match="a → b → a"):
             await client.set_parents(run, "a", ["b"])

@@ -68,7 +68,7 @@ async def test_a_master_that_is_too_old_to_filter_by_labels_is_found_out(
         assert [one.id for one in await client.list_runs(labels={"team": "data"})] == [run.id]
         cluster.unknown = "labels"
         assert len(await client.list_runs()) == 2
-        with pytest.raises(Unavailable, match="does not know labels"):
+        with pytest.raises(Unavailable, match="too old to filter runs by labels"):
             await client.list_runs(labels={"team": "data"})
 
 
@@ -111,7 +111,7 @@ async def test_waiting_ends_at_its_timeout_and_says_that_the_run_goes_on(
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
         run = await client.submit_job(TitanJob("a", command="true"))
-        with pytest.raises(TimedOut, match="goes on"):
+        with pytest.raises(TimedOut, match="it continues"):
             await run.wait(timeout=0.05)
 
 

@@ -61,4 +61,4 @@ def test_an_interrupted_map_names_its_run(python, addresses, line):
     said = python(line).stderr
     (run,) = addresses[1].machine.state.runs
     assert "KeyboardInterrupt" in said
-    assert f"run {run} goes on; to end it: titan cancel {run}" in said
+    assert f"run {run} is still running; to cancel it: titan cancel {run}" in said

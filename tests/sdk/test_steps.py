@@ -69,7 +69,9 @@ async def test_the_next_attempt_gets_what_was_committed_whichever_way_it_takes(
             assert await second.step("plan", model.ask, question) == {"to": question}
         assert await second.step("fails", lambda: "well") == "well"
         assert model.asked == ["new"]
-        with pytest.raises(Conflict, match=r"was made by .*ask, and now .*Plan") as changed:
+        with pytest.raises(
+            Conflict, match=r"was recorded by .*ask, but now calls .*Plan"
+        ) as changed:
             await AsyncTaskContext(client, identity_of(second)).step("plan", Plan, "b")
         assert changed.value.reason == "step_changed"
         names = [step.name for step in await client.job_steps("a", run)]

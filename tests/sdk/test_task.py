@@ -55,9 +55,9 @@ async def test_an_output_is_the_jobs_when_the_task_ends(
         assert await client.get_output("a", run) is None
         await me.set_output({"load": 80, "é": [1, None]})
         assert await client.get_output("a", run) == {"load": 80, "é": [1, None]}
-        with pytest.raises(TypeError, match="what JSON knows"):
+        with pytest.raises(TypeError, match="JSON-serializable"):
             await me.set_output(object())
-        with pytest.raises(TypeError, match="what JSON knows"):
+        with pytest.raises(TypeError, match="JSON-serializable"):
             await me.set_output(float("nan"))
         await me.set_output("x" * 70_000)  # the worker takes it when the task has ended
         assert (tmp_path / "output").read_text() == f'"{"x" * 70_000}"'
@@ -133,7 +133,7 @@ async def test_a_commit_is_all_or_nothing_and_answers_each_effect(make_cluster: 
             gone = c.store_delete("missing")
             jobs = c.submit([TitanJob("c", command="true"), TitanJob("d", command="true")])
             c.set_output([1])
-            with pytest.raises(UserError, match="once the commit"):
+            with pytest.raises(UserError, match="only after the commit"):
                 _ = count.value
         assert (count.value, again.value, swapped.value) == (2, 5, True)
         assert (added.value, removed.value, gone.value, jobs.value) == (1, 1, False, 2)
@@ -178,7 +178,7 @@ async def test_a_commit_is_bounded_with_a_clear_error(make_cluster: Make) -> Non
             async with me.commit() as c:
                 for _ in range(EFFECTS_PER_COMMIT_MAX + 1):
                     c.store_incr("n")
-        with pytest.raises(LimitExceeded, match="the commit takes"):  # noqa: PT012 - its end is what raises
+        with pytest.raises(LimitExceeded, match=r"the commit is \d+ bytes"):  # noqa: PT012 - its end is what raises
             async with me.commit() as c:
                 for number in range(3):
                     c.store_put(f"k{number}", "x" * 100_000)

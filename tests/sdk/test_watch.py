@@ -127,7 +127,7 @@ async def test_waiting_for_a_key_ends_when_it_is_as_expected(make_cluster: Make)
         gone = asyncio.create_task(client.wait_for("k", None))
         cluster.propose(KvDelete(key="k"))
         assert await gone is None
-        with pytest.raises(TimedOut, match="not as expected"):
+        with pytest.raises(TimedOut, match="does not have the expected value"):
             await client.wait_for("k", timeout=0.05)
         cluster.propose(KvSetAdd(key="k", member="m"))
         with pytest.raises(Conflict, match="store_smembers"):

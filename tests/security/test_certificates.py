@@ -77,7 +77,7 @@ def test_an_authority_comes_back_from_its_files_and_signs_on(authority):
     _, made = issued(again, c.Holder("worker", "w"))
     assert c.is_of(made, authority.certificate)
     assert not c.is_of(made, c.Authority.found("titan test", now=NOW).certificate)
-    with pytest.raises(UserError, match="does not belong"):
+    with pytest.raises(UserError, match="does not match"):
         c.Authority.load(certificate=authority.certificate, key=c.key_pem(c.new_key()))
 
 
@@ -90,7 +90,7 @@ def test_the_root_is_known_by_its_digest_alone(authority):
 
 
 def test_what_is_no_request_gets_no_certificate(authority):
-    with pytest.raises(UserError, match="no request"):
+    with pytest.raises(UserError, match="invalid certificate signing request"):
         authority.issue(b"hello", c.Holder("worker", "w"), hosts=(), now=NOW, valid=HOUR)
 
 

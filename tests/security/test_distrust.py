@@ -311,7 +311,7 @@ async def test_a_worker_whose_authority_is_gone_comes_back_by_a_new_token_and_ig
     old = c.Authority.found("before", now=security._now())
     both = old.certificate + world.key.certificate  # it has heard of the new one
     kept = world.credentials(WORKER, signer=old, roots=both)
-    with pytest.raises(AccessDenied, match="an authority that was replaced"):
+    with pytest.raises(AccessDenied, match="a retired CA"):
         await world.dial(kept.client, AS_WORKER)
 
     async def start(token):
@@ -332,7 +332,7 @@ async def test_a_restored_state_that_is_older_than_the_authority_learns_of_it(wo
     world.machine.do(SetUser(name="eve", role="admin"))
     await world.security._look_after()
     assert world.machine.state.trust.issuer == world.key.id
-    with pytest.raises(AccessDenied, match="no user"):  # and not "of another cluster"
+    with pytest.raises(AccessDenied, match="no longer a user"):  # and not "of another cluster"
         await world.dial(credentials.client)
 
 
@@ -344,11 +344,11 @@ async def test_the_token_of_a_launch_lets_in_its_worker_alone(world):
     assert token == world.security.launch_token("l-1") != world.security.launch_token("l-2")
     for _ in range(2):  # again, after an answer that was lost
         await world.dial(await world.join(token, name="w-1"), AS_WORKER)
-    with pytest.raises(AccessDenied, match="as often as it may"):
+    with pytest.raises(AccessDenied, match="no uses left"):
         await world.join(token, name="w-2")
     other = Token.parse(token)
     forged = Token(JOIN, "l.2", other.secret, role="worker", authority=other.authority)
-    with pytest.raises(AccessDenied, match="no such token"):
+    with pytest.raises(AccessDenied, match="token is unknown"):
         await world.join(forged, name="w-2")
 
 

@@ -130,9 +130,9 @@ def test_a_worker_writes_for_its_own_attempts_and_as_they_may(cluster):
     state = cluster.machine.state
     by = of_worker(state, attempt.worker, attempt.id)
     assert (by.name, by.job.run) == ("ann", run)
-    with pytest.raises(AccessDenied, match="another worker"):
+    with pytest.raises(AccessDenied, match="not running on worker"):
         of_worker(state, "w2", attempt.id)
-    with pytest.raises(AccessDenied, match="no job does"):
+    with pytest.raises(AccessDenied, match="jobs cannot approve"):
         cluster.may(by, DecideGate(run=run, gate="g", by="ann", decision="approve"))
 
 

@@ -22,9 +22,9 @@ def test_a_token_survives_being_copied_and_says_when_it_was_cut_off(kind):
         text[:-1],
         text[:-10] + ("1" if text[-10] == "0" else "0") + text[-9:],
     ):
-        with pytest.raises(UserError, match="cut off"):
+        with pytest.raises(UserError, match="truncated"):
             Token.parse(wrong)
-    with pytest.raises(UserError, match="no token"):
+    with pytest.raises(UserError, match="not a Titan token"):
         Token.parse("hello")
 
 
@@ -45,7 +45,7 @@ def test_a_secret_opens_with_its_key_and_name_only(tmp_path):
     again = Keyring(tmp_path / "a")
     assert again.decrypt(sealed, key_id="k1", name="PG_PASSWORD") == b"hunter2"
     assert (tmp_path / "a" / KEYRING).stat().st_mode & 0o077 == 0
-    with pytest.raises(UserError, match="cannot be read"):
+    with pytest.raises(UserError, match="cannot be decrypted"):
         again.decrypt(sealed, key_id="k1", name="OTHER")
     other = Keyring(tmp_path / "b")
     with pytest.raises(KeyringMissing, match="no key k1"):

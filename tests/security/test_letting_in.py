@@ -120,7 +120,7 @@ def test_a_job_greets_with_the_certificate_of_its_worker_and_a_worker_as_itself(
     holder = c.Holder("worker", "w-1")
     job, other = Hello(role=ROLE_CLIENT, id="c-7"), Hello(role=ROLE_WORKER, id="w-2")
     assert master.security.admit(Caller(holder, job), job).name == "worker w-1"
-    with pytest.raises(AccessDenied, match="shows the certificate of w-1"):
+    with pytest.raises(AccessDenied, match="presented the certificate of w-1"):
         master.security.admit(Caller(holder, other), other)
 
 
@@ -217,14 +217,14 @@ def test_a_command_starts_while_another_one_renews(master, monkeypatch, tmp_path
 
 
 async def test_who_was_removed_renews_nothing(master):
-    with pytest.raises(AccessDenied, match="no user"):
+    with pytest.raises(AccessDenied, match="no longer a user"):
         await master.security.renewed(Caller(c.Holder("client", "eve"), None), Renew(request=b""))
 
 
 async def test_a_wrong_token_writes_nothing_to_the_log(master):
     token = Token.draw(JOIN, role="worker", authority="ab" * 32)
     master.trust.tokens[token.id] = JoinToken(role="worker", digest=b"x", expires_ms=9, uses=1)
-    with pytest.raises(AccessDenied, match="no such token"):  # `propose` would be a TypeError
+    with pytest.raises(AccessDenied, match="token is unknown"):  # `propose` would be a TypeError
         await master.security.enrolled(Enroll(token=str(token), id="w-1", request=b""))
 
 
@@ -247,7 +247,7 @@ def test_nobody_changes_a_run_in_the_name_of_another():
     assert b"bob" not in message.command
     as_job = Write(client="c", request=1, floor=1, command=b"", attempt=7)
     decision = DecideGate(run="r", gate="g", by="bob", decision="approve")
-    with pytest.raises(AccessDenied, match="in the name of a job"):
+    with pytest.raises(AccessDenied, match="on behalf of a job"):
         gateway._signed(as_job, decision, ann)
 
 
@@ -265,7 +265,7 @@ def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
             continue
         staged = StagePipelineChanges(batch="b", part=0, steps=(order,))
         for command in (order, staged, ApplyPipelineChanges(steps=(order,))):
-            with pytest.raises(AccessDenied, match="look for files"):
+            with pytest.raises(AccessDenied, match="set file triggers"):
                 gateway.Gateway._admit_write(None, write, command, ann)
 
 
@@ -305,7 +305,7 @@ async def test_a_worker_that_was_off_for_too_long_says_what_it_needs(master, tmp
         certificate=ended, key=c.key_pem(key), roots=roots
     )
     worker = Worker(WorkerConfig(data_dir=tmp_path / "w", masters=("127.0.0.1:1",)))
-    with pytest.raises(UserError, match="was off for too long"):
+    with pytest.raises(UserError, match="expired while it was offline"):
         await worker.run()
 
 

@@ -269,7 +269,7 @@ async def test_the_doctor_asks_in_the_chosen_namespace(
     monkeypatch.setenv("TITAN_CREDENTIALS", str(place.credentials("client", "viewer").folder))
     for namespace, is_kept_out in (("b", True), ("a", False)):
         monkeypatch.setenv("TITAN_NAMESPACE", namespace)
-        assert ("has no rights" in repr(await checkup.look([place.address]))) is is_kept_out
+        assert ("has no permissions" in repr(await checkup.look([place.address]))) is is_kept_out
 
 
 async def test_the_manual_brings_a_new_member_to_a_terminal(place: Place, tmp_path: Path) -> None:

@@ -94,7 +94,7 @@ def test_each_way_to_start_or_change_something_is_narrowed(cluster):
     for command in ways("etl-x"):
         cluster.may(ci, command)
     for command in ways("other"):
-        with pytest.raises(AccessDenied, match="may not start, change or end 'other'"):
+        with pytest.raises(AccessDenied, match="may not start, change or cancel 'other'"):
             cluster.may(ci, command)
     for command in (KvPut(key="k", value=b""), AcquireLock(name="l", claim="c", ttl_ms=1)):
         with pytest.raises(AccessDenied, match="may not write to"):

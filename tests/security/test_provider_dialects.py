@@ -82,7 +82,7 @@ async def test_a_user_signs_in(name):
 
 
 async def test_leniency_admits_nobody_else():
-    with pytest.raises(Unavailable, match="its secret"):
+    with pytest.raises(Unavailable, match="client id or secret"):
         await sign_in("wrong", auth="basic")
     with pytest.raises(AccessDenied, match="not verified"):
         await sign_in(token=UNVERIFIED, userinfo=ANN | {"email": "eve@example.org"})

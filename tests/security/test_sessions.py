@@ -86,7 +86,7 @@ def test_a_new_person_of_an_old_name_has_none_of_the_old_sessions(cluster: Simpl
     text = cluster.one.begin("ann", how="password")
     cluster.machine.apply(RemoveUser(name="ann"))
     cluster.machine.apply(SetUser(name="ann", role="admin"))
-    with pytest.raises(NotSignedIn, match="has ended"):
+    with pytest.raises(NotSignedIn, match="no longer valid"):
         cluster.one.of_text(text)
     assert cluster.one.of_text(cluster.one.begin("ann", how="password")).name == "ann"
 
@@ -186,8 +186,8 @@ async def test_whoever_guesses_waits_and_learns_no_names(cluster: SimpleNamespac
             for _ in range(SIGN_IN_TRIES_MAX + 2)
         ]
     assert said["ann"] == said["nobody"]
-    assert said["ann"][-3:] == ["the name or the password is wrong"] + ["too many tries"] * 2
-    with pytest.raises(NotSignedIn, match="too many tries"):
+    assert said["ann"][-3:] == ["invalid username or password"] + ["too many attempts"] * 2
+    with pytest.raises(NotSignedIn, match="too many attempts"):
         await cluster.one.check(RIGHT, address="far")
     assert await cluster.one.check(RIGHT, address="near") == "ann"
 
@@ -201,7 +201,7 @@ async def test_who_has_signed_in_from_a_proxy_is_let_in_although_others_there_fa
     for number in range(SIGN_IN_TRIES_ADDRESS_MAX):
         await wrong(cluster.one, name=f"{number}", address="proxy")
     for name in ("ann", "new"):
-        assert "too many tries" in await wrong(cluster.one, name=name, address="proxy")
+        assert "too many attempts" in await wrong(cluster.one, name=name, address="proxy")
     assert await cluster.one.check(RIGHT, address="proxy") == "ann"
 
 
@@ -215,7 +215,7 @@ async def test_nobody_who_guesses_locks_a_browser_out_that_ann_has_used(
         await wrong(cluster.other, name="ann", address=f"{number}")
     for _ in range(SIGN_IN_TRIES_MAX):
         await wrong(cluster.other, name="ann", address="proxy")
-    with pytest.raises(NotSignedIn, match="too many tries"):
+    with pytest.raises(NotSignedIn, match="too many attempts"):
         await cluster.other.check(RIGHT, address="proxy")
     device = cluster.other.device(browser, owner="ann")
     assert await cluster.other.check(RIGHT, address="proxy", device=device) == "ann"

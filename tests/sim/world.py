@@ -225,10 +225,10 @@ class World:
         life = self.loop.current
         if life is not None and (self._is_excused(life) or not life.is_alive):
             return
-        if "cannot start any" in record.getMessage():
+        if "cannot start jobs" in record.getMessage():
             return  # `SimWarden` refuses a process now and then
         error = record.exc_info[1] if record.exc_info else None
-        if record.levelno >= logging.CRITICAL and "this master stops" in record.getMessage():
+        if record.levelno >= logging.CRITICAL and "this master is stopping" in record.getMessage():
             return
         self.violate(f"{life} logs an error: {record.name}: {record.getMessage()}", error)
 

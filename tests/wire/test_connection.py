@@ -209,7 +209,7 @@ async def test_an_early_answer_wakes_a_sender_whose_window_is_full(
     while channel._window_bytes > 0:
         await channel.send(bytes(100_000))
     server[0].never.set()
-    with pytest.raises(ConnectionLost, match="has ended this exchange"):
+    with pytest.raises(ConnectionLost, match="closed the channel"):
         async with asyncio.timeout(5):
             await channel.send(b"more")
     assert await channel.result(5) == Ok()

@@ -59,7 +59,7 @@ class Applier:
         except Exception as error:
             raise Fatal(
                 f"applying entry {index} raised {type(error).__name__}: {error}",
-                hint="every master stops at this entry until a release that can apply it",
+                hint="every master stops at this entry; install a release that can apply it",
             ) from error
 
     def compare_digests(self, index: int) -> None:

@@ -51,14 +51,14 @@ class Changes:
         self._check()
         if address == self._config.address:
             raise Conflict(
-                "a leader is not removed while it leads",
+                "cannot remove the current leader",
                 reason="is_leader", hint="transfer the leadership first",
             )  # fmt: skip
         new = self._identified(ids).without(address, member_id=member_id)
         alive = [each for each in new.voters if self._is_alive(each)]
         if not new.is_majority(len(alive)):
             raise Unavailable(
-                f"without {address} only {len(alive)} of {len(new.voters)} voters would be there",
+                f"without {address} only {len(alive)} of {len(new.voters)} voters would be available",
                 hint="bring another master back first",
             )
         return new
@@ -85,7 +85,7 @@ class Changes:
         if Rule.CHANGE_WHEN_READY in self._rules and not self._is_settled():
             raise Unavailable("the leader has not committed an entry of its own term yet")
         if Rule.ONE_CHANGE in self._rules and self._under_way():
-            raise Unavailable("another change of the members is under way")
+            raise Unavailable("another membership change is in progress")
 
     def _is_settled(self) -> bool:
         return 0 < self._core.noop_index <= self._core.applied_index

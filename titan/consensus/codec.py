@@ -112,8 +112,8 @@ def decode(payload: bytes) -> Message:
     """The message in `payload`. Raises `ProtocolError` for anything else."""
     if not payload or payload[0] != VERSION:
         raise ProtocolError(
-            f"a peer speaks Raft format {payload[:1].hex() or 'none'}, this one {VERSION}",
-            hint="run the same release on all masters while upgrading step by step",
+            f"a peer uses Raft format {payload[:1].hex() or 'none'}, but this master uses {VERSION}",
+            hint="run the same release on all masters, and upgrade one release at a time",
         )
     if len(payload) > limits.FRAME_BYTES_MAX:
         raise ProtocolError(f"a Raft message of {len(payload)} bytes")

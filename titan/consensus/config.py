@@ -77,6 +77,6 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
                 "keep_entries is above half of snapshot_entries",
             ),
             (self.heartbeat_s * 3 < self.election_min_s, "heartbeats are too slow for elections"),
-            (self.election_min_s < self.election_max_s, "election time-outs do not spread"),
+            (self.election_min_s < self.election_max_s, "the election timeout range is too narrow"),
         )
         return [text for holds, text in checks if not holds]

@@ -55,7 +55,9 @@ class Handover:
         ranked = [(core.match_index(each), each) for each in connected]
         target = peer or (max(ranked)[1] if ranked else "")
         if target not in connected:
-            raise Unavailable(f"{target or 'no other master'} is not there to take over")
+            raise Unavailable(
+                f"cannot transfer leadership: {target or 'a successor'} is not available"
+            )
         self._target, self._waiter, self._is_asked = target, waiter, False
 
     def abort(self) -> None:

@@ -110,6 +110,6 @@ class HardStateFile:
     def _damaged(self, what: str) -> Fatal:
         return Fatal(
             f"{self._path}: {what}",
-            hint="this member no longer knows how it voted; replace it with an empty one "
-            "that has a new member id",
+            hint="this member has lost its vote record; replace it with an empty one that has a "
+            "new member id",
         )

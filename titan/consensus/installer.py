@@ -86,7 +86,7 @@ class Installer:
             self._machine.restore(self._files.state_blocks(place.index))
         except Exception as error:
             raise Fatal(
-                f"{self._files.path(place.index)} is intact but is not a state: {error}",
+                f"{self._files.path(place.index)} is intact but cannot be loaded: {error}",
                 hint="run the release that wrote it",
             ) from error
         self.replay_s, self._replay_s_max = 0.0, max(limits.REPLAY_S, self._clock() - begun_s)

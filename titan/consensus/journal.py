@@ -142,7 +142,7 @@ class Journal:
         except OSError as error:
             raise Fatal(
                 f"{self._path}: writing the log failed: {error}",
-                hint="check the disk; this member starts again from what is durable",
+                hint="check the disk; on restart this member recovers from its durable log",
             ) from error
         self.syncs += 1
 

@@ -100,16 +100,17 @@ class Roster(msgspec.Struct, frozen=True, array_like=True):
         """A newcomer. Raises `Conflict` when it cannot be one."""
         if self.find(address) is not None:
             raise Conflict(
-                f"{address} is a member already",
+                f"{address} is already a member",
                 reason="member_exists",
-                hint=f"a lost disk is replaced by `titan cluster remove {address}` and then add",
+                hint=f"to replace a lost disk, run `titan cluster remove {address}`, then add the "
+                "master again",
             )
         known = next((each for each in self.members if each.id and each.id == member_id), None)
         if known is not None:
             raise Conflict(
-                f"{member_id} is a member already, as {known.address}",
+                f"{member_id} is already a member, as {known.address}",
                 reason="member_exists",
-                hint="a master has one address; to move it, remove it and let it join from there",
+                hint="to change a master's address, remove it and join again from the new address",
             )
         if member_id in self.gone:
             raise Conflict(
@@ -122,7 +123,7 @@ class Roster(msgspec.Struct, frozen=True, array_like=True):
     def with_voter(self, address: str) -> Roster:
         """A learner that counts from now on."""
         member = self.find(address)
-        assert member is not None, f"{address} does not learn"
+        assert member is not None, f"{address} is not a learner"
         others = [each for each in self.members if each.address != address]
         return Roster(_sorted(*others, Member(address, member.id)), self.gone)
 
@@ -169,7 +170,7 @@ def decode(data: bytes) -> Roster:
         return _decoder.decode(data)
     except msgspec.MsgspecError as error:
         raise Fatal(
-            f"a list of members cannot be read: {error}", hint="run the newest release"
+            f"cannot read the member list: {error}", hint="run the newest release"
         ) from error
 
 

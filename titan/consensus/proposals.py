@@ -55,7 +55,7 @@ class Proposals:
     def put(self, payload: bytes, waiter: Waiter) -> None:
         """Queue for the next round. Raises `Unavailable` when too many wait."""
         if len(self._waiting) >= limits.PROPOSALS_WAITING_MAX:
-            raise Unavailable("too many proposals wait for the log", hint="slow down and retry")
+            raise Unavailable("too many pending proposals", hint="slow down and retry")
         self._waiting.append((payload, waiter))
 
     def take(self) -> list[tuple[bytes, Waiter]]:
@@ -85,7 +85,7 @@ class Proposals:
             answer(waiter, result)
         lost, self._lost = self._lost, []
         for waiter in lost:
-            refuse(waiter, UnknownOutcome("another leader's entry took the place of this one"))
+            refuse(waiter, UnknownOutcome("this entry was overwritten by a new leader"))
 
     def leadership_lost(self, *, leader: str | None) -> None:
         """Nobody can say any more what becomes of the appended ones."""
@@ -95,7 +95,9 @@ class Proposals:
             refuse(waiter, NotLeader(leader=leader))
         appended, self._appended = self._appended, {}
         for _, waiter in appended.values():
-            refuse(waiter, UnknownOutcome("this master stopped leading before it knew the outcome"))
+            refuse(
+                waiter, UnknownOutcome("this master lost leadership before the outcome was known")
+            )
 
     @property
     def is_idle(self) -> bool:

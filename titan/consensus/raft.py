@@ -54,7 +54,7 @@ class Transport(Link, Protocol):
 
 def leave_process(reason: Fatal) -> None:
     """The default end: say why, and let the supervisor start the process again."""
-    _log.critical("this master stops: %s (%s)", reason, reason.hint)
+    _log.critical("this master is stopping: %s (%s)", reason, reason.hint)
     logging.shutdown()
     os._exit(reason.exit_code)
 
@@ -197,9 +197,7 @@ class RaftNode:
             async with asyncio.timeout(timeout_s):
                 return await waiter
         except TimeoutError:
-            raise TimedOut(
-                f"the change of the members was not committed in {timeout_s} s"
-            ) from None
+            raise TimedOut(f"the membership change was not committed in {timeout_s} s") from None
 
     async def backup(self, *, timeout_s: float) -> Path:
         """See `api.Raft.backup`."""
@@ -227,7 +225,7 @@ class RaftNode:
             async with asyncio.timeout(timeout_s):
                 return await waiter
         except TimeoutError:
-            raise TimedOut(f"nobody took over in {timeout_s} s") from None
+            raise TimedOut(f"the leadership transfer timed out after {timeout_s} s") from None
         finally:
             self._replica.abort_transfer()
 

@@ -35,7 +35,7 @@ class Reads:
     def put(self, waiter: Waiter) -> None:
         """Queue for the next round. Raises `Unavailable` when too many wait."""
         if len(self._waiting) >= limits.READS_WAITING_MAX:
-            raise Unavailable("too many reads wait for a round", hint="slow down and retry")
+            raise Unavailable("too many pending reads", hint="slow down and retry")
         self._waiting.append(waiter)
 
     def start_batch(self, *, commit_index: int, next_seq: int) -> None:

@@ -58,8 +58,8 @@ def _copy_stopped(disk: Disk, folder: Path, scratch: Path) -> None:
         lock = disk.lock(folder / _LOCK)
     except BlockingIOError:
         raise UserError(
-            f"the master of {folder.parent} still runs",
-            hint="stop it first; a master that runs is backed up by `titan cluster snapshot --output`",
+            f"the master using {folder.parent} is still running",
+            hint="stop it first, or back it up with `titan cluster snapshot --output`",
         ) from None
     try:
         for path in sorted(folder.iterdir()):

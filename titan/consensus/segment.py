@@ -37,8 +37,8 @@ HEADER_BYTES: Final = _HEADER.size + _CRC.size
 _HEAD_BYTES: Final = _HEAD.size + _CRC.size
 _FRAME_OVERHEAD: Final = _HEAD_BYTES + len(_END_MARK)
 _HINT: Final = (
-    "the disk returned other bytes than were written; keep the directory for inspection, "
-    "then replace this member with an empty one that has a new member id"
+    "the data on disk is corrupt; keep the directory for inspection, then replace this member "
+    "with an empty one that has a new member id"
 )
 
 

@@ -231,11 +231,11 @@ def _read_blocks(file: File, *, path: Path) -> Iterator[bytes]:
         whole.update(block)
         yield block
     if checksum or take(32) != whole.digest() or file.size() != offset:
-        raise DamagedSnapshot(f"{path}: the whole does not match its digest")
+        raise DamagedSnapshot(f"{path}: checksum mismatch")
 
 
 def _decode_place(block: bytes) -> Place:
     try:
         return msgspec.msgpack.decode(block, type=Place)
     except msgspec.DecodeError as error:
-        raise DamagedSnapshot(f"the snapshot does not say where it stands: {error}") from error
+        raise DamagedSnapshot(f"invalid snapshot metadata: {error}") from error

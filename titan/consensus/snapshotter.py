@@ -109,7 +109,7 @@ class Snapshotter:
         self._offset = 0
 
     def _complete(self, *, newer_than: int) -> Place | None:
-        assert self._incoming is not None, "nothing came in"
+        assert self._incoming is not None, "no data received"
         self._incoming.datasync()
         self._close_incoming()
         path = self._files.incoming_path()

@@ -72,9 +72,9 @@ class _FromPeer(Refusing):
 def _tell(peer: str, error: TitanError) -> None:
     """A peer that is away comes back; one that refuses waits for somebody to do something."""
     if isinstance(error, AccessDenied):
-        _log.warning("%s and this master do not talk: %s (%s)", peer, error, error.hint)
+        _log.warning("connection with peer %s rejected: %s (%s)", peer, error, error.hint)
     else:
-        _log.info("no way to %s: %s", peer, error)
+        _log.info("cannot reach %s: %s", peer, error)
 
 
 class PeerTransport:
@@ -216,14 +216,14 @@ class PeerTransport:
         if member_id == self._config.member_id:
             raise AccessDenied(
                 f"{peer or 'a member'} is this master itself, {self._config.address}",
-                hint="the list of members names it twice: found the cluster anew, in an empty directory",
+                hint="the member list contains it twice: create the cluster again in an empty directory",
             )
         if member_id in self._gone:
             raise Conflict(f"the member {member_id} at {peer} was removed", reason=REMOVED_REASON)
         if not self._may_be_known(peer, cluster_id=cluster_id):
             raise AccessDenied(
                 f"{peer or 'a caller without an address'} is not a member",
-                hint=f"if it should be one: titan cluster add {peer}",
+                hint=f"to add it: titan cluster add {peer}",
             )
         if ours and cluster_id and ours != cluster_id:
             raise AccessDenied(

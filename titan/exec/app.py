@@ -236,8 +236,8 @@ class Worker:
         now = datetime.datetime.now(datetime.UTC)
         if not self._config.token and credentials.exist and credentials.has_ended(now=now):
             raise UserError(
-                "the certificate of this worker has ended: it was off for too long",
-                hint="start it with --token; titan tokens create worker makes one",
+                "this worker's certificate expired while it was offline",
+                hint="start it with --token; `titan tokens create worker` creates one",
             )
         from titan.security.enrolling import enroll_if_needed
 
@@ -275,7 +275,7 @@ class Worker:
         found = inherit(data.wardens)
         kept, wardens = found.attempts, [warden.pid for warden in found.wardens]
         if left := kill_leftovers(data.root, wardens=wardens, attempts=kept):
-            log.warning("killed %d processes that an earlier life of this worker left", left)
+            log.warning("killed %d processes left by a previous worker process", left)
         has_gpus = config.resources.get("gpus") != 0
         cards = find_gpus(os.environ) if has_gpus else Cards()
         self._resources = host.detect_resources(config.resources, cards=cards)
@@ -423,7 +423,9 @@ class Worker:
             self._outbox.close()
 
     def _on_warden_lost(self) -> None:
-        self._fatal = Fatal("the warden died, so its processes were killed and this worker leaves")
+        self._fatal = Fatal(
+            "the warden died, so its processes were killed and this worker is exiting"
+        )
         self._over.set()
 
     def _on_passing_stopped(self) -> None:
@@ -453,7 +455,7 @@ class Worker:
         self._session.send(told)  # what nobody hears now is told after the next registration
 
     def _on_broken(self, error: BaseException) -> None:
-        self._fatal = Fatal(f"a part of this worker has a defect: {error!r}")
+        self._fatal = Fatal(f"internal worker error: {error!r}")
         self._over.set()
 
     # --- events in, instructions out ----------------------------------------------------------
@@ -470,7 +472,7 @@ class Worker:
                     self._carry_out(instruction)
             self._standby.fill()
         except Exception as error:  # half-done instructions are no state to go on from
-            log.exception("the worker cannot go on")
+            log.exception("the worker cannot continue")
             self._fatal = error
             self._over.set()
         finally:
@@ -482,18 +484,18 @@ class Worker:
             case Start(order):
                 self._runner.start(order)
             case Report(result):
-                with _disk_trouble("keep a result"):
+                with _disk_trouble("save a result"):
                     self._outbox.add(result)
                 may_wait = self._core.may_delay(result.attempt, untold=len(self._reports))
                 self._reports.add(result, may_wait=may_wait)
             case Rest(why):
                 rest_ms = self._fitness.failed(why, now_ms=_now_ms())
                 log.error(
-                    "takes no jobs for %.0f s, since it cannot start any: %s", rest_ms / 1000, why
+                    "cannot start jobs; not accepting any for %.0f s: %s", rest_ms / 1000, why
                 )
                 self._session.send(self.heartbeat())  # before what it gives back could return
             case Forget(attempts):
-                with _disk_trouble("forget a result"):
+                with _disk_trouble("delete a result"):
                     self._outbox.remove(attempts)
             case Kill(attempt, is_told):
                 self._runner.terminate(attempt, is_told=is_told)
@@ -503,7 +505,7 @@ class Worker:
                 self._reports.send_now()
                 self._session.send(message)
             case RefuseLeader(epoch):
-                log.warning("a leader of epoch %d is behind %d", epoch, self._core.epoch_seen)
+                log.warning("stale leader: epoch %d is older than %d", epoch, self._core.epoch_seen)
                 self._session.leave_leader()
             case Stop():
                 self._reports.send_now()

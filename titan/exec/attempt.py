@@ -97,7 +97,7 @@ class Attempt:
                 return f"it ran longer than {in_words(self.order.spec.timeout_ms)}"
             case "output_limit":
                 limit_mb = self.order.spec.limits.get("output_mb")
-                own = f"its limit of {limit_mb} MiB" if limit_mb else "this worker keeps"
+                own = f"its limit of {limit_mb} MiB" if limit_mb else "this worker's log limit"
                 return f"it printed more than {own}"
         return ""
 

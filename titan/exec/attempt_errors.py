@@ -24,7 +24,7 @@ def reason_of(error: BaseException, *, attempt: AttemptId, doing: str) -> str:
     text = " ".join(str(error).split())
     if not isinstance(error, TitanError | OSError | ValueError):
         log.error(
-            "%s of attempt %d: a defect of Titan",
+            "%s of attempt %d: internal error",
             doing,
             attempt,
             exc_info=error,

@@ -35,7 +35,7 @@ from titan.wire.messages import RunAttempt
 _TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
 _UNCAUGHT: Final = 1  # with it Python ends after an exception that nobody caught
 _TOLD: Final = "secret_told"
-_TOLD_DETAIL: Final = "what a job puts out is kept, and everybody can read it"
+_TOLD_DETAIL: Final = "job outputs are stored, and visible to everyone who can view the run"
 
 
 class Completion:

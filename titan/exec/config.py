@@ -94,24 +94,27 @@ class WorkerConfig:
         if not 1 <= self.slots <= SLOTS_PER_WORKER_MAX:
             raise UserError(f"slots must be 1 to {SLOTS_PER_WORKER_MAX}, not {self.slots}")
         if self.container_pull not in PULL_POLICIES:
-            raise UserError(f"container_pull is one of {', '.join(PULL_POLICIES)}")
+            raise UserError(f"container_pull must be one of {', '.join(PULL_POLICIES)}")
         first, last = self.service_ports
         if not 0 < first <= last <= PORT_MAX:
             raise UserError(
-                f"{first}-{last} is no range of ports", hint="e.g. --service-ports 31000-31999"
+                f"invalid port range {first}-{last}", hint="e.g. --service-ports 31000-31999"
             )
         if not self.advertise or not self.advertise.isprintable() or " " in self.advertise:
-            raise UserError(f"{self.advertise!r} is not a host that others could reach")
+            raise UserError(f"{self.advertise!r} is not a host that other machines can reach")
         if self.checkpoint_s <= 0:
-            raise UserError(f"checkpoints are taken every so many seconds, not {self.checkpoint_s}")
+            raise UserError(
+                "the checkpoint interval must be a positive number of seconds, not "
+                f"{self.checkpoint_s}"
+            )
         for name in self.env:
             if why := why_not_name(name):
                 raise UserError(why)
             if name not in os.environ:
-                raise UserError(f"{name} is not set where this worker starts")
+                raise UserError(f"{name} is not set in this worker's environment")
         for tag in self.capabilities:
             if not tag or "," in tag or tag != tag.strip():
-                raise UserError(f"{tag!r} is not a capability tag")
+                raise UserError(f"invalid capability tag {tag!r}")
 
     @property
     def policy(self) -> WorkerPolicy | None:

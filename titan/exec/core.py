@@ -253,7 +253,7 @@ class WorkerCore:
         live = set(message.live)
         for attempt in (*self._queue.values(), *self._live.values()):
             if attempt.id not in live:
-                self._discard(attempt, why="not live for the leader")
+                self._discard(attempt, why="no longer active on the leader")
             elif not attempt.has_result:  # the leader adopted it after it was killed here
                 attempt.has_result = attempt.is_interrupted = True
         for known in message.live:
@@ -277,7 +277,7 @@ class WorkerCore:
             self._give_back(queued)
         for attempt in self._live.values():
             if not message.drain:
-                self._discard(attempt, why="the worker leaves")
+                self._discard(attempt, why="the worker is shutting down")
             if attempt.escalate_ms is not None and attempt.is_patient:
                 soon_ms = min(attempt.escalate_ms, self._now_ms + self._grace_ms(attempt))
                 attempt.escalate_ms = max(soon_ms, self._leave_by_ms)

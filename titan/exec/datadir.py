@@ -28,7 +28,7 @@ class DataDir:
         self.root.mkdir(parents=True, exist_ok=True, mode=0o750)
         if (self.root / _MASTER_FILE).exists():
             raise Fatal(
-                f"{self.root} belongs to a master", hint="give the worker a directory of its own"
+                f"{self.root} belongs to a master", hint="give the worker its own data directory"
             )
         self._lock_fd = _lock(self.root / _LOCK_FILE)
         data_folders.mark(self.root)
@@ -109,7 +109,9 @@ def _worker_id(path: Path) -> WorkerId:
         text = path.read_text(errors="replace").strip("\0 \r\n")
         if text:
             return WorkerId(text)
-        log.warning("%s is empty, as after a power cut: this worker gets a new identity", path)
+        log.warning(
+            "%s is empty, possibly after a power failure: this worker gets a new identity", path
+        )
     worker = new_worker_id()
     fresh = path.with_suffix(".new")
     with fresh.open("w") as file:

@@ -63,7 +63,7 @@ from titan.wire.messages import RunAttempt, ServiceHealth
 log = logging.getLogger(__name__)
 
 _IN_BACKGROUND: Final = (
-    "it went to the background, where nothing outlives it; run it in the foreground"
+    "it daemonized, and background processes are killed when it exits; run it in the foreground"
 )
 _CARDS: Final = frozenset((gpu_shares.GPUS, gpu_shares.MILLI, gpu_shares.MEMORY))
 _OF_THE_MACHINE: Final = (errors.EAGAIN, errors.EMFILE, errors.ENFILE, errors.ENOMEM, errors.ENOSPC)

@@ -452,8 +452,8 @@ class Master:
         save_identity(self._config.data_dir, self._identity)
         if split_address(self._config.listen)[0] in EVERYWHERE:
             log.warning(
-                "this master is called %s, by which no other machine reaches it: for workers and masters "
-                "elsewhere start it with --listen and this machine's own address",
+                "other machines cannot reach this master at %s: to add remote workers or "
+                "masters, set --listen to this machine's network address",
                 self._config.listen,
             )
         # 2. The log: snapshot and journal are loaded and checked before anything is answered.
@@ -508,7 +508,7 @@ class Master:
         """Before it stops: the leadership goes to another master, so that nobody waits for an election."""
         leader = await hand_over(self._raft, timeout_s=LEAVE_TIMEOUT_S)
         if leader:
-            log.info("handed the leadership over to %s", leader)
+            log.info("transferred leadership to %s", leader)
         if self._config.is_supervised:
             await asyncio.to_thread(end_launched, self._config.data_dir)
 
@@ -550,7 +550,7 @@ class Master:
         if hello.cluster_id and ours and hello.cluster_id != ours:
             raise AccessDenied(
                 f"this master belongs to the cluster {ours}, the caller to {hello.cluster_id}",
-                hint="check the addresses, or whose data directory the caller was started with",
+                hint="check the addresses and the caller's data directory",
             )
         welcome = Welcome(
             has_namespaces=True,
@@ -590,7 +590,7 @@ class Master:
             return WorkerSession(self._leadership.need().sessions, self._blobs)
         if hello.role == ROLE_PEER:
             return self._transport.accept(connection, hello)
-        raise AccessDenied(f"there is no role {hello.role!r}")
+        raise AccessDenied(f"unknown role {hello.role!r}")
 
     def _reads(self) -> int:
         """The version that this master lets the cluster go to."""

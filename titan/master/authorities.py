@@ -62,14 +62,18 @@ class Authorities:
         self._leadership.need()
         trust = self._state().trust
         if not trust.issuer:
-            raise Conflict("this cluster is open: it has no authority", reason="not_safe")
+            raise Conflict(
+                "TLS is not enabled, so this cluster has no certificate authority",
+                reason="not_safe",
+            )
         if order.replaces != trust.issuer:
             return Ok()
         if trust.issuer not in self._keyring:
             raise Conflict(
-                "the authority of this cluster is not its own",
+                "this cluster uses an external CA",
                 reason="own_authority",
-                hint="renew it where it is kept: a file of --tls-ca may hold the old and the new one",
+                hint="rotate the CA where it is managed; the --tls-ca file may contain both the "
+                "old and the new one",
             )
         self._refuse_older_workers()
         key = self._left_over() or new_authority_key(self._address, now=_now())
@@ -95,9 +99,9 @@ class Authorities:
         if older:
             named = ", ".join(older[:_NAMED_MAX]) + (" …" if len(older) > _NAMED_MAX else "")
             raise Conflict(
-                f"workers are too old to follow to a new authority: {named}",
+                f"workers are too old for CA rotation: {named}",
                 reason="older_workers",
-                hint="start them again with the version of the masters",
+                hint="upgrade them to the version of the masters",
             )
 
     def _left_over(self) -> Key | None:
@@ -143,7 +147,7 @@ class CaRotation(LeaderService):
             if not is_needed and not is_kept:
                 settled = await self.term.propose(DropRoot(digest=digest))
                 if not isinstance(settled.outcome, Rejected):
-                    log.info("nobody needs the authority %s any more", digest[:12])
+                    log.info("CA %s is no longer in use", digest[:12])
 
     def _who_needs(self, digest: str) -> Iterator[str]:
         """Masters always count: whoever is off could not come back. Others do unless there is a hurry."""

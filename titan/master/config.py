@@ -68,44 +68,46 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Raise `UserError` for settings that cannot work."""
         if split_address(self.listen)[1] == 0:
             raise UserError(
-                f"{self.listen} has no port", hint="others find a master by its port: choose one"
+                f"{self.listen} has no port", hint="specify a fixed port so that others can connect"
             )
         TrustedProxies(self.trusted_proxies)
         public = PublicUrl.parse(self.public_url)
         if self.is_safe and not self.is_lenient and public.origin.startswith("http:"):
             raise UserError(
-                f"people sign in to a safe cluster, and browsers keep no session for {self.public_url}",
-                hint="let the proxy serve https://",
+                "a secure cluster requires sign-in, and browsers do not keep a secure session "
+                f"for {self.public_url}",
+                hint="configure the proxy to serve https://",
             )
         if self.is_safe and split_address(self.listen)[0] in ("0.0.0.0", "::"):  # noqa: S104
             raise UserError(
-                f"nobody can dial {self.listen}: that stands for every address of this machine",
-                hint="listen on the one that the others dial, such as 10.0.0.1:9090",
+                f"cannot advertise the wildcard address {self.listen}",
+                hint="listen on the address that other machines connect to, such as 10.0.0.1:9090",
             )
         if self.pages_files and not (self.is_safe and self.http and len(self.pages_files) == 2):
             raise UserError(
-                "pages get a certificate of their own by two files, in a safe cluster",
+                "a custom HTTPS certificate requires a certificate file, a key file and a secure cluster",
                 hint="--http-cert CERTIFICATE --http-key KEY, and --tls on a loopback address",
             )
         is_own = self.own_files is not None or self.is_lenient
         is_new = self.is_safe and not is_own and not (self.data_dir / CREDENTIALS).is_dir()
         if is_new and len(self.peers) > 1:
             raise UserError(
-                "one master founds a cluster that others can reach, and the others join it with a token",
-                hint="start this one without --peers; it prints the commands for the others. Or say "
-                "--insecure inside a network where everybody may run programs",
+                "a secure cluster starts with one master, and the others join it with a token",
+                hint="start this one without --peers; it prints the commands for the others. Or "
+                "use --insecure on a network where everyone is trusted to run programs",
             )
         if is_new and self.join and not self.token:
             raise UserError(
-                "joining needs a token", hint="make one at the cluster: titan tokens create master"
+                "joining needs a token",
+                hint="create one on the cluster: titan tokens create master",
             )
         if self.peers and self.join:
             raise UserError(
-                "--peers founds a cluster and --join enters one",
-                hint="give one of them",
+                "--peers creates a cluster and --join joins an existing one",
+                hint="use only one of them",
             )
         if self.peers and self.listen not in self.peers:
             raise UserError(
-                f"--peers does not name this master's own address {self.listen}",
+                f"--peers does not include this master's own address {self.listen}",
                 hint=f"use the same list on every master, e.g. --peers {self.listen},…",
             )

@@ -184,7 +184,7 @@ class Gateway:
         try:
             command = decode_client_command(message.command)
         except msgspec.DecodeError as error:
-            raise UserError(f"not a command that clients may give: {error}") from None
+            raise UserError(f"invalid client command: {error}") from None
         if by.worker and not forwarded:
             return self._write_of_worker(message, command, by)
         if not forwarded and (
@@ -213,9 +213,7 @@ class Gateway:
             isinstance(part, SetTriggers) and looks_for_files(part.triggers.values())
             for part in rights.parts_of(command)
         ):
-            need(
-                by, OPERATE, what="let masters look for files, which they do with their own rights"
-            )
+            need(by, OPERATE, what="set file triggers, which run with the masters' permissions")
         return namespaces.admit(self._replica.state, message, by, about=command)
 
     def admit(self, message: Message, by: Principal) -> Message:
@@ -230,7 +228,7 @@ class Gateway:
         elif isinstance(message, Scoped):
             message, by = namespaces.admit(self._replica.state, message, by, about=message)
         if by is not EVERYBODY:
-            need(by, MESSAGES.get(name, NOBODY), what=f"ask for {name}")
+            need(by, MESSAGES.get(name, NOBODY), what=f"request {name}")
         return message
 
     async def _write_checked(
@@ -327,7 +325,7 @@ class Gateway:
         try:
             query = decode_query(message.query)
         except msgspec.DecodeError as error:
-            raise UserError(f"not a question this master knows: {error}") from None
+            raise UserError(f"unknown or invalid query: {error}") from None
         if by.worker:
             state = worker_access.visible_state(self._replica.state, query, by)
             return ReadDone(index=state.index, value=_encode(read(state, query)))
@@ -339,7 +337,7 @@ class Gateway:
             message, by = namespaces.admit(self._replica.state, message, by, about=query)
         if by is not EVERYBODY:
             tag = str(type(query).__struct_config__.tag)
-            need(by, query.permission.right, what=f"ask for {tag}")
+            need(by, query.permission.right, what=f"query {tag}")
         if message.stale:
             return self._answer(query, message, age_ms=self._raft.status.heard_ms_ago)
         done = await self._routes.at_leader(
@@ -383,8 +381,8 @@ class Gateway:
         """How the workers fare and what waits: the leader knows."""
         if self._replica.state.version < Since.FLEET_QUERY:
             raise Unavailable(
-                "not every master can be asked how the workers fare",
-                hint="finish the upgrade of the masters",
+                "not every master supports worker status queries",
+                hint="finish upgrading the masters",
             )
         if self._proposer.leads:
             return self._fleet(message)
@@ -443,11 +441,14 @@ class Gateway:
         """Let another authority sign certificates: the leader's to do."""
         authorities = self.authorities
         if authorities is None:
-            raise Conflict("this cluster is open: it has no authority", reason="not_safe")
+            raise Conflict(
+                "TLS is not enabled, so this cluster has no certificate authority",
+                reason="not_safe",
+            )
         if self._replica.state.version < RotateAuthority.since:
             raise Unavailable(
-                "not every master can replace the authority",
-                hint="finish the upgrade of the masters",
+                "not every master supports CA rotation",
+                hint="finish upgrading the masters",
             )
         return await self._routes.at_leader(
             message, lambda: authorities.replace(message), forwarded=forwarded
@@ -475,7 +476,7 @@ class Gateway:
                     message, lambda: self._ledger.missing(message), forwarded=forwarded
                 )
         if not forwarded:
-            raise AccessDenied("only masters say what they hold")
+            raise AccessDenied("only masters can report their blobs")
         return self._routes.at_leader(
             message, lambda: self._ledger.stored(message), forwarded=forwarded
         )
@@ -569,7 +570,7 @@ class ClientHandler(Refusing):
                 return self._gateway.enroll(message)
             case GetRingKeys() | KeepRingKeys() if self._gateway.keys is not None:
                 if not self._forwarded:
-                    raise AccessDenied("masters give keys to masters alone")
+                    raise AccessDenied("only masters can request keys")
                 if connection.is_encrypted and isinstance(message, GetRingKeys):
                     return self._gateway.keys.give(message, to=connection.hello.address)
                 return self._gateway.keys.serve(message)
@@ -621,11 +622,11 @@ class ClientHandler(Refusing):
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:
     """The write in the name of who was proved to ask, whatever it says itself."""
     tag = str(type(command).__struct_config__.tag)
-    need(by, command.rules.permission.right, what=f"give the command {tag}")
+    need(by, command.rules.permission.right, what=f"run the command {tag}")
     if by.job is not None:
         return _signed_by_job(message, command, by, by.job)
     if message.attempt:
-        raise AccessDenied(f"{by.name} cannot write in the name of a job")
+        raise AccessDenied(f"{by.name} cannot write on behalf of a job")
     if isinstance(command, DecideGate):
         role = command.role if command.role in by.groups else ""
         command = msgspec.structs.replace(
@@ -643,7 +644,7 @@ def _signed_by_job(
 ) -> tuple[Write, ClientCommand]:
     """The write of a job, for whom its run was submitted. It is refused once the attempt is superseded."""
     if message.attempt not in (0, job.attempt):
-        raise AccessDenied("a job cannot write in the name of another")
+        raise AccessDenied("a job cannot write on behalf of another job")
     message = msgspec.structs.replace(message, attempt=job.attempt, token="")
     if command.rules.caller == "owner":
         command = msgspec.structs.replace(command, owner=by.name)
@@ -663,8 +664,9 @@ def need_sign_ins(sign_ins: SignIns | None) -> SignIns:
     """Raises `Conflict` in an open cluster."""
     if sign_ins is None:
         raise Conflict(
-            "this cluster is open: nobody signs in to it",
-            hint="a cluster is safe when its first master listens beyond this machine, or by --tls",
+            "this cluster is insecure: authentication is disabled",
+            hint="a cluster is secure when its first master listens on a non-loopback address or "
+            "uses --tls",
             reason="not_safe",
         )
     return sign_ins

@@ -45,7 +45,7 @@ class JobIdentities:
         """Whom a token stands for. Raises `NotSignedIn`, and `Conflict` once the attempt is over."""
         token, state = JobToken.parse(text), self._state()
         if token.attempt >= state.next_attempt:
-            raise Unavailable("this master has not heard of the attempt yet")
+            raise Unavailable("this master has not replicated the attempt yet")
         attempt = state.attempts.get(token.attempt)
         if attempt is None:
             refuse_undecided(state, token.attempt)
@@ -55,7 +55,7 @@ class JobIdentities:
         except KeyringMissing:
             raise Unavailable("this master does not have the key of that token yet") from None
         if not is_real:
-            raise NotSignedIn("the token is not that of the attempt")
+            raise NotSignedIn("the token does not belong to the attempt")
         return identity_of(state, attempt)
 
     def note(self, connection: Connection, job: JobScope) -> None:
@@ -87,7 +87,7 @@ def refuse_undecided(state: State, attempt: AttemptId) -> None:
 
 
 def _over() -> Conflict:
-    text = "the attempt that asks has ended or was superseded (attempt_not_live)"
+    text = "the calling attempt has ended or was superseded (attempt_not_live)"
     return Conflict(text, reason="attempt_not_live")
 
 
@@ -102,7 +102,7 @@ def of_worker(state: State, worker: WorkerId, attempt_id: AttemptId) -> Principa
         refuse_undecided(state, attempt_id)
         raise _over()
     if attempt.worker != worker:
-        raise AccessDenied(f"{attempt.run}/{attempt.job} runs on another worker than {worker}")
+        raise AccessDenied(f"{attempt.run}/{attempt.job} is not running on worker {worker}")
     return identity_of(state, attempt)
 
 

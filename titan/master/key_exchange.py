@@ -65,7 +65,7 @@ class KeyExchange:
         self._keep(key)
         if key.id in self._shared:
             return
-        await self._ask_majority(KeepRingKeys(keys=packed([key])), what=f"keep the key {key.id}")
+        await self._ask_majority(KeepRingKeys(keys=packed([key])), what=f"store the key {key.id}")
         if self._on_shared is not None:
             await self._on_shared()
         self._shared.add(key.id)
@@ -105,11 +105,13 @@ class KeyExchange:
         try:
             await self._ask_majority(KeepRingKeys(keys=packed([dropped])), what="drop a key")
         except Unavailable as error:
-            log.info("the others hear later that the key %s was dropped: %s", key_id, error)
+            log.info(
+                "could not yet notify the other masters that key %s was dropped: %s", key_id, error
+            )
 
     async def catch_up(self) -> None:
         """Learn what the others hold. Raises `Unavailable` when no majority answers."""
-        await self._ask_majority(GetRingKeys(known=self._keyring.labels), what="give their keys")
+        await self._ask_majority(GetRingKeys(known=self._keyring.labels), what="share their keys")
 
     async def run(self) -> None:
         """Get what this master has missed: while it was off, cut off, or not yet a member."""
@@ -154,9 +156,7 @@ class KeyExchange:
         if len(answered) >= wanted and not others:  # the only master
             return
         if self._version() < Since.SECRETS:
-            raise Unavailable(
-                f"not every master can {what}", hint="finish the upgrade of the masters"
-            )
+            raise Unavailable(f"not every master can {what}", hint="finish upgrading the masters")
         tasks = [
             asyncio.create_task(self._ask(each, message), name=f"keys with {each}")
             for each in others
@@ -203,4 +203,4 @@ def _read(keys: bytes) -> list[Key]:
     try:
         return unpacked(keys)
     except msgspec.DecodeError as error:
-        raise ProtocolError(f"these are no keys: {error}") from None
+        raise ProtocolError(f"invalid keys: {error}") from None

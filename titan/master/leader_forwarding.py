@@ -55,7 +55,7 @@ class LeaderForwarding:
 
     async def _wait_for_change(self, deadline_s: float) -> None:
         if time.monotonic() >= deadline_s:
-            raise NotLeader("no leader is known; an election is going on or a majority is missing")
+            raise NotLeader("no leader is known; an election is in progress or there is no quorum")
         self._changed.clear()
         # Readiness to lead has no event of its own; look again soon.
         try:
@@ -86,7 +86,7 @@ class LeaderForwarding:
     ) -> str:
         try:
             if time.monotonic() >= deadline_s:
-                raise NotLeader("the leader changes faster than it can be followed")
+                raise NotLeader("the leader is changing too often")
             return await self.leader(deadline_s, forwarded=forwarded)
         except NotLeader:
             if doubt is not None:
@@ -97,7 +97,7 @@ class LeaderForwarding:
         try:
             connection = await self._peers.connect(leader)
         except ConnectionLost:
-            raise NotLeader(f"{leader} led and cannot be reached") from None
+            raise NotLeader(f"the last known leader, {leader}, cannot be reached") from None
         return await connection.call(message, timeout_s=FORWARD_TIMEOUT_S)
 
     async def relay(self, leader: str, message: Message, channel: Stream) -> Message:

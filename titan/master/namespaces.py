@@ -31,7 +31,7 @@ def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principa
         raise Unavailable(
             f"namespaces need version {Since.NAMESPACES} on every master; "
             f"the cluster is at {state.version}",
-            hint="upgrade the masters that are older; the cluster goes on by itself then",
+            hint="upgrade the older masters; the cluster version then advances automatically",
         )
     inside = by.within(namespace)
     if not inside.rights:
@@ -40,7 +40,7 @@ def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principa
     if found is not None and found.namespace != namespace:
         there = found.namespace
         hint = f"it is in the namespace {there}: --namespace {there}, or {VARIABLE}={there}"
-        raise NotFound(f"there is no run {run}", hint=hint if by.within(there).rights else "")
+        raise NotFound(f"run {run} not found", hint=hint if by.within(there).rights else "")
     return inside
 
 
@@ -59,13 +59,13 @@ def admit(
 def _kept_out(by: Principal, namespace: str) -> AccessDenied:
     if by.job is not None:
         return AccessDenied(
-            f"a job acts in the namespace of its run, {by.namespace}, and not in {namespace}"
+            f"a job can access only the namespace of its run, {by.namespace}, not {namespace}"
         )
     own = ", ".join(name for name, rights in by.namespaces.items() if rights)
-    ask = "an admin gives rights by `titan users set --in`"
+    ask = "an admin can grant access with `titan users set --in`"
     return AccessDenied(
-        f"{by.name} has no rights in the namespace {namespace}",
-        hint=f"choose by --namespace or {VARIABLE} among {own}; {ask}" if own else ask,
+        f"{by.name} has no permissions in the namespace {namespace}",
+        hint=f"set --namespace or {VARIABLE} to one of {own}; {ask}" if own else ask,
     )
 
 

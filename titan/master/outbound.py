@@ -61,7 +61,7 @@ async def post(
         ):
             content = await response.content.read(WEBHOOK_ANSWER_BYTES_MAX)
     except TimeoutError:
-        raise DeliveryError(f"{host} did not answer within {WEBHOOK_TRY_TIMEOUT_S:g} s") from None
+        raise DeliveryError(f"{host} did not respond within {WEBHOOK_TRY_TIMEOUT_S:g} s") from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         if isinstance(error, ValueError) and not isinstance(error, OSError):
             raise DeliveryError("invalid URL or header", is_final=True) from None
@@ -70,7 +70,7 @@ async def post(
     if 200 <= response.status < 300:
         return status, content
     raise DeliveryError(
-        f"{status}: a redirect, which is not followed" if response.status < 400 else status,
+        f"{status}: redirects are not followed" if response.status < 400 else status,
         is_final=response.status not in retryable,
         after_s=retry_after_s(response.headers.get("Retry-After", ""), now_s=time.time()),
         body=content,

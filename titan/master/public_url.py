@@ -36,13 +36,14 @@ class PublicUrl(NamedTuple):
             usual = None
         if usual is None or not parts.hostname or "@" in parts.netloc or parts.query:
             raise UserError(
-                f"--public-url {url} is not the address of a site",
-                hint="give scheme and name as people type them: https://titan.example.org, or …org/below",
+                f"--public-url {url} is not a valid site URL",
+                hint="use the URL that users open, such as https://titan.example.org or "
+                "https://example.org/titan",
             )
         if _PATH.fullmatch(path) is None or path.partition("/")[2].partition("/")[0] in OURS:
             raise UserError(
-                f"the pages cannot lie below {path} of {parts.hostname}",
-                hint="take a path of letters and digits that is none of the dashboard's own, like /titan",
+                f"the dashboard cannot be served under {path} on {parts.hostname}",
+                hint="use a path of letters and digits that is not a dashboard route, such as /titan",
             )
         host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
         return cls(

@@ -40,7 +40,7 @@ from titan.spec.model import JobSpec
 from titan.spec.namespaces import ALL
 from titan.spec.scopes import KEYS, SUBMIT, covers, scopes_in
 
-_NOBODY_ELSE: Final = "a job writes to its own run and to those that it has submitted"
+_NOBODY_ELSE: Final = "a job can modify only its own run and runs that it submitted"
 _NO_LABELS: Final[Mapping[str, str]] = MappingProxyType({})
 
 
@@ -113,16 +113,16 @@ def _run_of(command: Command) -> RunId:
 def _check_job(state: State, command: Command, by: Principal, job: JobScope) -> None:
     kind = command.rules.permission.job
     if isinstance(command, DecideGate):
-        raise AccessDenied("people decide at gates, no job does")
+        raise AccessDenied("jobs cannot approve or reject gates")
     if not kind:
         raise AccessDenied(
-            f"a job may not give the command {_tag(command)}",
-            hint="a program that has to do so gets a token of its own: titan tokens create",
+            f"a job may not run the command {_tag(command)}",
+            hint="use an access token for this: titan tokens create",
         )
     if kind == START and not job.may_submit:
         raise AccessDenied(
-            f"a job submits with the rights of who has submitted its run, and {by.name} has none",
-            hint="an admin gives them by `titan users set`",
+            f"a job submits with the permissions of its run's submitter, and {by.name} has none",
+            hint="an admin can grant them with `titan users set`",
         )
     if kind == OWN_RUN and not _is_below(state, _run_of(command), job.run):
         raise AccessDenied(f"{_NOBODY_ELSE}; {_run_of(command)} is neither")
@@ -154,13 +154,16 @@ class Thing(NamedTuple):
 def _check_scopes(state: State, command: Command, by: Principal) -> None:
     things = _things(state, command)
     if things is None:
-        raise AccessDenied(f"{by.name} may work on some pipelines only, and not {_tag(command)}")
+        raise AccessDenied(
+            f"{by.name} is restricted to specific pipelines and may not run {_tag(command)}"
+        )
     for thing in things:
         if not covers(scopes_in(by.scopes, state.namespace), *thing):
             allowed = ", ".join(str(one) for each in by.scopes for one in each)
-            what = "write to" if thing.kind == KEYS else "start, change or end"
+            what = "write to" if thing.kind == KEYS else "start, change or cancel"
             raise AccessDenied(
-                f"{by.name} may not {what} '{thing.name}'", hint=f"it is narrowed to {allowed}"
+                f"{by.name} may not {what} '{thing.name}'",
+                hint=f"access is restricted to {allowed}",
             )
 
 

@@ -81,7 +81,7 @@ class Secrets:
                 remove = f"titan secrets remove {plain(name)}{as_option(namespace_of(name))}"
                 raise KeyringMissing(
                     f"{error}, which the secret {spelt(name)} needs",
-                    hint=f"{error.hint}; if it is lost for good: {remove}",
+                    hint=f"{error.hint}; if it is permanently lost: {remove}",
                 ) from None
 
     async def _rotate(self, *, who: str) -> WriteDone:

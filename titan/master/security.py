@@ -223,7 +223,7 @@ class Security:
                 if await self._look_after():
                     pause_s = LOOK_S
             except (TitanError, OSError) as error:  # as a full disk
-                log.info("the certificates wait: %s", error)
+                log.info("certificate maintenance is delayed: %s", error)
             if not self._state().trust.issuer:
                 pause_s = FOUNDING_S
             with contextlib.suppress(TimeoutError):
@@ -284,10 +284,10 @@ class Security:
         mine = self.keyring.newest(AUTHORITY)
         if mine is None:
             raise KeyringMissing(
-                "no master has the key of this cluster's authority",
-                hint="put keyring.json of an old master into the data directory, and start again",
+                "no master has this cluster's CA key",
+                hint="copy keyring.json from an old master into the data directory, then restart",
             )
-        log.warning("the state is older than the authority %s, which signs again", mine.id[:12])
+        log.warning("the state predates CA %s; making it the signing CA again", mine.id[:12])
         await self._announce(mine.id, mine.certificate)
 
     async def _announce(self, digest: str, certificate: bytes) -> None:
@@ -400,11 +400,11 @@ class Security:
         master, worker, admin = self._tokens
         address = self._config.listen
         return (
-            "This cluster is safe: machines join it with a token, people sign in. For a day:",
+            "This cluster is secure: machines join with a token and users sign in. Valid for one day:",
             f"  titan node --listen HOST:PORT --data DIR --join {address} --token {master}",
             f"  titan worker --data DIR --masters {address} --token {worker}",
             f"  titan login {address} --token {admin}",
-            "Later ones: titan tokens create master|worker, titan users invite NAME",
+            "For more tokens: titan tokens create master|worker, titan users invite NAME",
         )
 
     def _hosts(self) -> tuple[str, ...]:
@@ -485,11 +485,13 @@ class Security:
             before, authorities = self._let_in[connection]
             try:
                 if self.admit(connection, connection.hello) != before:
-                    connection.close(ConnectionLost("the caller's rights have changed"))
+                    connection.close(ConnectionLost("the caller's permissions have changed"))
                 elif not self._is_trusted(connection.peer_issuer):
-                    connection.close(ConnectionLost("the caller's authority counts no more"))
+                    connection.close(ConnectionLost("the caller's CA is no longer trusted"))
                 elif authorities != self.authorities and before.is_person:
-                    connection.close(ConnectionLost("the authorities have changed; connect again"))
+                    connection.close(
+                        ConnectionLost("the certificate authorities have changed; reconnect")
+                    )
             except TitanError as error:
                 connection.close(error)
 
@@ -524,7 +526,7 @@ class Security:
         """What the state says against somebody; a master that was off may be told otherwise in a moment."""
         if time.monotonic() - self._caught_up_s > FRESH_S:
             self._has_changed.set()
-            return Unavailable("this master asks the others first who may come in")
+            return Unavailable("this master is still syncing access rules from the other masters")
         return distrust(reason, **facts)
 
     def joiner(self) -> JoinerHandler:
@@ -547,7 +549,7 @@ class Security:
         token = Token.parse(message.token)
         is_named = bool(message.id) or token.role == "user"  # an invitation has its own name
         if not is_named or len(message.id) > NAME_CHARS_MAX or not message.id.isprintable():
-            raise UserError(f"a name has 1 to {NAME_CHARS_MAX} printable characters")
+            raise UserError(f"a name must have 1 to {NAME_CHARS_MAX} printable characters")
         if launch_tokens.launch_of(token) in self._state().launches:
             return await self._enrolled_launch(token, message)
         known = self._state().trust.tokens.get(token.id)
@@ -596,7 +598,9 @@ class Security:
         holder = certificates.holder_of(connection.peer_names)
         self._principal(holder)  # raises for whoever was shut out
         if holder.role == "client" and self._state().trust.users[holder.id].subject:
-            raise AccessDenied("the provider is asked again", hint="titan login H:P --sso")
+            raise AccessDenied(
+                "an SSO login cannot be renewed; sign in again", hint="titan login H:P --sso"
+            )
         return await self._issued(message.request, holder, hosts=message.hosts, keys=b"")
 
     async def log_in(self, message: PasswordLogin, *, address: str) -> Enrolled:
@@ -632,7 +636,7 @@ class Security:
         if self.credentials.own_files is not None:
             raise distrust("own_authority")
         if not issuer:
-            raise Unavailable("the cluster is being founded")
+            raise Unavailable("the cluster is still initializing")
         authority = _authority_of(await self._cluster.keys().get(issuer))
         made = authority.issue(
             request,

@@ -33,7 +33,7 @@ def denied(by: Principal) -> AccessDenied:
     """The error for any other request."""
     return AccessDenied(
         f"the certificate of {by.name} grants only what its attempts need",
-        hint="people use `titan login`; jobs get a token of their own",
+        hint="users sign in with `titan login`; jobs get their own token",
     )
 
 

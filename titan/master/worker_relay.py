@@ -54,7 +54,7 @@ class WorkerRelay(Refusing):
         )
         if connection.is_closed:
             there.close()
-            raise ConnectionLost("the worker has gone")
+            raise ConnectionLost("the worker has disconnected")
         self._there = there
         return await there.call(message, timeout_s=REGISTER_TIMEOUT_S)
 

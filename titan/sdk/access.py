@@ -38,23 +38,27 @@ class AccessApi(ClientCore):
     """Access to a safe cluster, as an admin sees it."""
 
     async def trust(self) -> TrustView:
-        """Authorities, people, tokens without their secrets, and machines that were shut out."""
+        """Returns the CAs, users, tokens (without their secrets) and revoked machines."""
         return await self._read(GetTrust(), TrustView)
 
     async def list_authorities(self) -> list[AuthorityView]:
-        """The cluster's authorities, the one that signs first, and how many certificates each has."""
+        """Returns the cluster's CAs with their certificate counts, the signing CA first."""
         return await self._read(ListAuthorities(), list[AuthorityView])
 
     async def rotate_authority(self, *, keep_s: float = 86_400, drop_old: bool = False) -> None:
-        """Let a new authority sign. Machines and people get new certificates by themselves.
+        """Rotates the certificate authority. Machines and users renew their certificates
+        automatically.
 
-        The old one counts for `keep_s` at least, for programs that have it in a file, and as long as
-        somebody needs it. `drop_old`: only until all that are connected have new certificates; also for
-        a rotation that is under way, which is not begun again.
+        The old CA stays trusted while it is in use, and for at least `keep_s` seconds for programs
+        that read it from a file. With `drop_old`, it is trusted only until every connected peer has a
+        new certificate. `drop_old` also applies to a rotation in progress, without starting another.
         """
         authorities = await self.list_authorities()
         if not authorities:
-            raise Conflict("this cluster is open: it has no authority", reason="not_safe")
+            raise Conflict(
+                "TLS is not enabled, so this cluster has no certificate authority",
+                reason="not_safe",
+            )
         if not drop_old or len(authorities) == 1:
             order = ReplaceAuthority(
                 replaces=authorities[0].digest, keep_ms=int(keep_s * 1000), who=self._who
@@ -72,9 +76,10 @@ class AccessApi(ClientCore):
         namespaces: Iterable[str] = (),
         require_isolation: bool = False,
     ) -> str:
-        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always.
+        """Creates and returns a join token for a `master`, `worker` or `admin`.
 
-        `namespaces` and `require_isolation` limit the jobs of the workers that join with it.
+        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
+        the jobs of the workers that join with it. It expires after `valid_s` seconds.
         """
         policy = worker_policy(namespaces, requires_isolation=require_isolation)
         if policy is not None:
@@ -100,9 +105,10 @@ class AccessApi(ClientCore):
         namespaces: Iterable[str] | None = None,
         valid_s: float = 604_800,
     ) -> str:
-        """Add or update a user, and return a token that logs in once, as that user only.
+        """Creates or updates a user, and returns a single-use login token valid for `valid_s` seconds.
 
-        `role` and `namespaces` work as in `set_user`. It replaces the user's previous invitation.
+        `role` and `namespaces` work as in `set_user`. The token replaces the user's previous
+        invitation.
         """
         roles = None if namespaces is None else read_roles(namespaces)
         return await self._invite(name, valid_s=valid_s, role=role, namespaces=roles)
@@ -121,8 +127,9 @@ class AccessApi(ClientCore):
         issuer = next((root.digest for root in (await self.trust()).roots if root.issues), "")
         if not issuer:
             raise Conflict(
-                "this cluster is open: machines join it without a token",
-                hint="a cluster is safe when its first master listens beyond this machine, or by --tls",
+                "this cluster is insecure: machines join it without a token",
+                hint="a cluster is secure when its first master listens on a non-loopback "
+                "address or uses --tls",
                 reason="not_safe",
             )
         return Token.draw(JOIN, role=role, authority=issuer)
@@ -137,10 +144,12 @@ class AccessApi(ClientCore):
         may: Iterable[str] = (),
         namespaces: Iterable[str] = (),
     ) -> str:
-        """A token for a program of `owner`, with the owner's role or a smaller one. Shown once.
+        """Creates and returns an API access token for `owner`. It expires after `valid_s` seconds
+        and cannot be retrieved later.
 
-        `may` narrows it to some pipelines and keys: "submit:etl-*", "submit:team=data", "keys:etl/*".
-        `namespaces` narrows it to some of the owner's: "research", "prod=viewer".
+        The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
+        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
+        of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
         """
         from titan.security.tokens import ACCESS, Token
 
@@ -160,7 +169,7 @@ class AccessApi(ClientCore):
         return str(token)
 
     async def revoke_token(self, token_id: str) -> None:
-        """A token of either kind opens nothing any more."""
+        """Revokes a join token or an access token."""
         joins = {one.id for one in (await self.trust()).tokens}
         kind = RevokeJoinToken if token_id in joins else RevokeAccessToken
         await self._write(kind(id=token_id))
@@ -176,11 +185,13 @@ class AccessApi(ClientCore):
         sso: bool | None = None,
         namespaces: Iterable[str] | None = None,
     ) -> None:
-        """Add a person, or change what is given. Roles: viewer, submitter, operator, admin.
+        """Creates a user, or updates the given fields of an existing one.
 
-        `may` narrows a submitter as it does a token; () lifts that. `sso`: whether whom the provider of
-        sign-ins calls so is this person. `namespaces`: where they have rights, as "research",
-        "prod=viewer" or "*=viewer"; () is the default one alone.
+        - `role`: viewer, submitter, operator or admin.
+        - `may`: restricts a submitter, as in `create_access_token`. `()` removes the restriction.
+        - `sso`: whether the identity provider's account of this name may sign in as this user.
+        - `namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+          `"*=viewer"`. `()` means only the default namespace.
         """
         kept = None
         if password is not None:
@@ -200,21 +211,21 @@ class AccessApi(ClientCore):
         )
 
     async def end_sessions(self, name: str) -> None:
-        """End a user's dashboard sessions and password logins."""
+        """Ends a user's dashboard sessions and password logins."""
         await self._write(EndSessions(owner=name))
 
     async def revoke_logins(self, name: str) -> None:
-        """End a user's certificates and sessions. Their role, password and access tokens stay."""
+        """Revokes a user's certificates and sessions. The role, password and access tokens are kept."""
         await self._need_version(RevokeLogins.since, what="revoking certificates")
         await self._write(RevokeLogins(name=name))
 
     async def list_owned(self, name: str) -> list[OwnedView]:
-        """Return a user's schedules, triggers and live runs, and the tokens they hold or issued."""
+        """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
         await self._need_version(HandOver.since, what="listing what a user owns")
         return await self._read(ListOwned(name=name), list[OwnedView])
 
     async def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
-        """Transfer the schedules, triggers and live runs of a current or removed user to another.
+        """Transfers the schedules, triggers and active runs of a current or removed user to another.
 
         `pause` pauses the schedules and triggers.
         """
@@ -224,7 +235,7 @@ class AccessApi(ClientCore):
     async def remove_user(
         self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
     ) -> None:
-        """Remove a user, and revoke the tokens that they hold or issued, except `keep_tokens` (ids).
+        """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
 
         `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
         """
@@ -235,7 +246,10 @@ class AccessApi(ClientCore):
         )
 
     async def bar(self, holder: str, *, lift: bool = False) -> None:
-        """Shut a machine out at once, or let it in again. `holder`: worker/w-… or master/m-…"""
+        """Revokes a machine's access immediately, or restores it.
+
+        `holder` is `worker/w-…` or `master/m-…`.
+        """
         await self._write(Bar(holder=holder, lift=lift))
 
 

@@ -46,7 +46,7 @@ _FETCHED_AT_ONCE: Final = 8
 
 
 class JobFile(NamedTuple):
-    """A file that a job has left for others."""
+    """An artifact produced by a job."""
 
     job: str
     path: str  # relative to the job's folder
@@ -105,19 +105,20 @@ class ArtifactsApi(BlobsApi, ViewsApi):
     # --- uploading ------------------------------------------------------------------------------
 
     async def upload_file(self, path: str | os.PathLike[str]) -> str:
-        """Store one file in the cluster; answers its digest. What is there already is not sent.
+        """Uploads a file and returns its digest. Content that the cluster already has is not sent.
 
-        It stays under the key `uploads/<name>` until another file of that name is uploaded; what
-        runs use stays as long as they are remembered.
+        The file is kept under the key `uploads/<name>` until another file of that name replaces it.
+        Files that a run uses are kept as long as the run.
         """
         return await self.publish_artifact(f"{UPLOADS}{to_text(Path(path).name)}", path)
 
     async def upload_project_folder(self, folder: str | os.PathLike[str], name: str = "") -> str:
-        """Pack a folder as a pipeline's project is packed and store it; answers its digest.
+        """Bundles a project folder, uploads it and returns its digest.
 
-        Jobs use it by `TitanJob(..., bundle=digest)`, or by `TitanJob("a", "<name>.zip/main.py",
-        is_archive=True)`. It stays under the key `uploads/<name>`, by default the folder's own name.
-        Raises as `titan.spec.bundle.bundle_project`.
+        Use it with `TitanJob(..., bundle=digest)` or
+        `TitanJob("a", "<name>.zip/main.py", is_archive=True)`. It is kept under the key
+        `uploads/<name>`; the name defaults to the folder's. Raises the errors of
+        `titan.spec.bundle.bundle_project`, such as `LimitExceeded`.
         """
         name = to_text(name or Path(folder).resolve().name) or "project"
         with await asyncio.to_thread(bundle_project, folder) as bundle:
@@ -130,10 +131,10 @@ class ArtifactsApi(BlobsApi, ViewsApi):
     # --- keys -----------------------------------------------------------------------------------
 
     async def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> str:
-        """Store a file under a key, replacing what was there; answers its digest.
+        """Stores a file under a key and returns its digest.
 
-        Everybody finds it from then on, until it is replaced or deleted. Inside a task it is refused
-        once the attempt is superseded.
+        The artifact replaces any previous one, and is kept until it is replaced or deleted. Inside a
+        task, raises `Conflict` if the attempt has been superseded.
         """
         publication = await self._publication(key, file)
         await self._write(publication)
@@ -149,10 +150,9 @@ class ArtifactsApi(BlobsApi, ViewsApi):
     async def get_artifact(
         self, key: str, save_path: str | os.PathLike[str] | None = None
     ) -> Path | None:
-        """Bring the file of a key here; its path, or None when there is no such key.
+        """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
 
-        `save_path`: the file to write, or a folder to put it into under its own name; by default
-        the folder for temporary files.
+        `save_path` is the destination file or directory. It defaults to the temporary directory.
         """
         found = await self._artifact(key)
         if found is None:
@@ -165,11 +165,11 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         return await self._read(GetArtifact(key=key), ArtifactView | None)  # type: ignore[arg-type]
 
     async def delete_artifact(self, key: str) -> bool:
-        """Remove a key; answers whether it was there."""
+        """Deletes an artifact. Returns whether it existed."""
         return bool(await self._write(DeleteArtifact(key=key)))
 
     async def list_artifacts(self, prefix: str = "") -> list[ArtifactView]:
-        """Every key with the prefix, sorted."""
+        """Returns the artifacts whose keys start with `prefix`, sorted by key."""
         found: list[ArtifactView] = []
         while True:
             after = found[-1].key if found else ""
@@ -185,10 +185,10 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         save_path: str | os.PathLike[str] | None = None,
         run: object | None = None,
     ) -> Path | None:
-        """Bring a file here by whatever name it has; its path, or None when there is none.
+        """Downloads a file. Returns its local path, or None if it does not exist.
 
-        `name`: a key, the name of a file that was uploaded, a digest, or `job:path` of a file that a
-        job has left (of `run`, else of the newest run that has the job).
+        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
+        artifact. `run` defaults to the newest run that has the job.
         """
         name = readable(name)
         for key in (name, f"{UPLOADS}{name}"):
@@ -218,8 +218,8 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         hits = [one for one in sets if any(file.path == inside for file in one.files)]
         if len(hits) > 1:
             raise UserError(
-                f"{len(hits)} instances of {job!r} have left a file {inside!r}",
-                hint=f"name one of them, as '{hits[0].job}:{inside}'",
+                f"{len(hits)} instances of {job!r} have an artifact {inside!r}",
+                hint=f"specify one, such as '{hits[0].job}:{inside}'",
             )
         if not hits:
             return None
@@ -233,13 +233,15 @@ class ArtifactsApi(BlobsApi, ViewsApi):
     # --- checkpoints ----------------------------------------------------------------------------
 
     async def publish_checkpoint(self, folder: str | os.PathLike[str]) -> None:
-        """Publish a folder as the checkpoint of the task that this code runs in, as a whole.
+        """Atomically publishes a folder as the current task's checkpoint.
 
-        Names that begin with a dot are left out. Raises `UserError` outside of a task, `Conflict` when the
-        attempt is superseded or when files change meanwhile.
+        Names that start with a dot are excluded. Raises `UserError` outside a task, and `Conflict` if
+        the attempt has been superseded or files change during the upload.
         """
         if not self._attempt:
-            raise UserError("a checkpoint belongs to a task", hint="call it in a job of a run")
+            raise UserError(
+                "checkpoints are available only inside a task", hint="call it from a running job"
+            )
         root, taken_ms = Path(folder), time.time_ns() // 1_000_000
         look = await asyncio.to_thread(look_at, root)
         found = all_found(look)
@@ -254,7 +256,7 @@ class ArtifactsApi(BlobsApi, ViewsApi):
                 with_metadata=with_metadata,
             )
         if await asyncio.to_thread(look_at, root) != look:
-            raise Conflict("files have changed while they were published", reason="changed")
+            raise Conflict("files changed while being published", reason="changed")
         await self._write(
             PublishCheckpoint(attempt=self._attempt, manifest=manifest, taken_ms=taken_ms)
         )
@@ -266,15 +268,15 @@ class ArtifactsApi(BlobsApi, ViewsApi):
     # --- what jobs leave ------------------------------------------------------------------------
 
     async def job_artifacts(self, job: object, run: object | None = None) -> list[JobFile]:
-        """The files that a job has left, by path; [] when it leaves none. Raises `NotFound`.
+        """Returns a job's artifacts, sorted by path. Raises `NotFound`.
 
-        Of a `foreach` job, those of all its instances.
+        For a `foreach` job, returns the artifacts of all its instances.
         """
         found = await self.get_job(str(job), run)
         return await self._all_outputs(found.run, found.id)
 
     async def run_artifacts(self, run: object) -> list[JobFile]:
-        """The files that all jobs of a run have left. Raises `NotFound`."""
+        """Returns the artifacts of all jobs in a run. Raises `NotFound`."""
         return await self._all_outputs(RunId(str(run)), "")
 
     async def _all_outputs(self, run: RunId, job: str) -> list[JobFile]:
@@ -303,10 +305,10 @@ class ArtifactsApi(BlobsApi, ViewsApi):
         *,
         together: bool = False,
     ) -> list[Path]:
-        """Bring what a job has left, or all jobs of a run, into a folder; the files written.
+        """Downloads the artifacts of a job or a whole run into a folder. Returns the paths written.
 
-        Files of one job keep their paths; without `job`, and of a `foreach` job, each job's are in a folder
-        of its name, unless they are to be `together`.
+        Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
+        named after it, unless `together` is true.
         """
         wanted = pattern if pattern == "**" else clean(pattern)
         if job is None:

@@ -46,13 +46,11 @@ class AsyncClient(
     TeamsApi,
     NamespacesApi,
 ):
-    """A client of a Titan cluster, for one event loop.
+    """An asyncio client for a Titan cluster, bound to one event loop.
 
-    `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
-    `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
-    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
-    Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
-    Close it, or use it in an `async with` block.
+    `masters`, `namespace` and `deadline_s` work as in `TitanClient`. Each call is retried across
+    failovers for `deadline_s` seconds and takes effect once. Close the client when you are done, or use
+    it in an `async with` block.
     """
 
     async def __aenter__(self) -> AsyncClient:

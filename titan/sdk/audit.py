@@ -21,11 +21,11 @@ class AuditApi(ClientCore):
         since_ms: int = 0,
         until_ms: int = 0,
     ) -> list[OrderView]:
-        """Orders of people and their programs that took effect, newest first.
+        """Returns audit log entries, newest first.
 
-        `who` and `about`, the object, are parts, in any case; `kind` of the object (run, job,
-        worker, …) and `action` (run.cancel, worker.mode, …) are exact. The newest 2,000
-        for each kind are kept.
+        `who` and `about` (the object) match case-insensitive substrings. `kind` (`run`, `job`,
+        `worker`, …) and `action` (`run.cancel`, `worker.mode`, …) match exactly. The log keeps the
+        newest 2,000 entries of each kind.
         """
         found: list[OrderView] = []
         while len(found) < limit:

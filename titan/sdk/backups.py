@@ -25,7 +25,7 @@ class BackupsApi(ClientCore):
     """Where the cluster makes backups, and how they go."""
 
     async def list_backup_plans(self) -> list[BackupPlanView]:
-        """By place: when the next one is due, and how the last ones went."""
+        """Returns the backup plans by destination, with the next backup time and recent results."""
         return await self._read(ListBackupPlans(), list[BackupPlanView])
 
     async def plan_backups(
@@ -38,11 +38,12 @@ class BackupsApi(ClientCore):
         keep: int = 0,
         options: Mapping[str, str] | None = None,
     ) -> None:
-        """Have the cluster make backups in the folder or at the address `to`, `every_s` seconds or at the
-        times of `cron`: the first at once. The newest `keep` stay, or all of them.
+        """Schedules backups to the folder or URL `to`, every `every_s` seconds or on a `cron`
+        schedule.
 
-        `options` are the store's, as fsspec has them: `{"key": "${{ secrets.S3_KEY }}"}`. Raises
-        `UserError`.
+        The first backup starts immediately. `keep` is the number of backups to retain; by default all
+        are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
+        Raises `UserError` for an invalid plan.
         """
         every_ms, more = int(every_s * 1000), dict(options or {})
         problem = why_not(to, every_ms=every_ms, cron=cron, timezone=timezone, options=more)
@@ -57,16 +58,16 @@ class BackupsApi(ClientCore):
         )
 
     async def drop_backups(self, to: str) -> None:
-        """Make none there any more; those that are there stay. Raises `NotFound`."""
+        """Deletes a backup plan. Existing backups are kept. Raises `NotFound`."""
         await self._write(DropBackups(to=to))
 
     async def check_keyring(self) -> KeyringStatus:
-        """Return whether the masters can decrypt every secret, and whether backups include the keys."""
+        """Returns whether the masters can decrypt every secret, and whether backups include the keys."""
         await self._need_version(SetRecoveryKey.since, what="a recovery key")
         return (await self._ask(CheckKeyring(), KeyringChecked)).status
 
     async def set_recovery_key(self, public_key: str) -> None:
-        """Include the key ring in backups, encrypted for this X25519 key (hex); "" stops that.
+        """Includes the key ring in backups, encrypted for this X25519 key (hex). "" disables that.
 
         `titan.security.recovery` generates keys. Returns once new backups include the key ring.
         """

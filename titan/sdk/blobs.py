@@ -37,7 +37,7 @@ class BlobsApi(ClientCore):
         file = Path(path)
         if not stat.S_ISREG((await asyncio.to_thread(file.stat)).st_mode):
             raise UserError(
-                f"{file} is no regular file", hint="save what it gives as a file, and store that"
+                f"{file} is not a regular file", hint="save its content to a file, and upload that"
             )
         digest = await asyncio.to_thread(digest_of, file)
         with await asyncio.to_thread(file.open, "rb") as stream:
@@ -105,7 +105,7 @@ class BlobsApi(ClientCore):
                         break
                     file.truncate(0)
                 else:
-                    raise Unavailable(f"blob {digest[:12]}… arrives damaged")
+                    raise Unavailable(f"blob {digest[:12]}… arrived damaged")
             part.chmod(mode & 0o777)
             part.replace(path)
         finally:
@@ -146,4 +146,4 @@ class BlobsApi(ClientCore):
             got = await self._bytes(digest)
             if hashlib.sha256(got).hexdigest() == digest:
                 return got
-        raise Conflict(f"blob {digest[:12]}… arrives damaged", reason="digest_mismatch")
+        raise Conflict(f"blob {digest[:12]}… arrived damaged", reason="digest_mismatch")

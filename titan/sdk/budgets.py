@@ -45,13 +45,13 @@ class BudgetsApi(ClientCore):
         units: Mapping[str, int] | None = None,
         on_limit: str | None = None,
     ) -> BudgetView:
-        """Change the limits of a run's budget, or make or change that of an agent run; answers it.
+        """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-        `budget`: a run that has one, or the id of a budget. What is not given stays; -1 takes a limit away.
-        Raises `NotFound` for a run without a budget.
+        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
+        `NotFound` if the run has no budget.
         """
         if (budget is None) == (agent_run_id is None):
-            raise ValueError("give a run or an agent_run_id, one of both")
+            raise ValueError("specify either a run or an agent_run_id")
         name = f"agent:{agent_run_id}" if agent_run_id is not None else str(budget)
         limit = BudgetSpec(
             jobs=jobs,
@@ -65,11 +65,11 @@ class BudgetsApi(ClientCore):
         return await self.get_budget(name)
 
     async def get_budget(self, budget: object) -> BudgetView:
-        """A budget, by its run or by "agent:" and the agent run. Raises `NotFound`."""
+        """Returns the budget of a run, or of `"agent:<agent run id>"`. Raises `NotFound`."""
         return await self._read(GetBudget(budget=str(budget)), BudgetView)
 
     async def list_budgets(self) -> list[BudgetView]:
-        """Every budget, by id."""
+        """Returns all budgets, sorted by id."""
         found: list[BudgetView] = []
         while True:
             query = ListBudgets(limit=LIST_PAGE_MAX, after=found[-1].id if found else "")
@@ -79,7 +79,7 @@ class BudgetsApi(ClientCore):
                 return found
 
     async def agent_runs(self, limit: int = 100) -> list[AgentRunView]:
-        """Agent runs with their totals, the one that began last first."""
+        """Returns agent runs with their totals, newest first."""
         found: list[AgentRunView] = []
         while len(found) < limit:
             size = min(LIST_PAGE_MAX, limit - len(found))
@@ -91,7 +91,7 @@ class BudgetsApi(ClientCore):
         return found
 
     async def agent_run(self, agent_run_id: str) -> AgentRunView:
-        """One agent run with its stages, oldest first. Raises `NotFound`."""
+        """Returns an agent run with its stages, oldest first. Raises `NotFound`."""
         return await self._read(GetAgentRun(agent_run_id=agent_run_id), AgentRunView)
 
 

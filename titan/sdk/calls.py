@@ -49,7 +49,7 @@ _ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 
 
 class CallFailed(UserError):
-    """A function's job ended without a result. `state` is how, `reason` why, `run` where."""
+    """A function's job finished without a result. See `state`, `reason` and `run`."""
 
     code = "call_failed"
 
@@ -60,23 +60,27 @@ class CallFailed(UserError):
 
 
 class AsyncCallHandle(AsyncRunHandle, Generic[R]):
-    """The run of one call. It prints as its run id."""
+    """A handle to a submitted call. It prints as its run id."""
 
     def __init__(self, client: AsyncClient, run_id: str, node: Node[R]) -> None:
         super().__init__(client, run_id)
         self.node = node
 
     async def result(self, node: Any = None, timeout: float | None = None) -> Any:
-        """Its result once it is there. Raises `CallFailed` when there will be none, `TimedOut`."""
+        """Waits for the call and returns its result.
+
+        Raises `CallFailed` if the call finishes without a result, and `TimedOut` after `timeout`
+        seconds.
+        """
         return await super().result(self.node if node is None else node, timeout)
 
     async def cancel(self) -> None:
-        """Cancel the call and what it has submitted; of a call made outside of tasks its whole run."""
+        """Cancels the call and the calls it submitted; if it was made outside a task, its whole run."""
         is_child = attempt_id(os.environ) and identity().run == self.id
         await (self._client.cancel(self.node.id, self.id) if is_child else super().cancel())
 
     async def done(self) -> bool:
-        """Whether the call has ended, with a result or without."""
+        """Returns whether the call has finished, successfully or not."""
         return (await self._client.get_job(self.node.id, self.id)).state in _ENDED
 
 
@@ -94,9 +98,10 @@ class CallsApi(RunsApi):
     async def submit(
         self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncCallHandle[R]:
-        """Start a run of one call of a task; inside of a task, a child of its own run.
+        """Submits one call of a task as a new run and returns its handle.
 
-        Raises `TypeError` for arguments that do not fit or cannot travel, naming the argument.
+        Inside a task, the call joins that task's run. Raises `TypeError` if an argument does not
+        match the signature or cannot be serialized.
         """
         graph, node = call_graph(task, args, kwargs)
         handle = await self.submit_pipeline(graph)
@@ -109,11 +114,13 @@ class CallsApi(RunsApi):
         timeout: float | None = None,
         return_exceptions: bool = False,
     ) -> list[R]:
-        """Call a task with the first of each iterable, with the second, and so on, as one run; the
-        results in that order. Raises `CallFailed` for the first that has none, with the `run`, whose
-        other calls go on; `TimedOut`.
+        """Calls a task in parallel over the iterables, like the built-in `map`, as one run.
 
-        `return_exceptions`: wait for all, with the `CallFailed` of a call in the place of its result.
+        Returns the results in input order. Raises `CallFailed` for the first call without a result;
+        the other calls in its `run` continue. Raises `TimedOut` after `timeout` seconds.
+
+        With `return_exceptions`, waits for all calls and returns a `CallFailed` in place of each
+        missing result.
         """
         known, first, named = opened(task, (), {})
         graph = Pipeline(known.job_name)
@@ -122,7 +129,7 @@ class CallsApi(RunsApi):
         if not nodes:
             return []
         handle = await self.submit_pipeline(graph)
-        with if_interrupted(f"run {handle} goes on; to end it: titan cancel {handle}"):
+        with if_interrupted(f"run {handle} is still running; to cancel it: titan cancel {handle}"):
             found = await self._results(
                 handle.id, nodes, timeout=timeout, keeps_failures=return_exceptions
             )
@@ -136,9 +143,10 @@ class CallsApi(RunsApi):
         budget: Budget | None = None,
         no_cache: bool = False,
     ) -> AsyncRunHandle:
-        """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels and no budget. `budget` is as in `submit_dag`.
-        `no_cache`: run jobs even if their results are cached.
+        """Submits a `Pipeline` and returns the run's handle.
+
+        Inside a task, the jobs join that task's run, and `labels`, `budget` and `no_cache` are not
+        allowed. See `submit_dag` for these arguments.
         """
         tags = labels_of(labels)
         main_guard.refuse_while_importing()
@@ -152,7 +160,7 @@ class CallsApi(RunsApi):
             )
         if budget is not None and attempt_id(os.environ):
             raise UserError(
-                "budget: the jobs would join this task's own run, and be paid from its budget",
+                "budget: the jobs would join this task's own run and use its budget",
                 hint="give the run a budget when it is submitted",
             )
         if no_cache and attempt_id(os.environ):
@@ -245,8 +253,11 @@ class CallsApi(RunsApi):
     async def wait_job(
         self, job_id: object, run: object | None = None, timeout: float | None = None
     ) -> str:
-        """Wait until a job or a gate has ended; answers its state. Without `run`: of the task's own run,
-        and outside of tasks of the newest that has it. Raises `NotFound`, `TimedOut`."""
+        """Waits for a job or gate to finish and returns its state.
+
+        `run` defaults to the current task's run, or outside a task to the newest run that has the
+        job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
+        """
         if run is None and self._attempt:
             run = identity().run
         found = await self.get_job(_job_id(job_id), run)
@@ -263,18 +274,22 @@ class CallsApi(RunsApi):
                         return view.state
         except TimeoutError:
             pass
-        raise TimedOut(f"{job} has not ended after {timeout} s; run {run} goes on")
+        raise TimedOut(f"{job} has not finished after {timeout} s; run {run} continues")
 
     async def get_result(self, run: object, job: Any, timeout: float | None = None) -> Any:
-        """The result of a node as its task is annotated, or by a job's id what the job put out, once it
-        is there. Raises `CallFailed` when there will be none, `TimedOut`, `NotFound`."""
+        """Waits for a node or job and returns its result.
+
+        A node's result has its task's return type. For a job id, the result is the job's output.
+        Raises `NotFound`, `CallFailed` if the job finishes without a result, and `TimedOut` after
+        `timeout` seconds.
+        """
         found = await self._results(str(run), [job], timeout=timeout)
         return next(iter(found.values()))
 
     async def get_results(
         self, run: object, nodes: Sequence[Any], timeout: float | None = None
     ) -> dict[str, Any]:
-        """The results of several nodes or jobs by job id, once all are there; as `get_result`."""
+        """Waits for several nodes or jobs and returns their results by job id. See `get_result`."""
         return await self._results(str(run), nodes, timeout=timeout)
 
     async def _results(
@@ -300,8 +315,8 @@ class CallsApi(RunsApi):
                     waiting.narrow(jobs=_last(wanted))
         except TimeoutError:
             some = next(iter(wanted))
-            raise TimedOut(f"{some} has no result after {timeout} s; run {run} goes on") from None
-        raise TimedOut(f"run {run} has ended, and {next(iter(wanted))} of it has not")
+            raise TimedOut(f"{some} has no result after {timeout} s; run {run} continues") from None
+        raise TimedOut(f"run {run} has finished, but its job {next(iter(wanted))} has not")
 
     async def _moments(
         self, run: str, wanted: Iterable[str]

@@ -27,7 +27,7 @@ class ChannelsApi(ClientCore):
     """Where people are told what needs them, and what they were told."""
 
     async def list_channels(self) -> list[ChannelView]:
-        """By name: where each leads, what it is told, how it went last."""
+        """Returns the notification channels by name, with their subscriptions and delivery status."""
         return await self._read(ListChannels(), list[ChannelView])
 
     async def set_channel(
@@ -41,13 +41,17 @@ class ChannelsApi(ClientCore):
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
-        """Add a channel, or change one. `on`: what it is told of the whole cluster, each kind after how
-        many milliseconds: `{"failed": 0, "late": 1_800_000}`; None leaves that as it is, and a new channel
-        hears of everything.
+        """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
-        `quiet="22:00-07:00"`: what comes then is told afterwards; `digest="15m"` or `"08:00"`: what came
-        until then is one message. Both are times of `timezone`, and `""` for none. `urgent` kinds wait for
-        neither. Raises `UserError`."""
+        - `on`: the cluster-wide events to report, each with a delay in milliseconds, such as
+          `{"failed": 0, "late": 1_800_000}`. None keeps the current setting, or subscribes a new
+          channel to all events.
+        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          they end. `""` disables them.
+        - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
+          (`"08:00"`). `""` disables batching.
+        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
+        """
         if address and (problem := why_not_address(address)):
             raise UserError(problem)
         if timezone and (problem := why_not_timezone(timezone)):
@@ -64,25 +68,32 @@ class ChannelsApi(ClientCore):
         await self._write(command)
 
     async def delete_channel(self, name: str) -> None:
-        """Forget a channel, with what it has not been told yet. Raises `NotFound`."""
+        """Deletes a notification channel and its pending notifications. Raises `NotFound`."""
         await self._write(RemoveChannel(name=name))
 
     async def test_channel(self, name: str, *, timeout_s: float = 30.0) -> NoticeView:
-        """Send a message now; `answer` is what the other side said, `problem` why it did not take it.
-        Raises `NotFound`, `TimedOut`."""
+        """Sends a test notification and returns the delivery result.
+
+        In the result, `answer` is the receiver's response and `problem` is the error, if any. Raises
+        `NotFound` or `TimedOut`.
+        """
         number = await self._write(TryChannel(name=name))
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
                     found = await self._read(ListNotices(number=number), list[NoticeView])
                     if not found:
-                        raise NotFound(f"the message to {name} was forgotten among many others")
+                        raise NotFound(
+                            f"the test notification to {name} was displaced by newer notifications"
+                        )
                     if found[0].settled_ms:
                         return found[0]
                     await asyncio.sleep(_LOOK_PERIOD_S)
         except TimeoutError:
-            raise TimedOut(f"nobody has sent the message to {name} for {timeout_s:g} s") from None
+            raise TimedOut(
+                f"the test notification to {name} was not sent within {timeout_s:g} s"
+            ) from None
 
     async def list_notices(self, channel: str = "", *, limit: int = 100) -> list[NoticeView]:
-        """What people were told, or are to be, newest first."""
+        """Returns sent and pending notifications, newest first."""
         return await self._read(ListNotices(channel=channel, limit=limit), list[NoticeView])

@@ -28,7 +28,7 @@ CHANGEABLE: Final = (
 
 
 class RunEdits:
-    """What is to change about a run, all of it or nothing. Methods answer the edits, to go on with."""
+    """A set of edits to apply to a run atomically. Methods return `self`, so calls can be chained."""
 
     def __init__(self) -> None:
         self.jobs: list[TitanJob] = []
@@ -36,28 +36,31 @@ class RunEdits:
         self.revision = 0  # the run's, once they are committed
 
     def add(self, *jobs: TitanJob | Iterable[TitanJob]) -> RunEdits:
-        """Add jobs; their parents may have ended, run, wait or be new."""
+        """Adds jobs. Their parents may be new, pending, running or finished."""
         for job in jobs:
             self.jobs.extend(job if isinstance(job, Iterable) else [job])
         return self
 
     def set(self, job: str, **fields: Any) -> RunEdits:
-        """Change what a job that has not started asks for: any of requirement, resources, priority,
-        parents, affinity, retries, timeout (seconds), args and env."""
+        """Updates a job that has not started.
+
+        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
+        (seconds), `args` and `env`.
+        """
         from titan.api.mutations import ChangeEdit
 
         if not fields:
-            raise InvalidSpec(f"job {job!r}: nothing is to change", hint=", ".join(CHANGEABLE))
+            raise InvalidSpec(f"job {job!r}: no changes specified", hint=", ".join(CHANGEABLE))
         return self._take(ChangeEdit, job, set=read_fields(job, fields))
 
     def skip(self, job: str) -> RunEdits:
-        """Do not run it; its children are told, and decide by their triggers."""
+        """Skips a job. The trigger rules of its children determine whether they run."""
         from titan.api.mutations import Skip
 
         return self._take(Skip, job)
 
     def cancel(self, job: str) -> RunEdits:
-        """Cancel it and its descendants."""
+        """Cancels a job and its descendants."""
         from titan.api.mutations import Cancel
 
         return self._take(Cancel, job)
@@ -70,7 +73,7 @@ class RunEdits:
         affinity: bool | None = None,
         restart: bool = False,
     ) -> RunEdits:
-        """Run it elsewhere. A running one is taken from its worker, with `restart` only."""
+        """Moves a job to another worker. A running job requires `restart`."""
         from titan.api.mutations import Reroute
 
         given = {"requirement": requirement, "affinity": affinity}
@@ -79,7 +82,7 @@ class RunEdits:
         return self._take(Reroute, job, restart=restart, **where)
 
     def rerun(self, job: str) -> RunEdits:
-        """Run an ended job again, and what ended because of it."""
+        """Reruns a finished job and the descendants that ended because of it."""
         from titan.api.mutations import Rerun
 
         return self._take(Rerun, job)

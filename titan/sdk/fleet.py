@@ -30,13 +30,14 @@ class FleetApi(ClientCore):
     """The part of the client about those who run jobs."""
 
     async def list_workers(self) -> list[WorkerView]:
-        """The workers that the cluster knows."""
+        """Returns the cluster's workers."""
         return await self._read(ListWorkers(), list[WorkerView])
 
     async def get_fleet(self, run_id: object | None = None) -> FleetStatus:
-        """How the cluster fares just now, as its leader sees it: queues, the runs that go on and the latest
-        others, the workers with their last heartbeats. One cheap request, made for asking again and again.
-        `run_id`: tell the jobs of this run, too."""
+        """Returns the leader's view of queues, active and recent runs, and worker heartbeats.
+
+        The request is cheap enough to poll. With `run_id`, the result includes that run's jobs.
+        """
         run = RunId("" if run_id is None else str(run_id))
         answer = await self._ask(AskFleet(whole=True, run=run), FleetSeen)
         return msgspec.msgpack.decode(answer.fleet, type=FleetStatus)
@@ -44,15 +45,17 @@ class FleetApi(ClientCore):
     async def set_worker_mode(
         self, worker: str, mode: str, *, timeout_s: float | None = None
     ) -> None:
-        """Let a worker take work (`open`), take none (`cordoned`), or finish and leave (`draining`).
+        """Sets a worker's mode.
 
-        `timeout_s`, for draining: what still runs then is killed and runs elsewhere; 0 kills at once.
+        An `open` worker accepts jobs, a `cordoned` worker accepts no new jobs, and a `draining`
+        worker finishes its jobs and exits. When draining, jobs still running after `timeout_s`
+        seconds are killed and rescheduled; 0 kills them immediately.
         """
         timeout_ms = None if timeout_s is None else int(timeout_s * 1000)
         await self._write(SetWorkerMode(worker=WorkerId(worker), mode=mode, timeout_ms=timeout_ms))
 
     async def list_pools(self) -> list[PoolView]:
-        """The pools that the autoscaler grows and shrinks."""
+        """Returns the autoscaling worker pools."""
         return await self._read(ListPools(), list[PoolView])
 
     async def set_pool(
@@ -73,7 +76,7 @@ class FleetApi(ClientCore):
         permanent: bool = False,
         secret_name: str = "",
     ) -> str:
-        """Make a pool, or change one; answers "made" or "changed". See `docs/workers.md`."""
+        """Creates or updates an autoscaling pool. Returns "made" or "changed"."""
         answer = await self._write(
             SetPool(
                 name=name,
@@ -95,17 +98,17 @@ class FleetApi(ClientCore):
         return str(answer)
 
     async def remove_pool(self, name: str) -> None:
-        """Start nothing more for a pool; its ephemeral workers finish and leave."""
+        """Deletes a pool. Its ephemeral workers finish their jobs and exit."""
         await self._write(RemovePool(name=name))
 
     async def launch_workers(self, pool: str, count: int = 1) -> list[str]:
-        """Start workers of a pool now; answers the ids of the launches."""
+        """Launches workers in a pool now. Returns the launch ids."""
         launches = tuple(new_launch_id() for _ in range(count))
         await self._write(RecordLaunch(pool=pool, launches=launches))
         return list(launches)
 
     async def get_retention(self) -> Retention:
-        """How long what has ended is kept."""
+        """Returns the retention policy for finished runs and unused files."""
         return await self._read(GetRetention(), Retention)
 
     async def set_retention(
@@ -116,10 +119,13 @@ class FleetApi(ClientCore):
         keep_s: float | None = None,
         files_s: float | None = None,
     ) -> Retention:
-        """Change how long what has ended is kept; what is not given stays. Answers the whole policy.
+        """Updates and returns the retention policy. Omitted settings are unchanged.
 
-        `runs`, `jobs`: of the newest finished runs; `keep_s`: after a run's end; `files_s`: a file that
-        nothing refers to, after its upload. What is no longer kept goes by and by.
+        - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
+        - `keep_s`: seconds to keep a run after it finishes.
+        - `files_s`: seconds to keep an unreferenced file after its upload.
+
+        Expired data is deleted in the background.
         """
         order = SetRetention(
             runs_max=runs, jobs_max=jobs, keep_ms=_ms(keep_s), lease_ms=_ms(files_s)
@@ -128,7 +134,10 @@ class FleetApi(ClientCore):
         return await self.get_retention()
 
     async def why(self, job: object, run_id: object | None = None) -> Why:
-        """Why a job does not run, and the smallest change that would start it. `run_id`: also a handle."""
+        """Returns why a job is not running, and the smallest change that would start it.
+
+        `run_id` is a run id or a handle.
+        """
         in_run = RunId("" if run_id is None else str(run_id))
         answer = await self._ask(ExplainJob(job=str(job), run=in_run), JobExplained)
         return msgspec.msgpack.decode(answer.why, type=Why)

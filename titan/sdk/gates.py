@@ -14,7 +14,7 @@ from titan.spec.model import Scalar
 
 
 class Decided(NamedTuple):
-    """What a decision led to: COMPLETED or FAILED, or still WAITING for more approvals."""
+    """A gate's state after a decision: COMPLETED, FAILED, or WAITING for more approvals."""
 
     run: RunId
     gate: JobId
@@ -40,16 +40,22 @@ class GatesApi(ClientCore):
         role: str = "",
         seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
-        """Approve a gate, named by its id or by the job it comes after, in the newest run where it waits.
+        """Approves a gate and returns its new state. Repeating an approval has no effect.
 
-        `answers` fill in its form; `by` is the user of this process by default. Saying the same again has
-        no effect. Raises `NotFound`; `InvalidSpec` with everything that is wrong with the answers;
-        `AccessDenied` for one who may not decide; `Conflict` with the reason `gate_decided`, naming who
-        decided and when, or `not_ready` before it waits.
+        `gate` is a gate id, the id of the job that the gate follows, or a `GateView`. `run` defaults
+        to the newest run in which the gate is waiting. `answers` fills in the gate's form. `by`
+        defaults to the user of this process.
 
-        Changing a value that others have approved voids their approvals. `seen` holds the form values that
-        the approver reviewed, by default those of `gate` if it is a `GateView`. If one has changed since,
-        this raises `Conflict` with the reason `gate_changed`.
+        Changing a value that others have approved voids their approvals. `seen` holds the form values
+        that the approver reviewed, by default those of `gate` if it is a `GateView`.
+
+        Raises:
+
+        - `NotFound` if the gate does not exist.
+        - `InvalidSpec` if the answers are invalid.
+        - `AccessDenied` if the caller is not an approver.
+        - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
+          waiting yet, or `gate_changed` if a value in `seen` has changed.
         """
         fields = values(answers, what="answers")
         return await self._decide(
@@ -72,17 +78,17 @@ class GatesApi(ClientCore):
         by: str | None = None,
         role: str = "",
     ) -> Decided:
-        """Reject a gate: it fails and is not tried again. Raises as `approve` does."""
+        """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
         return await self._decide(
             gate, run, decision="reject", comment=comment, answers={}, by=by, role=role
         )
 
     async def pending_gates(self, run: object | None = None) -> list[GateView]:
-        """The gates that wait for people, those of the newest runs first; at most 1000."""
+        """Returns up to 1,000 gates that are waiting for approval, newest runs first."""
         return await self._read(ListGates(run="" if run is None else str(run)), list[GateView])
 
     async def get_gate(self, gate: str, run: object | None = None) -> GateView:
-        """One gate, with everything that was decided. Raises `NotFound`."""
+        """Returns a gate with its decisions. Raises `NotFound`."""
         query = GetGate(gate=gate, run="" if run is None else str(run))
         return await self._read(query, GateView)
 

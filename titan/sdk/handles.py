@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class AsyncRunHandle(str):
-    """A run that was submitted. It is the text of its run id, so it fits wherever that does, as in JSON."""
+    """A handle to a submitted run. It is a `str` equal to the run id, and usable wherever an id is."""
 
     def __new__(
         cls,
@@ -36,7 +36,7 @@ class AsyncRunHandle(str):
         run_id: str,
         nodes: Iterable[Node[Any]] = (),  # noqa: ARG004
     ) -> Self:
-        """The text of it."""
+        """Creates a handle whose string value is the run id."""
         return super().__new__(cls, run_id)
 
     def __init__(self, client: AsyncClient, run_id: str, nodes: Iterable[Node[Any]] = ()) -> None:
@@ -51,61 +51,64 @@ class AsyncRunHandle(str):
         return f"<run {self.id}>"
 
     async def wait(self, timeout: float | None = None) -> str:
-        """Wait until every job has ended; answers the run's state. Raises `TimedOut`."""
+        """Waits for the run to finish and returns its state.
+
+        Raises `TimedOut` after `timeout` seconds; the run continues.
+        """
         return await self._client.wait(self.id, timeout)
 
     async def status(self) -> str:
-        """The run's state now."""
+        """Returns the run's current state."""
         return (await self._client.get_run(self.id)).state
 
     async def jobs(self) -> list[JobView]:
-        """All its jobs, in the order of submission."""
+        """Returns the run's jobs in submission order."""
         return await self._client.list_jobs(self.id)
 
     async def logs(self, job: str | None = None) -> str | dict[str, str]:
-        """The output of one job; without a name, of every job: id to text."""
+        """Returns one job's log or, if no job is given, all logs by job id."""
         if job is not None:
             return await self._client.fetch_logs(job, self.id)
         return {one.id: await self._client.fetch_logs(one.id, self.id) for one in await self.jobs()}
 
     async def artifacts(self, job: str | None = None) -> list[JobFile]:
-        """The files that one job has left; without a name, all jobs."""
+        """Returns the artifacts of one job or, if no job is given, of all jobs."""
         if job is not None:
             return await self._client.job_artifacts(job, self.id)
         return await self._client.run_artifacts(self.id)
 
     async def cancel(self) -> None:
-        """Cancel every job that has not ended."""
+        """Cancels every unfinished job."""
         await self._client.cancel(self.id)
 
     async def add(self, jobs: Iterable[TitanJob]) -> None:
-        """Add jobs while it is live, all or none."""
+        """Atomically adds jobs to the run, which must be active."""
         await self._client.add_jobs(self.id, jobs)
 
     async def signal(self, name: str, payload: Any = None, *, job: str | None = None) -> int:
-        """Tell it, or one of its jobs, something; see `AsyncClient.signal`."""
+        """Sends a signal to the run or one of its jobs. See `AsyncClient.signal`."""
         return await self._client.signal(self.id, name, payload, job=job)
 
     def mutate(
         self, *, if_revision: int = 0, note: str = ""
     ) -> AbstractAsyncContextManager[RunEdits]:
-        """Change it: what is collected in the block is committed when it ends, all or nothing."""
+        """Collects edits in a block and applies them atomically on exit, unless the block raises."""
         return self._client.changing(self.id, if_revision=if_revision, note=note)
 
     def watch(self) -> AsyncIterator[RunChange]:
-        """The run and its jobs now, then every change until it has ended."""
+        """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._client.watch_run(self.id)
 
     async def approve(self, gate: object, **how: Any) -> Decided:
-        """Approve a gate of it; takes what `AsyncClient.approve` takes."""
+        """Approves a gate in this run. See `AsyncClient.approve`."""
         return await self._client.approve(gate, self.id, **how)
 
     async def reject(self, gate: object, **how: Any) -> Decided:
-        """Reject a gate of it; takes what `AsyncClient.reject` takes."""
+        """Rejects a gate in this run. See `AsyncClient.reject`."""
         return await self._client.reject(gate, self.id, **how)
 
     async def pending_gates(self) -> list[GateView]:
-        """Its gates that wait for people."""
+        """Returns the run's gates that are waiting for approval."""
         return await self._client.pending_gates(self.id)
 
     @overload
@@ -115,16 +118,17 @@ class AsyncRunHandle(str):
     async def result(self, node: T, timeout: float | None = None) -> T: ...
 
     async def result(self, node: Any, timeout: float | None = None) -> Any:
-        """The result of a node of its graph once it is there, or by a job's id what the job put out.
+        """Waits for a node and returns its result. For a job id, returns the job's output.
 
-        Raises `CallFailed` when there will be none, `TimedOut` after `timeout` seconds.
+        Raises `CallFailed` if the job finishes without a result, and `TimedOut` after `timeout`
+        seconds.
         """
         return await self._client.get_result(self.id, node, timeout)
 
     async def results(self, timeout: float | None = None) -> dict[str, Any]:
-        """The results of all nodes of the graph that it was made of, by job id, once all are there."""
+        """Waits for all nodes of the submitted pipeline and returns their results by job id."""
         return await self._client.get_results(self.id, self._nodes, timeout)
 
     async def get_output(self, job: str) -> Any:
-        """What one of its jobs put out; see `AsyncClient.get_output`."""
+        """Returns a job's output. See `AsyncClient.get_output`."""
         return await self._client.get_output(job, self.id)

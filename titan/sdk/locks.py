@@ -45,17 +45,18 @@ class LocksApi(ClientCore):
         slots: int = 1,
         data: str = "",
     ) -> AsyncLock:
-        """A lock that nobody else can hold, for an `async with` block or to acquire by hand.
+        """Returns a distributed lock, to use as a context manager or with `acquire`.
 
-        In the block it is kept for as long as the block runs. `timeout` is how long to wait for it
-        there; `TimedOut` is raised after it. It ends `ttl_s` after the holder was last heard of, and
-        inside a task with the attempt. `slots` makes a semaphore that so many may hold; `data` is
-        shown to others by `list_locks`.
+        As a context manager, it waits up to `timeout` seconds (by default forever) before raising
+        `TimedOut`, and is renewed until the block exits. The lock expires `ttl_s` seconds after the
+        last renewal and, inside a task, when the attempt ends.
+
+        `slots` makes it a semaphore with that many holders. `data` is shown by `list_locks`.
         """
         return AsyncLock(self, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
 
     async def list_locks(self, prefix: str = "") -> list[LockView]:
-        """The locks that are held, by name, with their holders and how many wait."""
+        """Returns the held locks by name, with their holders and number of waiters."""
         found: list[LockView] = []
         while True:
             after = found[-1].name if found else ""
@@ -67,8 +68,10 @@ class LocksApi(ClientCore):
 
 
 class AsyncLock:
-    """A lock of the cluster. Made by `AsyncClient.lock`; one hand holds it: do not share it between tasks
-    or threads."""
+    """A distributed lock, created by `AsyncClient.lock`.
+
+    Do not share an instance between tasks or threads.
+    """
 
     def __init__(
         self,
@@ -96,26 +99,26 @@ class AsyncLock:
 
     @property
     def name(self) -> str:
-        """Of the lock."""
+        """The lock's name."""
         return self._name
 
     @property
     def token(self) -> int:
-        """The fencing token of the hold; grows with every grant. 0 when it is not held."""
+        """The fencing token, which increases with every grant. 0 if the lock is not held."""
         return self._token
 
     @property
     def is_held(self) -> bool:
-        """Whether it is certainly held at this moment. A pause may follow: use `if_lock` to be safe."""
+        """Whether the lock is held right now. It can expire at any time: guard writes with `if_lock`."""
         return self.token > 0 and time.monotonic() < self._until_s
 
     async def acquire(self, *, wait: bool = True, timeout: float | None = None) -> bool:
-        """Take the lock; answers whether it was got. Waits its turn unless `wait` is false.
+        """Acquires the lock and returns whether it succeeded. Blocks unless `wait` is false.
 
-        It is held for `ttl_s`, until `renew` or `release`.
+        The lock expires after `ttl_s` seconds unless you call `renew`.
         """
         if self._claim:
-            raise Conflict(f"lock {self.name!r} is acquired already", reason="lock_held")
+            raise Conflict(f"lock {self.name!r} is already acquired", reason="lock_held")
         self._claim = new_claim_id()
         try:
             got = await self._get(wait=wait, timeout=timeout)
@@ -129,7 +132,9 @@ class AsyncLock:
         return got
 
     async def renew(self) -> None:
-        """Hold it for `ttl_s` from now. Raises `Conflict` (`lock_lost`) when it was lost."""
+        """Extends the lock to `ttl_s` seconds from now. Raises `Conflict` (`lock_lost`) if it was
+        lost.
+        """
         sent_s = time.monotonic()
         command = RenewLock(name=self.name, claim=self._claim, ttl_ms=self._ttl_ms)
         try:
@@ -140,7 +145,7 @@ class AsyncLock:
         self._until_s = sent_s + self._ttl_ms / 1000
 
     async def release(self) -> bool:
-        """Give it up; answers whether it was still held."""
+        """Releases the lock. Returns whether it was still held."""
         await self._stop_keeping()
         claim, self._claim, self._token, self._until_s = self._claim, "", 0, 0.0
         if not claim:
@@ -166,7 +171,7 @@ class AsyncLock:
             raise Conflict(
                 f"lock {self.name!r} was lost before the block ended",
                 reason="lock_lost",
-                hint="whatever must not happen without the lock is written with if_lock=lock",
+                hint="protect writes that need the lock with if_lock=lock",
             )
 
     # --- getting it ---------------------------------------------------------------------------

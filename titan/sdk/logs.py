@@ -20,7 +20,7 @@ _SEARCHED_AT_ONCE: Final = 16
 
 
 class LogLine(NamedTuple):
-    """A line of a job's output."""
+    """A line of a job's log."""
 
     job: str
     text: str
@@ -47,13 +47,16 @@ class LogsApi(ViewsApi):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> str:
-        """All that the newest attempt of a job has written; "" when it has not started yet, or was
-        cancelled before that.
+        """Returns the log of a job's latest attempt, or "" if the job never started.
 
-        Without `run`: of the newest run that has the job. `attempt`: an earlier one, 1 is the first.
-        `grep`: only lines that hold this text. `since`, `until`: only what was written in between, as
-        seconds since 1970 or `datetime`; short outputs have one time, that of their end. Raises
-        `NotFound`, and `Unavailable` when only a worker has the output and does not come back in time.
+        - `run`: defaults to the newest run that has the job.
+        - `attempt`: selects an earlier attempt; 1 is the first.
+        - `grep`: keeps only lines that contain this text.
+        - `since`, `until`: a time range, in Unix seconds or as `datetime`. A short log has one
+          timestamp, that of its end.
+
+        Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
+        a worker that does not reconnect in time.
         """
         job = await self.get_job(str(job_id), run)
         wanted = _Wanted(grep or "", _ms(since), _ms(until))
@@ -70,9 +73,9 @@ class LogsApi(ViewsApi):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> AsyncIterator[bytes]:
-        """The same, byte by byte as the job wrote it and in pieces, so that a large log takes no memory.
+        """Yields a job's raw log in chunks, without loading it into memory. See `fetch_logs`.
 
-        With `follow` as `follow_logs`, which takes none of the others.
+        With `follow`, it behaves like `follow_logs`, which supports no filters.
         """
         job = await self.get_job(str(job_id), run)
         if follow:
@@ -87,10 +90,10 @@ class LogsApi(ViewsApi):
     async def log_streams(
         self, job_id: object, run: object | None = None, *, follow: bool = False
     ) -> AsyncIterator[tuple[str, bytes]]:
-        """The same as `log_bytes`, each piece with "stdout" or "stderr".
+        """Like `log_bytes`, but labels each chunk "stdout" or "stderr".
 
-        Only jobs that `titan run` starts with one of the two redirected tell them apart; of others
-        everything is stdout.
+        The streams are separate only for jobs started by `titan run` with one of them redirected. For
+        other jobs, everything is "stdout".
         """
         job = await self.get_job(str(job_id), run)
         splitter, told = Splitter(), AttemptId(0)
@@ -122,9 +125,9 @@ class LogsApi(ViewsApi):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> list[LogLine]:
-        """Lines with `text` in the newest output of every job of a run, or of one job, in order of jobs.
+        """Finds lines that contain `text` in the latest logs of a run or of one job, in job order.
 
-        Outputs that nobody has any more are passed over.
+        Logs that are no longer available are skipped.
         """
         name = str(target)
         jobs = await self.list_jobs(name) if is_run_id(name) else [await self.get_job(name)]
@@ -148,10 +151,10 @@ class LogsApi(ViewsApi):
         return b"".join([piece async for piece in pieces]).decode("utf-8", "replace")
 
     async def follow_logs(self, job_id: object, run: object | None = None) -> AsyncIterator[str]:
-        """What a job writes, from the beginning of its newest attempt until the job has ended.
+        """Streams a job's log from the start of its latest attempt until the job finishes.
 
-        Waits for a job that has not started; goes on with the next attempt when there is a retry, and
-        through failovers without a gap or a repeat.
+        Waits for the job to start, and continues across retries and failovers without gaps or
+        duplicates.
         """
         told = AttemptId(0)
         decoder = codecs.getincrementaldecoder("utf-8")("replace")
@@ -236,7 +239,7 @@ def _numbered(job: JobView, number: int | None) -> AttemptId:
         raise NotFound(f"job {job.id} has no attempt {number}; it has had {had}")
     if at < 0:
         raise NotFound(
-            f"attempt {number} of job {job.id} is forgotten; the last {len(known)} are not"
+            f"attempt {number} of job {job.id} has expired; only the last {len(known)} are kept"
         )
     return known[at]
 

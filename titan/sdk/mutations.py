@@ -38,7 +38,7 @@ _REPLAYED_AT_ONCE: Final = 1000  # so many names fit into one entry of the log
 
 
 class Graph(NamedTuple):
-    """A run's graph as of a revision, in order of submission. States are those of now."""
+    """A run's DAG at one revision, in submission order. Job states are the current ones."""
 
     revision: int
     jobs: tuple[VertexView, ...]
@@ -57,10 +57,10 @@ class MutationsApi(RunsApi):
         if_revision: int = 0,
         note: str = "",
     ) -> int:
-        """Change a live run: all of the edits or none. Answers its new revision.
+        """Atomically applies edits to an active run. Returns the new revision.
 
-        With `if_revision` only while that is the run's revision, else `Conflict` (`revision_changed`).
-        `Conflict` and `InvalidSpec` tell why the run cannot be as asked.
+        Raises `Conflict` (`revision_changed`) if `if_revision` is set and is not the run's revision,
+        and `Conflict` or `InvalidSpec` if the edits cannot be applied.
         """
         listed = list(edits.edits if isinstance(edits, RunEdits) else edits)
         listed = [await self._with_exact_name(run, one) for one in listed]
@@ -97,8 +97,10 @@ class MutationsApi(RunsApi):
         if_revision: int = 0,
         note: str = "",
     ) -> int:
-        """Add the jobs of a pipeline's YAML file; they may depend on jobs that the run has. What the
-        file says about the pipeline itself, such as parameters, does not count."""
+        """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
+
+        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        """
         added = await self._yaml_edit(path)
         return await self.mutate(run, [added], if_revision=if_revision, note=note)
 
@@ -115,35 +117,41 @@ class MutationsApi(RunsApi):
     async def changing(
         self, run: object, *, if_revision: int = 0, note: str = ""
     ) -> AsyncIterator[RunEdits]:
-        """Collect edits in a block; they are committed together when it ends, unless it raises."""
+        """Collects edits in a block and applies them atomically on exit, unless the block raises."""
         edits = RunEdits()
         yield edits
         if edits.edits or edits.jobs:
             await self.mutate(run, edits, if_revision=if_revision, note=note)
 
     async def set_job(self, run: object, job: str, **fields: Any) -> int:
-        """Change fields of a job that has not started: any of requirement, resources, priority, parents,
-        affinity, retries, timeout (seconds), args and env."""
+        """Updates a job that has not started. Returns the run's new revision.
+
+        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
+        (seconds), `args` and `env`.
+        """
         return await self.mutate(run, RunEdits().set(job, **fields))
 
     async def set_priority(self, run: object, job: str, priority: int) -> int:
-        """Let a job that has not started go earlier (higher) or later."""
+        """Sets the priority of a job that has not started; higher runs first. See `set_job`."""
         return await self.set_job(run, job, priority=priority)
 
     async def set_requirement(self, run: object, job: str, requirement: str | Iterable[str]) -> int:
-        """Let a job that has not started ask for other capabilities."""
+        """Sets the required capabilities of a job that has not started. See `set_job`."""
         return await self.set_job(run, job, requirement=requirement)
 
     async def set_resources(self, run: object, job: str, resources: Mapping[str, float]) -> int:
-        """Let a job that has not started ask for other resources."""
+        """Sets the resource request of a job that has not started. See `set_job`."""
         return await self.set_job(run, job, resources=resources)
 
     async def set_parents(self, run: object, job: str, parents: Iterable[str]) -> int:
-        """Let a job that has not started wait for other parents."""
+        """Sets the dependencies of a job that has not started. See `set_job`."""
         return await self.set_job(run, job, parents=list(parents))
 
     async def skip(self, run: object, job: str, *, note: str = "") -> int:
-        """Do not run a job that has not started; its children decide by their triggers."""
+        """Skips a job that has not started. Returns the run's new revision.
+
+        The trigger rules of its children determine whether they run.
+        """
         return await self.mutate(run, RunEdits().skip(job), note=note)
 
     async def reroute(
@@ -155,27 +163,35 @@ class MutationsApi(RunsApi):
         affinity: bool | None = None,
         restart: bool = False,
     ) -> int:
-        """Run a job elsewhere; a running one is stopped and started again, with `restart` only."""
+        """Moves a job to another worker. Returns the run's new revision.
+
+        A running job requires `restart`, which stops it and starts it again.
+        """
         edits = RunEdits().reroute(job, requirement, affinity=affinity, restart=restart)
         return await self.mutate(run, edits)
 
     async def rerun(self, run: object) -> int:
-        """Run every failed job of a run again, and what ended because of it; in a run where none
-        failed, what was cancelled. The run keeps its history."""
+        """Reruns a run's failed jobs and the jobs that ended because of them. Returns the new
+        revision.
+
+        If no job failed, reruns the cancelled jobs. The run keeps its history.
+        """
         return await self.mutate(run, [RerunFailed()])
 
     async def rerun_from(self, run: object, job: str) -> int:
-        """Run an ended job again, and the descendants that ended because of it."""
+        """Reruns a finished job and the descendants that ended because of it. Returns the new
+        revision.
+        """
         return await self.mutate(run, RunEdits().rerun(job))
 
     async def undo(self, run: object, revision: int = 0) -> int:
-        """Undo a revision, the newest by default. Raises `Conflict` when that cannot be."""
+        """Undoes a revision, by default the latest. Raises `Conflict` if it cannot be undone."""
         return await self.mutate(run, [Undo(revision=revision)])
 
     # --- looking --------------------------------------------------------------------------------
 
     async def graph(self, run: object, at: int = 0) -> Graph:
-        """A run's graph, now or at an earlier revision. Raises `NotFound` when that is not known."""
+        """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
         found: list[VertexView] = []
         revision = at
         while True:
@@ -192,7 +208,7 @@ class MutationsApi(RunsApi):
                 return Graph(revision, tuple(found))
 
     async def revisions(self, run: object) -> list[RevisionView]:
-        """How a run's graph has changed, newest first."""
+        """Returns a run's edit history, newest first."""
         return await self._read(ListRevisions(run=RunId(str(run))), list[RevisionView])
 
     # --- dead letters ---------------------------------------------------------------------------
@@ -207,9 +223,11 @@ class MutationsApi(RunsApi):
         reason: str = "",
         text: str = "",
     ) -> list[DeadView]:
-        """Jobs whose retries are used up, the latest first: of one run, of runs of that name, dead
-        since then, with a reason that contains a text, with `text` in the name of the run, its
-        pipeline or the job."""
+        """Returns jobs that have exhausted their retries, newest first.
+
+        You can filter by run, run name, time of failure, or a substring of the reason. `text` matches
+        the name of the run, pipeline or job.
+        """
         found: list[DeadView] = []
         while len(found) < limit:
             size = min(LIST_PAGE_MAX, limit - len(found))
@@ -229,10 +247,10 @@ class MutationsApi(RunsApi):
         return found
 
     async def replay(self, job_id: str, run: object | None = None) -> None:
-        """Run a dead job again in its run, with the descendants that ended because of it."""
+        """Reruns a dead letter in its run, with the descendants that ended because of it."""
         found = await self.get_job(job_id, run)
         if found.state != JobState.DEAD:
-            why = f"job '{found.id}' of run {found.run} is {found.state} and no dead letter"
+            why = f"job '{found.id}' of run {found.run} is {found.state}, not a dead letter"
             raise Conflict(
                 why, hint=f"titan rerun {found.run} --from {found.id}", reason="not_dead"
             )
@@ -247,9 +265,10 @@ class MutationsApi(RunsApi):
         reason: str = "",
         text: str = "",
     ) -> int:
-        """Run every dead letter again that the filters let through; answers how many there were.
+        """Reruns all dead letters that match the filters and returns their count.
 
-        Each run's letters go together. What has run again meanwhile is left alone.
+        Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
+        skipped.
         """
         letters = await self.dead_letters(
             1 << 30, run=run, name=name, since_ms=since_ms, reason=reason, text=text

@@ -10,9 +10,9 @@ class NamespacesApi(ClientCore):
     """Which namespaces there are."""
 
     async def list_namespaces(self) -> list[NamespaceView]:
-        """Those in which the caller has rights, with what each holds."""
+        """Returns the namespaces that the caller can access, with a summary of their contents."""
         return await self._read(ListNamespaces(), list[NamespaceView])
 
     async def remove_namespace(self, name: str) -> None:
-        """Forget an empty namespace and its audit. Raises `NotFound`, `Conflict` for one in use."""
+        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
         await self._write(RemoveNamespace(name=name))

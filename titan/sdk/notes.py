@@ -12,14 +12,16 @@ class NotesApi(ClientCore):
     """What people write on a run for one another."""
 
     async def add_note(self, run: object, text: str) -> int:
-        """Write a note on a run, live or ended. Answers its number. Raises `NotFound`; an empty text, a
-        text of more than 2,000 characters and a 51st note are refused."""
+        """Adds a note to an active or finished run and returns the note's number.
+
+        A note has 1 to 2,000 characters, and a run can have 50 notes. Raises `NotFound`.
+        """
         return int(await self._write(AddNote(run=RunId(str(run)), text=text, by=owner())))
 
     async def list_notes(self, run: object) -> list[NoteView]:
-        """The notes on a run, oldest first. Raises `NotFound`."""
+        """Returns a run's notes, oldest first. Raises `NotFound`."""
         return await self._read(ListNotes(run=RunId(str(run))), list[NoteView])
 
     async def remove_note(self, run: object, number: int) -> bool:
-        """Remove a note. Answers whether it was there. Raises `NotFound` for the run."""
+        """Deletes a note. Returns whether it existed. Raises `NotFound` if the run does not exist."""
         return bool(await self._write(RemoveNote(run=RunId(str(run)), number=number)))

@@ -20,19 +20,25 @@ class PausesApi(ClientCore):
         everything: bool = False,
         reason: str = "",
     ) -> bool:
-        """Let nothing new start in a run and its sub-runs, in all runs of a pipeline, or at all. What runs
-        may end. Answers True; a new reason replaces the one before. Raises `NotFound`, `UserError`."""
+        """Pauses a run and its sub-runs, all runs of a pipeline, or everything. Returns True.
+
+        Running jobs continue, but no new jobs start. Pausing again replaces the reason. Raises
+        `NotFound`, or `UserError` unless exactly one target is given.
+        """
         return await self._set_pause(run, pipeline, everything, is_paused=True, reason=reason)
 
     async def resume(
         self, run: object | None = None, *, pipeline: str = "", everything: bool = False
     ) -> bool:
-        """Let it go on, unless another pause holds it. Answers whether it was paused. Raises `NotFound`,
-        `UserError`."""
+        """Removes a pause. Returns whether the target was paused.
+
+        Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
+        given.
+        """
         return await self._set_pause(run, pipeline, everything, is_paused=False)
 
     async def list_pauses(self) -> list[PauseView]:
-        """What is paused, longest first."""
+        """Returns the active pauses, oldest first."""
         return await self._read(ListPauses(), list[PauseView])
 
     async def _set_pause(
@@ -45,7 +51,7 @@ class PausesApi(ClientCore):
         reason: str = "",
     ) -> bool:
         if (run is not None) + bool(pipeline) + everything != 1:
-            raise UserError("name a run, a pipeline or everything", hint="one of them")
+            raise UserError("specify a run, a pipeline or everything", hint="use exactly one")
         command: PauseRun | PauseStarts
         by = owner()
         if run is not None:

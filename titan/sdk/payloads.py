@@ -14,7 +14,7 @@ def json_bytes(value: Any, *, what: str) -> bytes:
     try:
         text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
     except (TypeError, ValueError) as error:
-        raise TypeError(f"{what} must be made of what JSON knows: {error}") from None
+        raise TypeError(f"{what} must be JSON-serializable: {error}") from None
     return text.encode("utf-8", "surrogatepass")
 
 

@@ -49,15 +49,19 @@ class PipelinesApi(RunsApi):
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         base_version: int | None = None,
     ) -> int:
-        """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
+        """Saves a pipeline and its files, given jobs or the path of a YAML file.
 
-        `parameters`: names with default values, or with `{type, default, required, choices, help}`; those
-        of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
-        its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
-        `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
-        `base_version`: raise `Conflict` unless this is the latest version; 0 means that none may exist.
-        Answers the version: a new one, or the latest one's number when nothing has changed. Raises
-        `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
+        - `parameters`: maps names to defaults or to `{type, default, required, choices, help}`.
+          Merged with the file's parameters.
+        - `labels`: labels for its runs, which override those in the file.
+        - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
+        - `source`: the file in a Git repository that the pipeline comes from.
+        - `concurrency`: limits its concurrent runs.
+        - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
+          exist.
+
+        Returns the new version, or the latest version if nothing changed. Raises `InvalidSpec` with
+        all validation errors, `LimitExceeded` or `FileNotFoundError`.
         """
         wanted, limit, tags = _declared(parameters or {}), budget_of(budget), labels_of(labels)
         rules = notify_of(notify)
@@ -125,12 +129,13 @@ class PipelinesApi(RunsApi):
         labels: Mapping[str, str] | None = None,
         no_cache: bool = False,
     ) -> AsyncRunHandle:
-        """Start a run of a saved pipeline, the latest version by default; with `wait`, come back when it
-        has ended. `labels` go over the saved ones.
+        """Runs a saved pipeline, by default its latest version, and returns the run's handle.
 
-        Raises `NotFound`; `InvalidSpec` with everything that is wrong with the parameters; `TimedOut` when
-        the run has not ended after `timeout` seconds; it goes on.
-        `no_cache`: run jobs even if their results are cached.
+        `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
+        even if their results are cached.
+
+        Raises `NotFound`, `InvalidSpec` for invalid parameters, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
         """
         main_guard.refuse_while_importing()
         run = new_run_id()
@@ -154,7 +159,7 @@ class PipelinesApi(RunsApi):
         return handle
 
     async def list_saved_dags(self) -> list[PipelineView]:
-        """The latest version of every saved pipeline, by name."""
+        """Returns the latest version of every saved pipeline, sorted by name."""
         found: list[PipelineView] = []
         while True:
             after = found[-1].name if found else ""
@@ -166,11 +171,14 @@ class PipelinesApi(RunsApi):
                 return found
 
     async def get_saved_dag(self, name: str, version: int | None = None) -> PipelineView:
-        """A version of a saved pipeline with its jobs. Raises `NotFound`."""
+        """Returns a version of a saved pipeline with its jobs. Raises `NotFound`."""
         return await self._read(GetPipeline(name=name, version=version or 0), PipelineView)
 
     async def delete_saved_dag(self, name: str, version: int | None = None) -> int:
-        """Forget a saved pipeline, or one version; answers how many versions. Its runs go on."""
+        """Deletes a saved pipeline or one version of it. Its runs continue.
+
+        Returns the number of versions deleted.
+        """
         return int(await self._write(DeletePipeline(name=name, version=version or 0)))
 
 

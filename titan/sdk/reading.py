@@ -11,10 +11,10 @@ from titan.wire.messages import ClusterInfo, GetCluster
 
 
 class ReadingClient(LogsApi, FleetApi):
-    """A client for those who only look. Close it."""
+    """A read-only client. Close it after use."""
 
     async def cluster_info(self) -> ClusterInfo:
-        """The masters, and who leads."""
+        """Returns the masters and the current leader."""
         info = await self._ask(GetCluster(), ClusterInfo)
         self._transport.learn(info)
         return info

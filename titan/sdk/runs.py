@@ -72,15 +72,19 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
     ) -> AsyncRunHandle:
-        """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
+        """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
-        `budget`: what the run and all below it may use, `{jobs, depth, wall_s, cpu_s, units, on_limit}`,
-        see `docs/agents.md`. `labels`: texts by key, which `list_runs` filters by. `notify`: which channels
-        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. `concurrency`:
-        `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
-        failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
-        `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
-        `no_cache`: run jobs even if their results are cached.
+        - `project`: a folder that contains the jobs' files, to upload as a whole.
+        - `budget`: limits for the run and its sub-runs:
+          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+        - `labels`: key-value strings that `list_runs` can filter by.
+        - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
+        - `no_cache`: runs jobs even if their results are cached.
+
+        The submission takes effect once, even across failovers. Raises `InvalidSpec` with all
+        validation errors, `LimitExceeded`, `FileNotFoundError`, or `Conflict` with the reason
+        `budget_exhausted`.
         """
         limit, tags, rules = budget_of(budget), labels_of(labels), notify_of(notify)
         listed = await self._with_uploads(jobs)
@@ -116,7 +120,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     async def submit_job(
         self, job: TitanJob, *, labels: Mapping[str, str] | None = None
     ) -> AsyncRunHandle:
-        """Start a run of one job, named after it."""
+        """Submits one job as a run of the same name and returns the run's handle."""
         return await self.submit_dag(job.id, [job], labels=labels)
 
     async def submit_each(
@@ -127,11 +131,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         labels: Mapping[str, str] | None = None,
         project: str | os.PathLike[str] | None = None,
     ) -> AsyncRunHandle:
-        """Start a run with a copy of `job` for each item: `{}` in its command, arguments or environment is
-        the item, which comes last where there is no `{}`.
+        """Submits a job array, with one copy of `job` per item, and returns the run's handle.
 
-        The copies are called `ID.1`, `ID.2`, …, or `ID.KEY` with a mapping. Within a line for bash `{}` is
-        one quoted argument. A hundred thousand items are fine.
+        The item replaces `{}` in the command, arguments or environment; without `{}`, it is the last
+        argument. In a bash command, `{}` becomes one quoted argument. The copies are named `ID.1`,
+        `ID.2`, …, or `ID.KEY` for a mapping. Arrays of 100,000 items are supported.
         """
         named = items.items() if isinstance(items, Mapping) else enumerate(items, start=1)
         whole = None if project is None else Project(Path(project))
@@ -180,12 +184,14 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         labels: Mapping[str, str] | None = None,
         no_cache: bool = False,
     ) -> AsyncRunHandle:
-        """Start a run of a pipeline's YAML file; with `wait`, come back when the run has ended.
+        """Submits a pipeline YAML file and returns the run's handle.
 
-        `labels` go over those of the file.
-        `poll_interval` has no effect: the end is pushed. Raises `InvalidSpec` with every problem of the
-        file, and `TimedOut` when the run has not ended after `timeout` seconds; it goes on.
-        `no_cache`: run jobs even if their results are cached.
+        `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
+        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
+        updates.
+
+        Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
         """
         from titan.spec.yaml_file import load_pipeline
 
@@ -214,12 +220,12 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     async def deploy_script(
         self, path: str | os.PathLike[str], args: str | list[object] | None = None
     ) -> AsyncRunHandle:
-        """Start a run of one script; the job is named after the file."""
+        """Runs a script as a job named after the file and returns the run's handle."""
         name = "".join(c if c.isalnum() and c.isascii() else "-" for c in Path(path).stem)
         return await self.submit_job(TitanJob(name[:128] or "script", path, args=args))
 
     async def add_jobs(self, run: object, jobs: Iterable[TitanJob]) -> None:
-        """Add jobs to a live run, all or none; parents may be new, running or finished."""
+        """Atomically adds jobs to an active run. Their parents may be new, running or finished."""
         await self._write(await self._addition(run, jobs))
 
     async def _addition(
@@ -311,8 +317,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
             await asyncio.gather(*under_way, return_exceptions=True)
 
     async def get_output(self, job_id: object, run: object | None = None) -> Any:
-        """What a job has put out, as it was set; None when nothing was. While it runs, what it has
-        set so far. What is no JSON comes as text or bytes. Large ones are fetched."""
+        """Returns a job's output, or None if it has none.
+
+        For a running job, returns the output set so far. Output that is not JSON is returned as text
+        or bytes. Large outputs are downloaded.
+        """
         query = GetOutput(job=str(job_id), run="" if run is None else str(run))
         data = await self._read(query, bytes | None)  # type: ignore[arg-type]
         digest = blob_of(data or b"")
@@ -323,7 +332,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     # --- changing -------------------------------------------------------------------------------
 
     async def cancel(self, target: object, run: object | None = None) -> None:
-        """Cancel a run (by its id or handle), or a job and its descendants. Raises `NotFound`."""
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
         text = str(target)
         if is_run_id(text):
             await self._write(CancelRun(run=RunId(text)))
@@ -332,7 +341,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         await self._write(CancelJob(run=found.run, job=found.id))
 
     async def retry(self, job_id: str, run: object | None = None) -> None:
-        """Run a job that has ended again, with the descendants that ended because of it."""
+        """Reruns a finished job and the descendants that ended because of it."""
         found = await self.get_job(job_id, run)
         await self._write(RetryJob(run=found.run, job=found.id))
 

@@ -38,11 +38,13 @@ class SchedulesApi(PipelinesApi):
         parameters: Mapping[str, Scalar] | None = None,
         **more: Any,
     ) -> int:
-        """Start a saved pipeline, by default the one of that name, whenever `cron` says.
+        """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
-        `cron`: an expression, or a mapping as in YAML; `more`: timezone, catchup, overlap, jitter
-        (seconds), paused. Replaces a schedule of the same name. Answers its revision. Raises
-        `InvalidSpec` with everything that is wrong, `NotFound` without such a pipeline.
+        The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        `paused`.
+
+        Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
         """
         spec = read_schedule({"cron": cron, **more} if isinstance(cron, str) else {**cron, **more})
         return int(
@@ -59,7 +61,7 @@ class SchedulesApi(PipelinesApi):
         )
 
     async def list_schedules(self) -> list[ScheduleView]:
-        """All schedules by name, without what they have fired."""
+        """Returns all schedules, sorted by name, without their history."""
         found: list[ScheduleView] = []
         while True:
             after = found[-1].name if found else ""
@@ -69,34 +71,35 @@ class SchedulesApi(PipelinesApi):
                 return found
 
     async def get_schedule(self, name: str) -> ScheduleView:
-        """One schedule, with what became of its newest firings. Raises `NotFound`."""
+        """Returns a schedule with its recent history. Raises `NotFound`."""
         return await self._read(GetSchedule(name=name), ScheduleView)
 
     async def pause_schedule(self, name: str) -> bool:
-        """Let it rest; whether it did not before. Raises `NotFound`."""
+        """Pauses a schedule. Returns False if it was already paused. Raises `NotFound`."""
         return bool(await self._write(PauseSchedule(name=name, is_paused=True)))
 
     async def resume_schedule(self, name: str) -> bool:
-        """Let it go on; what it missed is treated as its `catchup` says. Raises `NotFound`."""
+        """Resumes a schedule. Missed runs follow its `catchup` policy. Raises `NotFound`."""
         return bool(await self._write(PauseSchedule(name=name, is_paused=False)))
 
     async def run_schedule(self, name: str) -> AsyncRunHandle:
-        """Start its pipeline now, whatever is running. Raises `NotFound`, `InvalidSpec`."""
+        """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`."""
         outcome, run, why = await self._write(TriggerSchedule(name=name, owner=owner()))
         if outcome != "started":
             raise InvalidSpec(why)
         return self._handle(run)
 
     async def backfill_schedule(self, name: str, start: datetime, end: datetime) -> None:
-        """Make up for the nominal times in [start, end), oldest first, four runs at a time.
+        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
 
-        Times without a zone are UTC. Raises `NotFound`, and `Conflict` while another range is on.
+        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
+        progress.
         """
         command = BackfillSchedule(name=name, from_ms=_ms(start), until_ms=_ms(end))
         await self._write(command)
 
     async def delete_schedule(self, name: str) -> bool:
-        """Forget it; whether it was there. Runs that it started go on."""
+        """Deletes a schedule. Returns whether it existed. Runs that it started continue."""
         return bool(await self._write(DeleteSchedule(name=name)))
 
 

@@ -18,25 +18,28 @@ class SecretsApi(ClientCore):
     """Secrets that jobs get by name, and that nobody reads back."""
 
     async def list_secrets(self) -> list[SecretView]:
-        """By name: who may use each, who set it and when, who used it last."""
+        """Returns each secret's name, allowed pipelines, last update and last use, but not its value."""
         return await self._read(ListSecrets(), list[SecretView])
 
     async def set_secret(
         self, name: str, value: str, *, pipelines: Iterable[str] | None = None
     ) -> None:
-        """Add a secret, or give it another value. `pipelines`: patterns of names that may use it, such as
-        "etl-*"; an empty list lets all of them, None leaves what there is. Raises `UserError`."""
+        """Creates or updates a secret. Raises `UserError` for invalid input.
+
+        `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. An empty
+        list allows all pipelines; None keeps the current setting.
+        """
         if problem := why_not_name(name) or why_not_value(value):
             raise UserError(problem)
         allowed = None if pipelines is None else tuple(pipelines)
         await self._order(PutSecret(name=name, value=value, allowed=allowed, who=self._who))
 
     async def delete_secret(self, name: str) -> None:
-        """Forget a secret. Jobs that name it fail before they start. Raises `NotFound`."""
+        """Deletes a secret. Jobs that use it fail before they start. Raises `NotFound`."""
         await self._write(RemoveSecret(name=name))
 
     async def rotate_secrets(self) -> int:
-        """Encrypt every secret anew, by a new key; the old one is forgotten. Answers how many there are."""
+        """Re-encrypts all secrets with a new key and deletes the old key. Returns their count."""
         count: int = await self._order(RotateSecrets(who=self._who))
         return count
 
@@ -47,8 +50,8 @@ class SecretsApi(ClientCore):
                 master.role != "down" and master.version < Since.SECRETS
             ):  # it would hang up, again and again
                 raise Unavailable(
-                    f"the master {master.address} is too old to keep secrets",
-                    hint="upgrade every master; the cluster goes on by itself then",
+                    f"the master {master.address} is too old to store secrets",
+                    hint="upgrade every master; the cluster version then advances automatically",
                 )
         done = await self._ask(message, WriteDone)
         if (error := refusal(done)) is not None:

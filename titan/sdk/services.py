@@ -21,7 +21,7 @@ class ServicesApi(RunsApi):
     """Services of a client. A service is known by the id of its job."""
 
     async def list_services(self, name: str = "", run: object | None = None) -> list[ServiceView]:
-        """Services that have not ended, with health and address."""
+        """Returns the active services with their health and addresses."""
         for spelt in dict.fromkeys((name, strip_v1_prefix(name))):
             query = ListServices(name=spelt, run="" if run is None else str(run))
             found = await self._read(query, list[ServiceView])
@@ -30,14 +30,15 @@ class ServicesApi(RunsApi):
         return []
 
     async def get_service(self, name: str) -> ServiceView:
-        """The service that others are to use under this name. Raises `NotFound`."""
+        """Returns the service that this name currently resolves to. Raises `NotFound`."""
         return await self._read(GetService(name=name), ServiceView)
 
     async def stop_service(self, job_id: str, run: object | None = None) -> str:
-        """End a service and everything it has started; it is not started again.
+        """Stops a service and everything it started. It is not restarted.
 
-        Without `run`: the deployed one, with a version that is to replace it, else that of the newest
-        run that has it. Answers "STOPPED: DAG-<id>", also when it had ended before. Raises `NotFound`.
+        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
+        the service in the newest run that has it. Returns `"STOPPED: DAG-<id>"`, even if it had
+        already stopped. Raises `NotFound`.
         """
         for found, job in await self._to_stop(job_id, run):
             await self._write(StopService(run=found, job=job))
@@ -61,10 +62,10 @@ class ServicesApi(RunsApi):
         *,
         parameters: dict[str, Parameter] | None = None,
     ) -> AsyncRunHandle:
-        """Start the services of a pipeline's file in place of those of the same names.
+        """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Comes back when all of them are healthy. A service that is not within `timeout` seconds is
-        ended, and the version before it stays: then `DeployFailed` is raised with the reasons.
+        Returns when all are healthy. If one is not healthy within `timeout` seconds, it is stopped,
+        its previous version is kept, and `DeployFailed` is raised.
         """
         from titan.spec.yaml_file import load_pipeline
 

@@ -16,7 +16,7 @@ class SignInApi(ClientCore):
     """Signing in by a provider of OpenID Connect."""
 
     async def who_am_i(self) -> Me:
-        """Whom this client has proved to be, and what they may do."""
+        """Returns this client's authenticated identity and permissions."""
         found = await self._ask(WhoAmI(), YouAre)
         return me(
             name=found.name,
@@ -30,7 +30,7 @@ class SignInApi(ClientCore):
         )
 
     async def sign_in(self) -> SignInView:
-        """The provider by which people sign in, without its secret."""
+        """Returns the single sign-on (SSO) configuration, without the client secret."""
         return await self._read(GetSignIn(), SignInView)
 
     async def set_sign_in(
@@ -43,9 +43,9 @@ class SignInApi(ClientCore):
         scopes: Sequence[str] = (),
         grants: Sequence[Grant] = (),
     ) -> None:
-        """Let people sign in by this provider and no other.
+        """Configures single sign-on with an OIDC provider, replacing any previous provider.
 
-        `client_secret` None keeps the one there is, "" is none.
+        For `client_secret`, None keeps the current secret and "" means no secret.
         """
         provider = Provider(
             issuer=issuer,
@@ -57,7 +57,7 @@ class SignInApi(ClientCore):
         await self._put_sign_in(msgspec.msgpack.encode(provider), secret=client_secret)
 
     async def remove_sign_in(self) -> None:
-        """Let nobody sign in by a provider. Who has done so is signed out."""
+        """Disables single sign-on and signs out the users who used it."""
         await self._put_sign_in(b"", secret=None)
 
     async def _put_sign_in(self, provider: bytes, *, secret: str | None) -> None:

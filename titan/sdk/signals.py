@@ -13,7 +13,7 @@ from titan.sdk.transport.session import ClientCore
 
 @dataclass(frozen=True, slots=True)
 class Signal:
-    """Something that a task was told. `payload` is what JSON makes of it."""
+    """A signal received by a task. `payload` is the decoded JSON value."""
 
     name: str
     payload: Any
@@ -28,11 +28,11 @@ class SignalsApi(ClientCore):
     async def signal(
         self, run: object, name: str, payload: Any = None, *, job: str | None = None
     ) -> int:
-        """Tell a live run, or one of its jobs, something; answers the number of the signal.
+        """Sends a signal to an active run or one of its jobs. Returns the signal's number.
 
-        It waits in a mailbox until a task takes it: one of the job, or the first of the run that asks.
-        `payload` is anything JSON knows, at most 64 KiB. Raises `Conflict` when the run or job has
-        ended or its mailbox is full.
+        The signal is queued until the job consumes it or, if sent to the run, until any of its tasks
+        does. `payload` is any JSON-serializable value up to 64 KiB. Raises `Conflict` if the run or
+        job has finished or its mailbox is full.
         """
         data = b"" if payload is None else json_bytes(payload, what="the payload of a signal")
         command = SendSignal(run=RunId(str(run)), job=job or "", name=name, payload=data)

@@ -40,10 +40,11 @@ class StoreApi(ClientCore):
         ttl_s: float | None = None,
         if_lock: Fence | None = None,
     ) -> int:
-        """Set a key, for `ttl_s` seconds or for ever; answers its version. Numbers become text.
+        """Sets a key and returns its version.
 
-        With `if_lock` (a lock, or its name and token) this and every other write is refused with
-        `lock_lost` once the lock has passed to somebody else.
+        Values are text or bytes, up to 128 KiB; numbers are stored as text. The key expires after
+        `ttl_s` seconds, by default never. With `if_lock` (a lock, or its name and token), this and
+        the other store writes raise `Conflict` (`lock_lost`) if the lock was lost.
         """
         raw, binary = encode_value(value)
         ttl_ms = ttl_ms_of(ttl_s)
@@ -51,11 +52,11 @@ class StoreApi(ClientCore):
         return int(await self._write(command))
 
     async def store_get(self, key: str) -> Value | None:
-        """The value, or None for a missing key. Raises `Conflict` when the key holds a set."""
+        """Returns a key's value, or None if it does not exist. Raises `Conflict` if it holds a set."""
         return _value(key, await self._item(key))
 
     async def store_delete(self, key: str, *, if_lock: Fence | None = None) -> bool:
-        """Remove a key of any kind; answers whether it was there."""
+        """Deletes a key of any type. Returns whether it existed."""
         return bool(await self._write(KvDelete(key=key, **fence(if_lock))))
 
     async def store_cas(
@@ -67,7 +68,10 @@ class StoreApi(ClientCore):
         ttl_s: float | None = None,
         if_lock: Fence | None = None,
     ) -> bool:
-        """Set a key only if it holds `expected` (None: only if it is missing); answers whether it was."""
+        """Sets a key only if its value is `expected` (compare-and-swap). Returns whether it was set.
+
+        `expected=None` requires that the key does not exist.
+        """
         raw, binary = encode_value(value)
         before = None if expected is None else encode_value(expected)[0]
         command = KvCas(
@@ -81,19 +85,19 @@ class StoreApi(ClientCore):
         return bool(await self._write(command))
 
     async def store_incr(self, key: str, by: int = 1, *, if_lock: Fence | None = None) -> int:
-        """Add to a counter; a missing key counts as 0. Answers the new value."""
+        """Increments a counter and returns the new value. A missing key counts as 0."""
         return int(await self._write(KvIncr(key=key, by=by, **fence(if_lock))))
 
     async def store_sadd(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
-        """Add a member to a set; answers 1 if it is new, else 0."""
+        """Adds a member to a set. Returns 1 if it is new, otherwise 0."""
         return int(await self._write(KvSetAdd(key=key, member=str(member), **fence(if_lock))))
 
     async def store_srem(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
-        """Remove a member from a set; answers 1 if it was there, else 0."""
+        """Removes a member from a set. Returns 1 if it was present, otherwise 0."""
         return int(await self._write(KvSetRemove(key=key, member=str(member), **fence(if_lock))))
 
     async def store_smembers(self, key: str) -> list[str]:
-        """The members in the order in which they came; [] for a missing key."""
+        """Returns a set's members in insertion order, or `[]` if the key does not exist."""
         item = await self._item(key)
         if item is None:
             return []
@@ -102,7 +106,7 @@ class StoreApi(ClientCore):
         return item.members
 
     async def store_list(self, prefix: str = "") -> list[KvView]:
-        """Every key with the prefix, sorted, with values."""
+        """Returns the keys that start with `prefix`, sorted, with their values."""
         found: list[KvView] = []
         while True:
             after = found[-1].key if found else ""
@@ -113,11 +117,11 @@ class StoreApi(ClientCore):
                 return found
 
     async def watch(self, prefix: str = "") -> AsyncGenerator[KeyChange, None]:
-        """Keys with the prefix: what is there first, then each change, through failovers, without end.
+        """Yields the existing keys that start with `prefix`, then every change, indefinitely.
 
-        Every change is told once and in order; the client resumes where it stopped. Only a watcher
-        that is thousands of changes behind gets the newest state of each key instead of the steps to
-        it, and sets are told as they are when the change is read.
+        Changes arrive once and in order, even across failovers. A watcher that falls thousands of
+        changes behind receives only the latest state of each key. Sets are reported as they are when
+        the change is read.
         """
         told = KeysTold(prefix)
         pieces = self._transport.stream(told.request)
@@ -133,10 +137,11 @@ class StoreApi(ClientCore):
         expected: Value | float | Callable[[Value | None], bool] | AnyValue | None = ANY,
         timeout: float | None = None,
     ) -> Value | None:
-        """Wait until a key has the value `expected`, or one for which `expected(value)` is true, or, by
-        default, any; None waits until it is missing. Pushed, not polled. Answers the value.
+        """Waits until a key matches `expected` and returns its value.
 
-        A value that lasts only a moment may be missed. Raises `TimedOut` after `timeout` seconds.
+        `expected` is a value, a predicate, `ANY` (the default) for any value, or None to wait until
+        the key is absent. The master pushes changes, but a short-lived value may be missed. Raises
+        `TimedOut` after `timeout` seconds.
         """
         is_it = _condition(expected)
         try:
@@ -146,7 +151,7 @@ class StoreApi(ClientCore):
             async with waiting.lending():
                 value = await self._first(key, is_it, waiting)
         except TimeoutError:
-            raise TimedOut(f"{key!r} is not as expected after {timeout} s") from None
+            raise TimedOut(f"{key!r} does not have the expected value after {timeout} s") from None
         await waiting.keep(value)
         return value
 
@@ -160,7 +165,7 @@ class StoreApi(ClientCore):
                 if is_it(value):
                     return value
                 waiting.narrow(version=0 if item is None else item.version)
-        raise ProtocolError("the master has stopped telling about the key")
+        raise ProtocolError("the master closed the key watch")
 
     async def _item(self, key: str) -> KvView | None:
         return await self._read(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
@@ -193,7 +198,9 @@ def encode_value(value: Value | float) -> tuple[bytes, bool]:
     if isinstance(value, str | int | float):
         return str(value).encode("utf-8"), False
     kind = type(value).__name__
-    raise TypeError(f"a value is text, bytes or a number, not {kind}; json.dumps makes text of it")
+    raise TypeError(
+        f"a value must be text, bytes or a number, not {kind}; convert it with json.dumps"
+    )
 
 
 def ttl_ms_of(ttl_s: float | None) -> int:
@@ -201,5 +208,5 @@ def ttl_ms_of(ttl_s: float | None) -> int:
     if ttl_s is None:
         return 0
     if ttl_s <= 0:
-        raise ValueError("ttl_s must be more than 0; None keeps the key for ever")
+        raise ValueError("ttl_s must be greater than 0, or None for no expiry")
     return max(1, round(ttl_s * 1000))

@@ -49,5 +49,5 @@ def fence(held: Fence | None) -> FenceFields:
         return {}
     name, token = held if isinstance(held, tuple) else (held.name, held.token)
     if not name or token <= 0:
-        raise ValueError("if_lock names no lock that is held: acquire it first")
+        raise ValueError("if_lock requires a lock that is held: acquire it first")
     return {"lock": name, "token": token}

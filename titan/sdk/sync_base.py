@@ -31,15 +31,18 @@ T = TypeVar("T")
 
 
 class ClientBase:
-    """A client of a Titan cluster. Safe to use from several threads.
+    """A thread-safe client for a Titan cluster.
 
-    `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
-    `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
-    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
-    Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
-    `who`: what the audit calls it; by default the program, the user and the machine. It connects with
-    the first call. Closing is optional; a `with` block does it. After a fork the child gets a
-    connection and an identity of its own.
+    - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
+      `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
+    - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
+    - `deadline_s`: how long each call is retried across failovers, by default 30 seconds. A retried
+      call takes effect once.
+    - `who`: the client's name in the audit log. Defaults to the program, user and host.
+
+    The client connects on first use. Closing it is optional; a `with` block does so on exit. After a
+    fork, the child process gets its own connection and identity. Arguments named `run` accept a run
+    id or a handle.
     """
 
     def __init__(
@@ -84,7 +87,7 @@ class ClientBase:
         yield from self._thread_loop.iterate(source)
 
     def close(self) -> None:
-        """End the connection and the thread; again does nothing."""
+        """Closes the connection and stops the background thread. Safe to call more than once."""
         self._closer()
 
     def __enter__(self) -> Self:
@@ -133,7 +136,7 @@ class TaskBase(TaskFacts):
 
     @property
     def client(self) -> TitanClient:
-        """A client whose writes carry the attempt."""
+        """A client whose writes are rejected once this attempt has been superseded."""
         if self._client is None:
             from titan.sdk.graph.pipeline import default_client
 
@@ -141,11 +144,11 @@ class TaskBase(TaskFacts):
         return self._client
 
     def step(self, name: str, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """`work(*args, **kwargs)`, once: the result is committed, and later attempts of the job get it
-        without a call, on any worker. See `docs/steps.md`.
+        """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
-        Whatever `work` raises is no result: the next attempt calls it again. Raises `Conflict` once the
-        attempt is superseded.
+        Later attempts of the job, on any worker, get the recorded result without calling `work`.
+        Exceptions are not recorded, so the next attempt calls it again. Raises `Conflict` if the
+        attempt has been superseded.
         """  # by hand because the work belongs to this thread
         steps = self._there().steps
         doing = self._call(steps.recall(steps.name(name, work, args, kwargs)))
@@ -168,10 +171,10 @@ class TaskBase(TaskFacts):
 
 
 class CallHandle(Generic[T]):
-    """A call that was submitted. It prints as the id of its run.
+    """A handle to a submitted call. It prints as its run id.
 
-    By hand because scripts write `result(5)` for a time-out: the asyncio handle is a whole run, whose
-    `result` names a node first.
+    `result` takes the timeout as its first argument, as in `result(5)`. The asyncio handle represents
+    a whole run, so its `result` takes a node first.
     """
 
     def __init__(self, run: RunHandle, node: Node[T]) -> None:
@@ -186,28 +189,34 @@ class CallHandle(Generic[T]):
         return f"<call {self.node.id} in run {self.id}>"
 
     def result(self, timeout: float | None = None) -> T:
-        """Its result once it is there. Raises `CallFailed` when there will be none, `TimedOut`."""
+        """Waits for the call and returns its result.
+
+        Raises `CallFailed` if the call finishes without a result, and `TimedOut` after `timeout`
+        seconds.
+        """
         return self.run.result(self.node, timeout)
 
     def status(self) -> str:
-        """Its state now."""
+        """Returns the call's current state."""
         return self.run._client.get_job(self.node.id, self.id).state
 
     def done(self) -> bool:
-        """Whether it has ended, with a result or without."""
+        """Returns whether the call has finished, successfully or not."""
         from titan.sdk.calls import _ENDED
 
         return self.status() in _ENDED
 
     def wait(self, timeout: float | None = None) -> str:
-        """Wait until it has ended; answers its state. Raises `TimedOut`."""
+        """Waits for the call to finish and returns its state. Raises `TimedOut` after `timeout`
+        seconds.
+        """
         client = self.run._client
         return client._call(client._there()._wait_call(self.id, self.node.id, timeout))
 
     def cancel(self) -> None:
-        """Cancel it."""
+        """Cancels the call."""
         self.run._client.cancel(self.node.id, self.id)
 
     def logs(self) -> str:
-        """What it has printed."""
+        """Returns the call's log."""
         return self.run._client.fetch_logs(self.node.id, self.id)

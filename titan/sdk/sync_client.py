@@ -75,10 +75,10 @@ T = TypeVar("T")
 
 
 class RunHandle(str):
-    """A run that was submitted. It is the text of its run id, so it fits wherever that does, as in JSON."""
+    """A handle to a submitted run. It is a `str` equal to the run id, and usable wherever an id is."""
 
     def __new__(cls, client: TitanClient, run_id: str, nodes: Iterable[Node[Any]] = ()) -> Self:
-        """The text of it."""
+        """Creates a handle whose string value is the run id."""
         return super().__new__(cls, run_id)
 
     def __init__(self, client: TitanClient, run_id: str, nodes: Iterable[Node[Any]] = ()) -> None:
@@ -93,59 +93,62 @@ class RunHandle(str):
         return f"<run {self.id}>"
 
     def wait(self, timeout: float | None = None) -> str:
-        """Wait until every job has ended; answers the run's state. Raises `TimedOut`."""
+        """Waits for the run to finish and returns its state.
+
+        Raises `TimedOut` after `timeout` seconds; the run continues.
+        """
         return self._client.wait(self.id, timeout)
 
     def status(self) -> str:
-        """The run's state now."""
+        """Returns the run's current state."""
         return self._client.get_run(self.id).state
 
     def jobs(self) -> list[JobView]:
-        """All its jobs, in the order of submission."""
+        """Returns the run's jobs in submission order."""
         return self._client.list_jobs(self.id)
 
     def logs(self, job: str | None = None) -> str | dict[str, str]:
-        """The output of one job; without a name, of every job: id to text."""
+        """Returns one job's log or, if no job is given, all logs by job id."""
         if job is not None:
             return self._client.fetch_logs(job, self.id)
         return {one.id: self._client.fetch_logs(one.id, self.id) for one in self.jobs()}
 
     def artifacts(self, job: str | None = None) -> list[JobFile]:
-        """The files that one job has left; without a name, all jobs."""
+        """Returns the artifacts of one job or, if no job is given, of all jobs."""
         if job is not None:
             return self._client.job_artifacts(job, self.id)
         return self._client.run_artifacts(self.id)
 
     def cancel(self) -> None:
-        """Cancel every job that has not ended."""
+        """Cancels every unfinished job."""
         self._client.cancel(self.id)
 
     def add(self, jobs: Iterable[TitanJob]) -> None:
-        """Add jobs while it is live, all or none."""
+        """Atomically adds jobs to the run, which must be active."""
         self._client.add_jobs(self.id, jobs)
 
     def signal(self, name: str, payload: Any = None, *, job: str | None = None) -> int:
-        """Tell it, or one of its jobs, something; see `TitanClient.signal`."""
+        """Sends a signal to the run or one of its jobs. See `TitanClient.signal`."""
         return self._client.signal(self.id, name, payload, job=job)
 
     def mutate(self, *, if_revision: int = 0, note: str = "") -> AbstractContextManager[RunEdits]:
-        """Change it: what is collected in the block is committed when it ends, all or nothing."""
+        """Collects edits in a block and applies them atomically on exit, unless the block raises."""
         return self._client.changing(self.id, if_revision=if_revision, note=note)
 
     def watch(self) -> Iterator[RunChange]:
-        """The run and its jobs now, then every change until it has ended."""
+        """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._client.watch_run(self.id)
 
     def approve(self, gate: object, **how: Any) -> Decided:
-        """Approve a gate of it; takes what `TitanClient.approve` takes."""
+        """Approves a gate in this run. See `TitanClient.approve`."""
         return self._client.approve(gate, self.id, **how)
 
     def reject(self, gate: object, **how: Any) -> Decided:
-        """Reject a gate of it; takes what `TitanClient.reject` takes."""
+        """Rejects a gate in this run. See `TitanClient.reject`."""
         return self._client.reject(gate, self.id, **how)
 
     def pending_gates(self) -> list[GateView]:
-        """Its gates that wait for people."""
+        """Returns the run's gates that are waiting for approval."""
         return self._client.pending_gates(self.id)
 
     @overload
@@ -155,53 +158,58 @@ class RunHandle(str):
     def result(self, node: T, timeout: float | None = None) -> T: ...
 
     def result(self, node: Any, timeout: float | None = None) -> Any:
-        """The result of a node of its graph once it is there, or by a job's id what the job put out.
+        """Waits for a node and returns its result. For a job id, returns the job's output.
 
-        Raises `CallFailed` when there will be none, `TimedOut` after `timeout` seconds.
+        Raises `CallFailed` if the job finishes without a result, and `TimedOut` after `timeout`
+        seconds.
         """
         return self._client.get_result(self.id, node, timeout)
 
     def results(self, timeout: float | None = None) -> dict[str, Any]:
-        """The results of all nodes of the graph that it was made of, by job id, once all are there."""
+        """Waits for all nodes of the submitted pipeline and returns their results by job id."""
         return self._client.get_results(self.id, self._nodes, timeout)
 
     def get_output(self, job: str) -> Any:
-        """What one of its jobs put out; see `TitanClient.get_output`."""
+        """Returns a job's output. See `TitanClient.get_output`."""
         return self._client.get_output(job, self.id)
 
 
 class Lock(LockBase):
-    """A lock of the cluster. Made by `TitanClient.lock`; one hand holds it: do not share it between tasks
-    or threads."""
+    """A distributed lock, created by `TitanClient.lock`.
+
+    Do not share an instance between tasks or threads.
+    """
 
     @property
     def name(self) -> str:
-        """Of the lock."""
+        """The lock's name."""
         return self._there().name
 
     @property
     def token(self) -> int:
-        """The fencing token of the hold; grows with every grant. 0 when it is not held."""
+        """The fencing token, which increases with every grant. 0 if the lock is not held."""
         return self._there().token
 
     @property
     def is_held(self) -> bool:
-        """Whether it is certainly held at this moment. A pause may follow: use `if_lock` to be safe."""
+        """Whether the lock is held right now. It can expire at any time: guard writes with `if_lock`."""
         return self._there().is_held
 
     def acquire(self, *, wait: bool = True, timeout: float | None = None) -> bool:
-        """Take the lock; answers whether it was got. Waits its turn unless `wait` is false.
+        """Acquires the lock and returns whether it succeeded. Blocks unless `wait` is false.
 
-        It is held for `ttl_s`, until `renew` or `release`.
+        The lock expires after `ttl_s` seconds unless you call `renew`.
         """
         return self._call(self._there().acquire(wait=wait, timeout=timeout))
 
     def renew(self) -> None:
-        """Hold it for `ttl_s` from now. Raises `Conflict` (`lock_lost`) when it was lost."""
+        """Extends the lock to `ttl_s` seconds from now. Raises `Conflict` (`lock_lost`) if it was
+        lost.
+        """
         self._call(self._there().renew())
 
     def release(self) -> bool:
-        """Give it up; answers whether it was still held."""
+        """Releases the lock. Returns whether it was still held."""
         return self._call(self._there().release())
 
     def __enter__(self) -> Lock:
@@ -218,50 +226,60 @@ class Lock(LockBase):
 
 
 class TaskContext(TaskBase):
-    """The task that this code runs in. Every effect of it is refused with `attempt_not_live` once its
-    attempt has been superseded, also when its worker was only paused."""
+    """The context of the running task.
+
+    Once the attempt has been superseded, its writes raise `Conflict` (`attempt_not_live`), even if
+    its worker was only paused.
+    """
 
     def checkpoint(self) -> None:
-        """Publish the files in the checkpoint folder now, all of them or nothing.
+        """Atomically publishes the files in `checkpoint_dir` now.
 
-        The worker does the same every few seconds, and when the task is told to end. Raises `Conflict`
-        once the attempt is superseded.
+        The worker also does this every few seconds and when it stops the task. Raises `Conflict` if
+        the attempt has been superseded.
         """
         self._call(self._there().checkpoint())
 
     def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> str:
-        """Store a file under a key for everybody; answers its digest. Refused once superseded."""
+        """Stores a file under a key and returns its digest. Raises `Conflict` if superseded."""
         return self._call(self._there().publish_artifact(key, file))
 
     def set_output(self, value: Any) -> None:
-        """What the job puts out once this attempt ends well: anything JSON knows, at most 1 GiB. The
-        last one counts, and goes before what the task writes into the file `TITAN_OUTPUT`; one of more
-        than 64 KiB is written into it, and stored when the task has ended."""
+        """Sets the job's output, which becomes final if this attempt succeeds.
+
+        The output is any JSON-serializable value up to 1 GiB. The last call wins, and takes
+        precedence over the `TITAN_OUTPUT` file. A value over 64 KiB is written to that file and
+        stored when the task finishes.
+        """
         self._call(self._there().set_output(value))
 
     def progress(self, fraction: float, note: str = "") -> None:
-        """Show how far the task is, from 0 to 1. Call it as often as you like: at most one report a
-        second is sent, the newest, and the calls between cost next to nothing."""
+        """Reports progress from 0 to 1.
+
+        Frequent calls are cheap: only the latest value is sent, at most once per second.
+        """
         self._call(self._there().progress(fraction, note))
 
     def spend(self, unit: str, amount: int) -> int | None:
-        """Use some units of the budgets that this run is under; a negative amount gives them back.
-        Answers what is left, None when nothing limits them. Raises `Conflict` with the reason
-        `budget_exhausted`; then nothing was spent."""
+        """Charges units to the run's budgets. A negative amount refunds them.
+
+        Returns the remaining amount, or None if there is no limit. Raises `Conflict`
+        (`budget_exhausted`) without charging anything if too little remains.
+        """
         return self._call(self._there().spend(unit, amount))
 
     def submit(self, jobs: TitanJob | Iterable[TitanJob], *, detached: bool = False) -> None:
-        """Add jobs to the task's own run, all or none. They may depend on jobs of the run, on this one
-        too; without parents they start at once. Those that an earlier attempt has added are there.
+        """Atomically adds jobs to this task's run.
 
-        `detached`: they go on when this task is cancelled or times out.
+        They may depend on any job in the run, including this one; jobs without parents can start
+        immediately. Jobs added by an earlier attempt are not added again. With `detached`, they keep
+        running if this task is cancelled or times out.
         """
         self._call(self._there().submit(jobs, detached=detached))
 
     @contextlib.contextmanager
     def commit(self, *, if_lock: Fence | None = None) -> Iterator[Commit]:
-        """Effects that happen together, when the block ends, or not at all. When the block raises,
-        nothing is sent."""
+        """Collects writes in a block and commits them atomically on exit, unless the block raises."""
         from titan.sdk.task.commit import Commit
 
         collected = Commit(self.run)
@@ -269,50 +287,58 @@ class TaskContext(TaskBase):
         self.send(collected, if_lock=if_lock)
 
     def send(self, collected: Commit, *, if_lock: Fence | None = None) -> None:
-        """Commit what was collected."""
+        """Commits the collected writes."""
         self._call(self._there().send(collected, if_lock=if_lock))
 
     def submit_saved_dag(self, name: str, **how: Any) -> RunHandle:
-        """Start a run of a saved pipeline; takes what `TitanClient.submit_saved_dag` takes. It is a run of
-        its own, which outlives this task; a job of type `pipeline` runs one as a part of its run."""
+        """Runs a saved pipeline. See `TitanClient.submit_saved_dag`.
+
+        The new run is independent and outlives this task. For a sub-run, use a job of type
+        `pipeline`.
+        """
         made = self._call(self._there().submit_saved_dag(name, **how))
         return RunHandle(self.client, made.id, made._nodes)
 
     def wait_signal(self, name: str, timeout: float | None = None, *, ack: bool = True) -> Signal:
-        """The oldest signal of this name to the job or its run that nobody has taken; waits for one.
+        """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
-        It is taken with that. With `ack=False` it stays until `ack(signal)`, or `c.ack(signal)` in a
-        commit, and a job that runs again gets it again. Raises `TimedOut` after `timeout` seconds.
+        The signal is consumed. With `ack=False`, it stays queued until `ack(signal)`, or
+        `c.ack(signal)` in a commit, so a retry receives it again. Raises `TimedOut` after `timeout`
+        seconds.
         """
         return self._call(self._there().wait_signal(name, timeout, ack=ack))
 
     def sleep(self, seconds: float) -> None:
-        """Let time pass without holding the task's slot. See `docs/waiting.md`."""
+        """Sleeps for `seconds` without occupying a worker slot."""
         self._call(self._there().sleep(seconds))
 
     def ack(self, signal: Signal) -> bool:
-        """Take a signal; answers False when somebody else did before."""
+        """Acknowledges a signal. Returns False if it was already consumed."""
         return self._call(self._there().ack(signal))
 
 
 class TitanClient(ClientBase):
-    """A client of a Titan cluster. Safe to use from several threads.
+    """A thread-safe client for a Titan cluster.
 
-    `masters`: "host:port,host:port" or a list; else `TITAN_MASTERS`, else `TITAN_HOST` and
-    `TITAN_PORT`, else 127.0.0.1:9090. Any one master is enough; it learns the others.
-    `namespace`: where it works; else `TITAN_NAMESPACE`, in a job that of its run, else "default".
-    Every call is repeated through failovers until `deadline_s` has passed, and takes effect once.
-    `who`: what the audit calls it; by default the program, the user and the machine. It connects with
-    the first call. Closing is optional; a `with` block does it. After a fork the child gets a
-    connection and an identity of its own.
+    - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
+      `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
+    - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
+    - `deadline_s`: how long each call is retried across failovers, by default 30 seconds. A retried
+      call takes effect once.
+    - `who`: the client's name in the audit log. Defaults to the program, user and host.
+
+    The client connects on first use. Closing it is optional; a `with` block does so on exit. After a
+    fork, the child process gets its own connection and identity. Arguments named `run` accept a run
+    id or a handle.
     """
 
     # --- calls.py ---------------------------------------------------------------------------------
 
     def submit(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallHandle[R]:
-        """Start a run of one call of a task; inside of a task, a child of its own run.
+        """Submits one call of a task as a new run and returns its handle.
 
-        Raises `TypeError` for arguments that do not fit or cannot travel, naming the argument.
+        Inside a task, the call joins that task's run. Raises `TypeError` if an argument does not
+        match the signature or cannot be serialized.
         """
         made = self._call(self._there().submit(task, *args, **kwargs))
         return CallHandle(RunHandle(self, made.id), made.node)
@@ -324,11 +350,13 @@ class TitanClient(ClientBase):
         timeout: float | None = None,
         return_exceptions: bool = False,
     ) -> list[R]:
-        """Call a task with the first of each iterable, with the second, and so on, as one run; the
-        results in that order. Raises `CallFailed` for the first that has none, with the `run`, whose
-        other calls go on; `TimedOut`.
+        """Calls a task in parallel over the iterables, like the built-in `map`, as one run.
 
-        `return_exceptions`: wait for all, with the `CallFailed` of a call in the place of its result.
+        Returns the results in input order. Raises `CallFailed` for the first call without a result;
+        the other calls in its `run` continue. Raises `TimedOut` after `timeout` seconds.
+
+        With `return_exceptions`, waits for all calls and returns a `CallFailed` in place of each
+        missing result.
         """
         return self._call(
             self._there().map(
@@ -344,9 +372,10 @@ class TitanClient(ClientBase):
         budget: Budget | None = None,
         no_cache: bool = False,
     ) -> RunHandle:
-        """Start a run of a `titan.sdk.pipeline`; inside of a task, add its jobs to the task's own run,
-        which takes no labels and no budget. `budget` is as in `submit_dag`.
-        `no_cache`: run jobs even if their results are cached.
+        """Submits a `Pipeline` and returns the run's handle.
+
+        Inside a task, the jobs join that task's run, and `labels`, `budget` and `no_cache` are not
+        allowed. See `submit_dag` for these arguments.
         """
         made = self._call(
             self._there().submit_pipeline(graph, labels=labels, budget=budget, no_cache=no_cache)
@@ -356,56 +385,68 @@ class TitanClient(ClientBase):
     def wait_job(
         self, job_id: object, run: object | None = None, timeout: float | None = None
     ) -> str:
-        """Wait until a job or a gate has ended; answers its state. Without `run`: of the task's own run,
-        and outside of tasks of the newest that has it. Raises `NotFound`, `TimedOut`."""
+        """Waits for a job or gate to finish and returns its state.
+
+        `run` defaults to the current task's run, or outside a task to the newest run that has the
+        job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
+        """
         return self._call(self._there().wait_job(job_id, run, timeout))
 
     def get_result(self, run: object, job: Any, timeout: float | None = None) -> Any:
-        """The result of a node as its task is annotated, or by a job's id what the job put out, once it
-        is there. Raises `CallFailed` when there will be none, `TimedOut`, `NotFound`."""
+        """Waits for a node or job and returns its result.
+
+        A node's result has its task's return type. For a job id, the result is the job's output.
+        Raises `NotFound`, `CallFailed` if the job finishes without a result, and `TimedOut` after
+        `timeout` seconds.
+        """
         return self._call(self._there().get_result(run, job, timeout))
 
     def get_results(
         self, run: object, nodes: Sequence[Any], timeout: float | None = None
     ) -> dict[str, Any]:
-        """The results of several nodes or jobs by job id, once all are there; as `get_result`."""
+        """Waits for several nodes or jobs and returns their results by job id. See `get_result`."""
         return self._call(self._there().get_results(run, nodes, timeout))
 
     # --- triggers.py ------------------------------------------------------------------------------
 
     def set_triggers(self, pipeline: str, triggers: Mapping[str, Any]) -> list[str]:
-        """Say which events start a saved pipeline: these, and no others that it had.
+        """Replaces all event triggers of a saved pipeline. Returns their full names.
 
-        `triggers`: by name, as in YAML: `{"push": {"webhook": "github", "secret": "HOOK"}}`. Answers their
-        names in the cluster. Raises `InvalidSpec` with everything that is wrong, `NotFound` without such a
-        pipeline.
+        `triggers` maps names to definitions as in YAML, such as
+        `{"push": {"webhook": "github", "secret": "HOOK"}}`. Raises `InvalidSpec` with all validation
+        errors, or `NotFound` if the pipeline does not exist.
         """
         return self._call(self._there().set_triggers(pipeline, triggers))
 
     def list_triggers(self, pipeline: str = "") -> list[TriggerView]:
-        """All triggers by name, or those of a pipeline, each with its last event."""
+        """Returns all triggers, or those of one pipeline, sorted by name, each with its last event."""
         return self._call(self._there().list_triggers(pipeline))
 
     def get_trigger(self, name: str) -> TriggerView:
-        """One trigger with its newest events, and what each has started or why not. Raises `NotFound`."""
+        """Returns a trigger with its recent events and their outcomes. Raises `NotFound`."""
         return self._call(self._there().get_trigger(name))
 
     def test_trigger(self, name: str, event: Any, *, kind: str = "") -> TrialView:
-        """What an event would lead to; nothing happens. `event`: data, or its JSON as bytes; `kind`: as its
-        sender calls it, such as push. Raises `NotFound`."""
+        """Evaluates a sample event and returns the outcome, without starting a run.
+
+        `event` is a value or JSON bytes. `kind` is the sender's event type, such as "push". Raises
+        `NotFound`.
+        """
         return self._call(self._there().test_trigger(name, event, kind=kind))
 
     def pause_trigger(self, name: str) -> bool:
-        """Let it rest: what happens meanwhile starts nothing. Answers whether that is new. Raises
-        `NotFound`."""
+        """Pauses a trigger, so that events start no runs.
+
+        Returns False if it was already paused. Raises `NotFound`.
+        """
         return self._call(self._there().pause_trigger(name))
 
     def resume_trigger(self, name: str) -> bool:
-        """Let it go on with what happens from now on. Raises `NotFound`."""
+        """Resumes a trigger for new events. Raises `NotFound`."""
         return self._call(self._there().resume_trigger(name))
 
     def delete_trigger(self, name: str) -> bool:
-        """Forget it; whether it was there. Runs that it started go on."""
+        """Deletes a trigger. Returns whether it existed. Runs that it started continue."""
         return self._call(self._there().delete_trigger(name))
 
     # --- schedules.py -----------------------------------------------------------------------------
@@ -420,11 +461,13 @@ class TitanClient(ClientBase):
         parameters: Mapping[str, Scalar] | None = None,
         **more: Any,
     ) -> int:
-        """Start a saved pipeline, by default the one of that name, whenever `cron` says.
+        """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
-        `cron`: an expression, or a mapping as in YAML; `more`: timezone, catchup, overlap, jitter
-        (seconds), paused. Replaces a schedule of the same name. Answers its revision. Raises
-        `InvalidSpec` with everything that is wrong, `NotFound` without such a pipeline.
+        The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        `paused`.
+
+        Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
         """
         return self._call(
             self._there().set_schedule(
@@ -433,35 +476,36 @@ class TitanClient(ClientBase):
         )
 
     def list_schedules(self) -> list[ScheduleView]:
-        """All schedules by name, without what they have fired."""
+        """Returns all schedules, sorted by name, without their history."""
         return self._call(self._there().list_schedules())
 
     def get_schedule(self, name: str) -> ScheduleView:
-        """One schedule, with what became of its newest firings. Raises `NotFound`."""
+        """Returns a schedule with its recent history. Raises `NotFound`."""
         return self._call(self._there().get_schedule(name))
 
     def pause_schedule(self, name: str) -> bool:
-        """Let it rest; whether it did not before. Raises `NotFound`."""
+        """Pauses a schedule. Returns False if it was already paused. Raises `NotFound`."""
         return self._call(self._there().pause_schedule(name))
 
     def resume_schedule(self, name: str) -> bool:
-        """Let it go on; what it missed is treated as its `catchup` says. Raises `NotFound`."""
+        """Resumes a schedule. Missed runs follow its `catchup` policy. Raises `NotFound`."""
         return self._call(self._there().resume_schedule(name))
 
     def run_schedule(self, name: str) -> RunHandle:
-        """Start its pipeline now, whatever is running. Raises `NotFound`, `InvalidSpec`."""
+        """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`."""
         made = self._call(self._there().run_schedule(name))
         return RunHandle(self, made.id, made._nodes)
 
     def backfill_schedule(self, name: str, start: datetime, end: datetime) -> None:
-        """Make up for the nominal times in [start, end), oldest first, four runs at a time.
+        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
 
-        Times without a zone are UTC. Raises `NotFound`, and `Conflict` while another range is on.
+        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
+        progress.
         """
         self._call(self._there().backfill_schedule(name, start, end))
 
     def delete_schedule(self, name: str) -> bool:
-        """Forget it; whether it was there. Runs that it started go on."""
+        """Deletes a schedule. Returns whether it existed. Runs that it started continue."""
         return self._call(self._there().delete_schedule(name))
 
     # --- pipelines.py -----------------------------------------------------------------------------
@@ -479,15 +523,19 @@ class TitanClient(ClientBase):
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         base_version: int | None = None,
     ) -> int:
-        """Keep a pipeline: jobs, or the path of a YAML file. Their files are stored along with it.
+        """Saves a pipeline and its files, given jobs or the path of a YAML file.
 
-        `parameters`: names with default values, or with `{type, default, required, choices, help}`; those
-        of the file are the rest. `labels` of its runs go over those of the file, `notify` is instead of
-        its rules, as `{"failed": "ops"}`. `source`: the file of a git repository that it comes from.
-        `concurrency`: how many of its runs go on at once, see `docs/sharing.md`.
-        `base_version`: raise `Conflict` unless this is the latest version; 0 means that none may exist.
-        Answers the version: a new one, or the latest one's number when nothing has changed. Raises
-        `InvalidSpec` with every problem, `LimitExceeded`, `FileNotFoundError`.
+        - `parameters`: maps names to defaults or to `{type, default, required, choices, help}`.
+          Merged with the file's parameters.
+        - `labels`: labels for its runs, which override those in the file.
+        - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
+        - `source`: the file in a Git repository that the pipeline comes from.
+        - `concurrency`: limits its concurrent runs.
+        - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
+          exist.
+
+        Returns the new version, or the latest version if nothing changed. Raises `InvalidSpec` with
+        all validation errors, `LimitExceeded` or `FileNotFoundError`.
         """
         return self._call(
             self._there().save_dag(
@@ -516,12 +564,13 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         no_cache: bool = False,
     ) -> RunHandle:
-        """Start a run of a saved pipeline, the latest version by default; with `wait`, come back when it
-        has ended. `labels` go over the saved ones.
+        """Runs a saved pipeline, by default its latest version, and returns the run's handle.
 
-        Raises `NotFound`; `InvalidSpec` with everything that is wrong with the parameters; `TimedOut` when
-        the run has not ended after `timeout` seconds; it goes on.
-        `no_cache`: run jobs even if their results are cached.
+        `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
+        even if their results are cached.
+
+        Raises `NotFound`, `InvalidSpec` for invalid parameters, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
         """
         made = self._call(
             self._there().submit_saved_dag(
@@ -539,32 +588,36 @@ class TitanClient(ClientBase):
         return RunHandle(self, made.id, made._nodes)
 
     def list_saved_dags(self) -> list[PipelineView]:
-        """The latest version of every saved pipeline, by name."""
+        """Returns the latest version of every saved pipeline, sorted by name."""
         return self._call(self._there().list_saved_dags())
 
     def get_saved_dag(self, name: str, version: int | None = None) -> PipelineView:
-        """A version of a saved pipeline with its jobs. Raises `NotFound`."""
+        """Returns a version of a saved pipeline with its jobs. Raises `NotFound`."""
         return self._call(self._there().get_saved_dag(name, version))
 
     def delete_saved_dag(self, name: str, version: int | None = None) -> int:
-        """Forget a saved pipeline, or one version; answers how many versions. Its runs go on."""
+        """Deletes a saved pipeline or one version of it. Its runs continue.
+
+        Returns the number of versions deleted.
+        """
         return self._call(self._there().delete_saved_dag(name, version))
 
     # --- services.py ------------------------------------------------------------------------------
 
     def list_services(self, name: str = "", run: object | None = None) -> list[ServiceView]:
-        """Services that have not ended, with health and address."""
+        """Returns the active services with their health and addresses."""
         return self._call(self._there().list_services(name, run))
 
     def get_service(self, name: str) -> ServiceView:
-        """The service that others are to use under this name. Raises `NotFound`."""
+        """Returns the service that this name currently resolves to. Raises `NotFound`."""
         return self._call(self._there().get_service(name))
 
     def stop_service(self, job_id: str, run: object | None = None) -> str:
-        """End a service and everything it has started; it is not started again.
+        """Stops a service and everything it started. It is not restarted.
 
-        Without `run`: the deployed one, with a version that is to replace it, else that of the newest
-        run that has it. Answers "STOPPED: DAG-<id>", also when it had ended before. Raises `NotFound`.
+        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
+        the service in the newest run that has it. Returns `"STOPPED: DAG-<id>"`, even if it had
+        already stopped. Raises `NotFound`.
         """
         return self._call(self._there().stop_service(job_id, run))
 
@@ -575,10 +628,10 @@ class TitanClient(ClientBase):
         *,
         parameters: dict[str, Parameter] | None = None,
     ) -> RunHandle:
-        """Start the services of a pipeline's file in place of those of the same names.
+        """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Comes back when all of them are healthy. A service that is not within `timeout` seconds is
-        ended, and the version before it stays: then `DeployFailed` is raised with the reasons.
+        Returns when all are healthy. If one is not healthy within `timeout` seconds, it is stopped,
+        its previous version is kept, and `DeployFailed` is raised.
         """
         made = self._call(self._there().deploy_services(path, timeout, parameters=parameters))
         return RunHandle(self, made.id, made._nodes)
@@ -593,51 +646,59 @@ class TitanClient(ClientBase):
         if_revision: int = 0,
         note: str = "",
     ) -> int:
-        """Change a live run: all of the edits or none. Answers its new revision.
+        """Atomically applies edits to an active run. Returns the new revision.
 
-        With `if_revision` only while that is the run's revision, else `Conflict` (`revision_changed`).
-        `Conflict` and `InvalidSpec` tell why the run cannot be as asked.
+        Raises `Conflict` (`revision_changed`) if `if_revision` is set and is not the run's revision,
+        and `Conflict` or `InvalidSpec` if the edits cannot be applied.
         """
         return self._call(self._there().mutate(run, edits, if_revision=if_revision, note=note))
 
     def add_yaml(
         self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, note: str = ""
     ) -> int:
-        """Add the jobs of a pipeline's YAML file; they may depend on jobs that the run has. What the
-        file says about the pipeline itself, such as parameters, does not count."""
+        """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
+
+        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        """
         return self._call(self._there().add_yaml(run, path, if_revision=if_revision, note=note))
 
     @contextlib.contextmanager
     def changing(self, run: object, *, if_revision: int = 0, note: str = "") -> Iterator[RunEdits]:
-        """Collect edits in a block; they are committed together when it ends, unless it raises."""
+        """Collects edits in a block and applies them atomically on exit, unless the block raises."""
         edits = RunEdits()
         yield edits
         if edits.edits or edits.jobs:
             self.mutate(run, edits, if_revision=if_revision, note=note)
 
     def set_job(self, run: object, job: str, **fields: Any) -> int:
-        """Change fields of a job that has not started: any of requirement, resources, priority, parents,
-        affinity, retries, timeout (seconds), args and env."""
+        """Updates a job that has not started. Returns the run's new revision.
+
+        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
+        (seconds), `args` and `env`.
+        """
         return self._call(self._there().set_job(run, job, **fields))
 
     def set_priority(self, run: object, job: str, priority: int) -> int:
-        """Let a job that has not started go earlier (higher) or later."""
+        """Sets the priority of a job that has not started; higher runs first. See `set_job`."""
         return self._call(self._there().set_priority(run, job, priority))
 
     def set_requirement(self, run: object, job: str, requirement: str | Iterable[str]) -> int:
-        """Let a job that has not started ask for other capabilities."""
+        """Sets the required capabilities of a job that has not started. See `set_job`."""
         return self._call(self._there().set_requirement(run, job, requirement))
 
     def set_resources(self, run: object, job: str, resources: Mapping[str, float]) -> int:
-        """Let a job that has not started ask for other resources."""
+        """Sets the resource request of a job that has not started. See `set_job`."""
         return self._call(self._there().set_resources(run, job, resources))
 
     def set_parents(self, run: object, job: str, parents: Iterable[str]) -> int:
-        """Let a job that has not started wait for other parents."""
+        """Sets the dependencies of a job that has not started. See `set_job`."""
         return self._call(self._there().set_parents(run, job, parents))
 
     def skip(self, run: object, job: str, *, note: str = "") -> int:
-        """Do not run a job that has not started; its children decide by their triggers."""
+        """Skips a job that has not started. Returns the run's new revision.
+
+        The trigger rules of its children determine whether they run.
+        """
         return self._call(self._there().skip(run, job, note=note))
 
     def reroute(
@@ -649,30 +710,38 @@ class TitanClient(ClientBase):
         affinity: bool | None = None,
         restart: bool = False,
     ) -> int:
-        """Run a job elsewhere; a running one is stopped and started again, with `restart` only."""
+        """Moves a job to another worker. Returns the run's new revision.
+
+        A running job requires `restart`, which stops it and starts it again.
+        """
         return self._call(
             self._there().reroute(run, job, requirement, affinity=affinity, restart=restart)
         )
 
     def rerun(self, run: object) -> int:
-        """Run every failed job of a run again, and what ended because of it; in a run where none
-        failed, what was cancelled. The run keeps its history."""
+        """Reruns a run's failed jobs and the jobs that ended because of them. Returns the new
+        revision.
+
+        If no job failed, reruns the cancelled jobs. The run keeps its history.
+        """
         return self._call(self._there().rerun(run))
 
     def rerun_from(self, run: object, job: str) -> int:
-        """Run an ended job again, and the descendants that ended because of it."""
+        """Reruns a finished job and the descendants that ended because of it. Returns the new
+        revision.
+        """
         return self._call(self._there().rerun_from(run, job))
 
     def undo(self, run: object, revision: int = 0) -> int:
-        """Undo a revision, the newest by default. Raises `Conflict` when that cannot be."""
+        """Undoes a revision, by default the latest. Raises `Conflict` if it cannot be undone."""
         return self._call(self._there().undo(run, revision))
 
     def graph(self, run: object, at: int = 0) -> Graph:
-        """A run's graph, now or at an earlier revision. Raises `NotFound` when that is not known."""
+        """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
         return self._call(self._there().graph(run, at))
 
     def revisions(self, run: object) -> list[RevisionView]:
-        """How a run's graph has changed, newest first."""
+        """Returns a run's edit history, newest first."""
         return self._call(self._there().revisions(run))
 
     def dead_letters(
@@ -685,9 +754,11 @@ class TitanClient(ClientBase):
         reason: str = "",
         text: str = "",
     ) -> list[DeadView]:
-        """Jobs whose retries are used up, the latest first: of one run, of runs of that name, dead
-        since then, with a reason that contains a text, with `text` in the name of the run, its
-        pipeline or the job."""
+        """Returns jobs that have exhausted their retries, newest first.
+
+        You can filter by run, run name, time of failure, or a substring of the reason. `text` matches
+        the name of the run, pipeline or job.
+        """
         return self._call(
             self._there().dead_letters(
                 limit, run=run, name=name, since_ms=since_ms, reason=reason, text=text
@@ -695,7 +766,7 @@ class TitanClient(ClientBase):
         )
 
     def replay(self, job_id: str, run: object | None = None) -> None:
-        """Run a dead job again in its run, with the descendants that ended because of it."""
+        """Reruns a dead letter in its run, with the descendants that ended because of it."""
         self._call(self._there().replay(job_id, run))
 
     def replay_all(
@@ -707,9 +778,10 @@ class TitanClient(ClientBase):
         reason: str = "",
         text: str = "",
     ) -> int:
-        """Run every dead letter again that the filters let through; answers how many there were.
+        """Reruns all dead letters that match the filters and returns their count.
 
-        Each run's letters go together. What has run again meanwhile is left alone.
+        Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
+        skipped.
         """
         return self._call(
             self._there().replay_all(
@@ -733,15 +805,19 @@ class TitanClient(ClientBase):
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
     ) -> RunHandle:
-        """Start a run of `jobs`, whose files travel along, or all of the folder `project` that they lie in.
+        """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
-        `budget`: what the run and all below it may use, `{jobs, depth, wall_s, cpu_s, units, on_limit}`,
-        see `docs/agents.md`. `labels`: texts by key, which `list_runs` filters by. `notify`: which channels
-        are told what of it, `{"failed": "ops"}`, see `docs/notifications.md`. `concurrency`:
-        `{"key": "acme", "limit": 1}`, see `docs/sharing.md`. Repeated inside through
-        failovers, it takes effect once. Raises `InvalidSpec` with every problem of the graph,
-        `LimitExceeded`, `FileNotFoundError`; `Conflict` with the reason `budget_exhausted`.
-        `no_cache`: run jobs even if their results are cached.
+        - `project`: a folder that contains the jobs' files, to upload as a whole.
+        - `budget`: limits for the run and its sub-runs:
+          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+        - `labels`: key-value strings that `list_runs` can filter by.
+        - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
+        - `no_cache`: runs jobs even if their results are cached.
+
+        The submission takes effect once, even across failovers. Raises `InvalidSpec` with all
+        validation errors, `LimitExceeded`, `FileNotFoundError`, or `Conflict` with the reason
+        `budget_exhausted`.
         """
         made = self._call(
             self._there().submit_dag(
@@ -760,7 +836,7 @@ class TitanClient(ClientBase):
         return RunHandle(self, made.id, made._nodes)
 
     def submit_job(self, job: TitanJob, *, labels: Mapping[str, str] | None = None) -> RunHandle:
-        """Start a run of one job, named after it."""
+        """Submits one job as a run of the same name and returns the run's handle."""
         made = self._call(self._there().submit_job(job, labels=labels))
         return RunHandle(self, made.id, made._nodes)
 
@@ -772,11 +848,11 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         project: str | os.PathLike[str] | None = None,
     ) -> RunHandle:
-        """Start a run with a copy of `job` for each item: `{}` in its command, arguments or environment is
-        the item, which comes last where there is no `{}`.
+        """Submits a job array, with one copy of `job` per item, and returns the run's handle.
 
-        The copies are called `ID.1`, `ID.2`, …, or `ID.KEY` with a mapping. Within a line for bash `{}` is
-        one quoted argument. A hundred thousand items are fine.
+        The item replaces `{}` in the command, arguments or environment; without `{}`, it is the last
+        argument. In a bash command, `{}` becomes one quoted argument. The copies are named `ID.1`,
+        `ID.2`, …, or `ID.KEY` for a mapping. Arrays of 100,000 items are supported.
         """
         made = self._call(self._there().submit_each(job, items, labels=labels, project=project))
         return RunHandle(self, made.id, made._nodes)
@@ -794,12 +870,14 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         no_cache: bool = False,
     ) -> RunHandle:
-        """Start a run of a pipeline's YAML file; with `wait`, come back when the run has ended.
+        """Submits a pipeline YAML file and returns the run's handle.
 
-        `labels` go over those of the file.
-        `poll_interval` has no effect: the end is pushed. Raises `InvalidSpec` with every problem of the
-        file, and `TimedOut` when the run has not ended after `timeout` seconds; it goes on.
-        `no_cache`: run jobs even if their results are cached.
+        `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
+        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
+        updates.
+
+        Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
         """
         made = self._call(
             self._there().submit_yaml(
@@ -819,25 +897,28 @@ class TitanClient(ClientBase):
     def deploy_script(
         self, path: str | os.PathLike[str], args: str | list[object] | None = None
     ) -> RunHandle:
-        """Start a run of one script; the job is named after the file."""
+        """Runs a script as a job named after the file and returns the run's handle."""
         made = self._call(self._there().deploy_script(path, args))
         return RunHandle(self, made.id, made._nodes)
 
     def add_jobs(self, run: object, jobs: Iterable[TitanJob]) -> None:
-        """Add jobs to a live run, all or none; parents may be new, running or finished."""
+        """Atomically adds jobs to an active run. Their parents may be new, running or finished."""
         self._call(self._there().add_jobs(run, jobs))
 
     def get_output(self, job_id: object, run: object | None = None) -> Any:
-        """What a job has put out, as it was set; None when nothing was. While it runs, what it has
-        set so far. What is no JSON comes as text or bytes. Large ones are fetched."""
+        """Returns a job's output, or None if it has none.
+
+        For a running job, returns the output set so far. Output that is not JSON is returned as text
+        or bytes. Large outputs are downloaded.
+        """
         return self._call(self._there().get_output(job_id, run))
 
     def cancel(self, target: object, run: object | None = None) -> None:
-        """Cancel a run (by its id or handle), or a job and its descendants. Raises `NotFound`."""
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
         self._call(self._there().cancel(target, run))
 
     def retry(self, job_id: str, run: object | None = None) -> None:
-        """Run a job that has ended again, with the descendants that ended because of it."""
+        """Reruns a finished job and the descendants that ended because of it."""
         self._call(self._there().retry(job_id, run))
 
     # --- store.py ---------------------------------------------------------------------------------
@@ -850,19 +931,20 @@ class TitanClient(ClientBase):
         ttl_s: float | None = None,
         if_lock: Fence | None = None,
     ) -> int:
-        """Set a key, for `ttl_s` seconds or for ever; answers its version. Numbers become text.
+        """Sets a key and returns its version.
 
-        With `if_lock` (a lock, or its name and token) this and every other write is refused with
-        `lock_lost` once the lock has passed to somebody else.
+        Values are text or bytes, up to 128 KiB; numbers are stored as text. The key expires after
+        `ttl_s` seconds, by default never. With `if_lock` (a lock, or its name and token), this and
+        the other store writes raise `Conflict` (`lock_lost`) if the lock was lost.
         """
         return self._call(self._there().store_put(key, value, ttl_s=ttl_s, if_lock=if_lock))
 
     def store_get(self, key: str) -> Value | None:
-        """The value, or None for a missing key. Raises `Conflict` when the key holds a set."""
+        """Returns a key's value, or None if it does not exist. Raises `Conflict` if it holds a set."""
         return self._call(self._there().store_get(key))
 
     def store_delete(self, key: str, *, if_lock: Fence | None = None) -> bool:
-        """Remove a key of any kind; answers whether it was there."""
+        """Deletes a key of any type. Returns whether it existed."""
         return self._call(self._there().store_delete(key, if_lock=if_lock))
 
     def store_cas(
@@ -874,37 +956,40 @@ class TitanClient(ClientBase):
         ttl_s: float | None = None,
         if_lock: Fence | None = None,
     ) -> bool:
-        """Set a key only if it holds `expected` (None: only if it is missing); answers whether it was."""
+        """Sets a key only if its value is `expected` (compare-and-swap). Returns whether it was set.
+
+        `expected=None` requires that the key does not exist.
+        """
         return self._call(
             self._there().store_cas(key, expected, value, ttl_s=ttl_s, if_lock=if_lock)
         )
 
     def store_incr(self, key: str, by: int = 1, *, if_lock: Fence | None = None) -> int:
-        """Add to a counter; a missing key counts as 0. Answers the new value."""
+        """Increments a counter and returns the new value. A missing key counts as 0."""
         return self._call(self._there().store_incr(key, by, if_lock=if_lock))
 
     def store_sadd(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
-        """Add a member to a set; answers 1 if it is new, else 0."""
+        """Adds a member to a set. Returns 1 if it is new, otherwise 0."""
         return self._call(self._there().store_sadd(key, member, if_lock=if_lock))
 
     def store_srem(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
-        """Remove a member from a set; answers 1 if it was there, else 0."""
+        """Removes a member from a set. Returns 1 if it was present, otherwise 0."""
         return self._call(self._there().store_srem(key, member, if_lock=if_lock))
 
     def store_smembers(self, key: str) -> list[str]:
-        """The members in the order in which they came; [] for a missing key."""
+        """Returns a set's members in insertion order, or `[]` if the key does not exist."""
         return self._call(self._there().store_smembers(key))
 
     def store_list(self, prefix: str = "") -> list[KvView]:
-        """Every key with the prefix, sorted, with values."""
+        """Returns the keys that start with `prefix`, sorted, with their values."""
         return self._call(self._there().store_list(prefix))
 
     def watch(self, prefix: str = "") -> Iterator[KeyChange]:
-        """Keys with the prefix: what is there first, then each change, through failovers, without end.
+        """Yields the existing keys that start with `prefix`, then every change, indefinitely.
 
-        Every change is told once and in order; the client resumes where it stopped. Only a watcher
-        that is thousands of changes behind gets the newest state of each key instead of the steps to
-        it, and sets are told as they are when the change is read.
+        Changes arrive once and in order, even across failovers. A watcher that falls thousands of
+        changes behind receives only the latest state of each key. Sets are reported as they are when
+        the change is read.
         """
         return self._iterate(self._there().watch(prefix))
 
@@ -914,10 +999,11 @@ class TitanClient(ClientBase):
         expected: Value | float | Callable[[Value | None], bool] | AnyValue | None = ANY,
         timeout: float | None = None,
     ) -> Value | None:
-        """Wait until a key has the value `expected`, or one for which `expected(value)` is true, or, by
-        default, any; None waits until it is missing. Pushed, not polled. Answers the value.
+        """Waits until a key matches `expected` and returns its value.
 
-        A value that lasts only a moment may be missed. Raises `TimedOut` after `timeout` seconds.
+        `expected` is a value, a predicate, `ANY` (the default) for any value, or None to wait until
+        the key is absent. The master pushes changes, but a short-lived value may be missed. Raises
+        `TimedOut` after `timeout` seconds.
         """
         return self._call(self._there().wait_for(key, expected, timeout))
 
@@ -932,25 +1018,26 @@ class TitanClient(ClientBase):
         slots: int = 1,
         data: str = "",
     ) -> Lock:
-        """A lock that nobody else can hold, for a `with` block or to acquire by hand.
+        """Returns a distributed lock, to use as a context manager or with `acquire`.
 
-        In the block it is kept for as long as the block runs. `timeout` is how long to wait for it
-        there; `TimedOut` is raised after it. It ends `ttl_s` after the holder was last heard of, and
-        inside a task with the attempt. `slots` makes a semaphore that so many may hold; `data` is
-        shown to others by `list_locks`.
+        As a context manager, it waits up to `timeout` seconds (by default forever) before raising
+        `TimedOut`, and is renewed until the block exits. The lock expires `ttl_s` seconds after the
+        last renewal and, inside a task, when the attempt ends.
+
+        `slots` makes it a semaphore with that many holders. `data` is shown by `list_locks`.
         """
         return Lock(
             self, self._there().lock(name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
         )
 
     def list_locks(self, prefix: str = "") -> list[LockView]:
-        """The locks that are held, by name, with their holders and how many wait."""
+        """Returns the held locks by name, with their holders and number of waiters."""
         return self._call(self._there().list_locks(prefix))
 
     # --- reading.py -------------------------------------------------------------------------------
 
     def cluster_info(self) -> ClusterInfo:
-        """The masters, and who leads."""
+        """Returns the masters and the current leader."""
         return self._call(self._there().cluster_info())
 
     # --- logs.py ----------------------------------------------------------------------------------
@@ -965,13 +1052,16 @@ class TitanClient(ClientBase):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> str:
-        """All that the newest attempt of a job has written; "" when it has not started yet, or was
-        cancelled before that.
+        """Returns the log of a job's latest attempt, or "" if the job never started.
 
-        Without `run`: of the newest run that has the job. `attempt`: an earlier one, 1 is the first.
-        `grep`: only lines that hold this text. `since`, `until`: only what was written in between, as
-        seconds since 1970 or `datetime`; short outputs have one time, that of their end. Raises
-        `NotFound`, and `Unavailable` when only a worker has the output and does not come back in time.
+        - `run`: defaults to the newest run that has the job.
+        - `attempt`: selects an earlier attempt; 1 is the first.
+        - `grep`: keeps only lines that contain this text.
+        - `since`, `until`: a time range, in Unix seconds or as `datetime`. A short log has one
+          timestamp, that of its end.
+
+        Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
+        a worker that does not reconnect in time.
         """
         return self._call(
             self._there().fetch_logs(
@@ -990,9 +1080,9 @@ class TitanClient(ClientBase):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> Iterator[bytes]:
-        """The same, byte by byte as the job wrote it and in pieces, so that a large log takes no memory.
+        """Yields a job's raw log in chunks, without loading it into memory. See `fetch_logs`.
 
-        With `follow` as `follow_logs`, which takes none of the others.
+        With `follow`, it behaves like `follow_logs`, which supports no filters.
         """
         return self._iterate(
             self._there().log_bytes(
@@ -1003,10 +1093,10 @@ class TitanClient(ClientBase):
     def log_streams(
         self, job_id: object, run: object | None = None, *, follow: bool = False
     ) -> Iterator[tuple[str, bytes]]:
-        """The same as `log_bytes`, each piece with "stdout" or "stderr".
+        """Like `log_bytes`, but labels each chunk "stdout" or "stderr".
 
-        Only jobs that `titan run` starts with one of the two redirected tell them apart; of others
-        everything is stdout.
+        The streams are separate only for jobs started by `titan run` with one of them redirected. For
+        other jobs, everything is "stdout".
         """
         return self._iterate(self._there().log_streams(job_id, run, follow=follow))
 
@@ -1018,92 +1108,92 @@ class TitanClient(ClientBase):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> list[LogLine]:
-        """Lines with `text` in the newest output of every job of a run, or of one job, in order of jobs.
+        """Finds lines that contain `text` in the latest logs of a run or of one job, in job order.
 
-        Outputs that nobody has any more are passed over.
+        Logs that are no longer available are skipped.
         """
         return self._call(self._there().search_logs(target, text, since=since, until=until))
 
     def follow_logs(self, job_id: object, run: object | None = None) -> Iterator[str]:
-        """What a job writes, from the beginning of its newest attempt until the job has ended.
+        """Streams a job's log from the start of its latest attempt until the job finishes.
 
-        Waits for a job that has not started; goes on with the next attempt when there is a retry, and
-        through failovers without a gap or a repeat.
+        Waits for the job to start, and continues across retries and failovers without gaps or
+        duplicates.
         """
         return self._iterate(self._there().follow_logs(job_id, run))
 
     # --- artifacts.py -----------------------------------------------------------------------------
 
     def upload_file(self, path: str | os.PathLike[str]) -> str:
-        """Store one file in the cluster; answers its digest. What is there already is not sent.
+        """Uploads a file and returns its digest. Content that the cluster already has is not sent.
 
-        It stays under the key `uploads/<name>` until another file of that name is uploaded; what
-        runs use stays as long as they are remembered.
+        The file is kept under the key `uploads/<name>` until another file of that name replaces it.
+        Files that a run uses are kept as long as the run.
         """
         return self._call(self._there().upload_file(path))
 
     def upload_project_folder(self, folder: str | os.PathLike[str], name: str = "") -> str:
-        """Pack a folder as a pipeline's project is packed and store it; answers its digest.
+        """Bundles a project folder, uploads it and returns its digest.
 
-        Jobs use it by `TitanJob(..., bundle=digest)`, or by `TitanJob("a", "<name>.zip/main.py",
-        is_archive=True)`. It stays under the key `uploads/<name>`, by default the folder's own name.
-        Raises as `titan.spec.bundle.bundle_project`.
+        Use it with `TitanJob(..., bundle=digest)` or
+        `TitanJob("a", "<name>.zip/main.py", is_archive=True)`. It is kept under the key
+        `uploads/<name>`; the name defaults to the folder's. Raises the errors of
+        `titan.spec.bundle.bundle_project`, such as `LimitExceeded`.
         """
         return self._call(self._there().upload_project_folder(folder, name))
 
     def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> str:
-        """Store a file under a key, replacing what was there; answers its digest.
+        """Stores a file under a key and returns its digest.
 
-        Everybody finds it from then on, until it is replaced or deleted. Inside a task it is refused
-        once the attempt is superseded.
+        The artifact replaces any previous one, and is kept until it is replaced or deleted. Inside a
+        task, raises `Conflict` if the attempt has been superseded.
         """
         return self._call(self._there().publish_artifact(key, file))
 
     def get_artifact(
         self, key: str, save_path: str | os.PathLike[str] | None = None
     ) -> Path | None:
-        """Bring the file of a key here; its path, or None when there is no such key.
+        """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
 
-        `save_path`: the file to write, or a folder to put it into under its own name; by default
-        the folder for temporary files.
+        `save_path` is the destination file or directory. It defaults to the temporary directory.
         """
         return self._call(self._there().get_artifact(key, save_path))
 
     def delete_artifact(self, key: str) -> bool:
-        """Remove a key; answers whether it was there."""
+        """Deletes an artifact. Returns whether it existed."""
         return self._call(self._there().delete_artifact(key))
 
     def list_artifacts(self, prefix: str = "") -> list[ArtifactView]:
-        """Every key with the prefix, sorted."""
+        """Returns the artifacts whose keys start with `prefix`, sorted by key."""
         return self._call(self._there().list_artifacts(prefix))
 
     def fetch_artifact(
         self, name: str, save_path: str | os.PathLike[str] | None = None, run: object | None = None
     ) -> Path | None:
-        """Bring a file here by whatever name it has; its path, or None when there is none.
+        """Downloads a file. Returns its local path, or None if it does not exist.
 
-        `name`: a key, the name of a file that was uploaded, a digest, or `job:path` of a file that a
-        job has left (of `run`, else of the newest run that has the job).
+        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
+        artifact. `run` defaults to the newest run that has the job.
         """
         return self._call(self._there().fetch_artifact(name, save_path, run))
 
     def publish_checkpoint(self, folder: str | os.PathLike[str]) -> None:
-        """Publish a folder as the checkpoint of the task that this code runs in, as a whole.
+        """Atomically publishes a folder as the current task's checkpoint.
 
-        Names that begin with a dot are left out. Raises `UserError` outside of a task, `Conflict` when the
-        attempt is superseded or when files change meanwhile.
+        Names that start with a dot are excluded. Raises `UserError` outside a task, and `Conflict` if
+        the attempt has been superseded or files change during the upload.
         """
         self._call(self._there().publish_checkpoint(folder))
 
     def job_artifacts(self, job: object, run: object | None = None) -> list[JobFile]:
-        """The files that a job has left, by path; [] when it leaves none. Raises `NotFound`.
+        """Returns a job's artifacts, sorted by path. Raises `NotFound`.
 
-        Of a `foreach` job, those of all its instances.
+        For a `foreach` job, returns the artifacts of all its instances.
         """
         return self._call(self._there().job_artifacts(job, run))
 
     def run_artifacts(self, run: object) -> list[JobFile]:
-        """The files that all jobs of a run have left. Raises `NotFound`."""
+        """Returns the artifacts of all jobs in a run. Raises `NotFound`."""
         return self._call(self._there().run_artifacts(run))
 
     def download_artifacts(
@@ -1115,10 +1205,10 @@ class TitanClient(ClientBase):
         *,
         together: bool = False,
     ) -> list[Path]:
-        """Bring what a job has left, or all jobs of a run, into a folder; the files written.
+        """Downloads the artifacts of a job or a whole run into a folder. Returns the paths written.
 
-        Files of one job keep their paths; without `job`, and of a `foreach` job, each job's are in a folder
-        of its name, unless they are to be `together`.
+        Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
+        named after it, unless `together` is true.
         """
         return self._call(
             self._there().download_artifacts(run, job, pattern, to, together=together)
@@ -1127,18 +1217,18 @@ class TitanClient(ClientBase):
     # --- views.py ---------------------------------------------------------------------------------
 
     def get_run(self, run: object) -> RunView:
-        """A run. Raises `NotFound`."""
+        """Returns a run. Raises `NotFound`."""
         return self._call(self._there().get_run(run))
 
     def get_job(self, job_id: str, run: object | None = None) -> JobView:
-        """A job of `run`, else of the newest run that has it. Raises `NotFound`.
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
 
-        Titan v1's prefix `DAG-` is ignored, unless a job is called so.
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
         """
         return self._call(self._there().get_job(job_id, run))
 
     def get_job_status(self, job_id: object, run: object | None = None) -> str:
-        """The state of a job, e.g. "COMPLETED"; of a run when given a run's id."""
+        """Returns the state of a job, such as "COMPLETED", or of a run if given a run id."""
         return self._call(self._there().get_job_status(job_id, run))
 
     def list_runs(
@@ -1150,9 +1240,12 @@ class TitanClient(ClientBase):
         agent_run_id: str = "",
         labels: Mapping[str, str | None] | Iterable[str] = (),
     ) -> list[RunView]:
-        """Runs, newest first. `labels` that they all have: `{"team": "data"}`, None for any value; or
-        `["team=data", "nightly"]`. Raises `UserError` for what cannot be one, and `Unavailable` when a
-        master that is older than labels has answered."""
+        """Returns runs, newest first.
+
+        Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
+        `["team=data", "nightly"]`. Raises `UserError` for an invalid label, and `Unavailable` if the
+        master is too old to filter by labels.
+        """
         return self._call(
             self._there().list_runs(
                 limit, name=name, state=state, agent_run_id=agent_run_id, labels=labels
@@ -1160,32 +1253,32 @@ class TitanClient(ClientBase):
         )
 
     def list_jobs(self, run: object, *, state: str = "") -> list[JobView]:
-        """All jobs of a run, in the order of submission."""
+        """Returns the run's jobs in submission order."""
         return self._call(self._there().list_jobs(run, state=state))
 
     def job_steps(self, job_id: object, run: object | None = None) -> list[StepView]:
-        """What a job has worked out so far, in the order in which it was done; see `docs/steps.md`."""
+        """Returns a job's recorded steps in completion order."""
         return self._call(self._there().job_steps(job_id, run))
 
     def watch_run(self, run: object, *, jobs: bool = True) -> Iterator[RunChange]:
-        """The run and its jobs now, then every change until the run has ended; through failovers."""
+        """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._iterate(self._there().watch_run(run, jobs=jobs))
 
     def wait(self, run: object, timeout: float | None = None) -> str:
-        """Wait until every job of the run has ended; answers the run's state.
+        """Waits for the run to finish and returns its state.
 
-        Raises `TimedOut` after `timeout` seconds; the run goes on.
+        Raises `TimedOut` after `timeout` seconds; the run continues.
         """
         return self._call(self._there().wait(run, timeout))
 
     # --- signals.py -------------------------------------------------------------------------------
 
     def signal(self, run: object, name: str, payload: Any = None, *, job: str | None = None) -> int:
-        """Tell a live run, or one of its jobs, something; answers the number of the signal.
+        """Sends a signal to an active run or one of its jobs. Returns the signal's number.
 
-        It waits in a mailbox until a task takes it: one of the job, or the first of the run that asks.
-        `payload` is anything JSON knows, at most 64 KiB. Raises `Conflict` when the run or job has
-        ended or its mailbox is full.
+        The signal is queued until the job consumes it or, if sent to the run, until any of its tasks
+        does. `payload` is any JSON-serializable value up to 64 KiB. Raises `Conflict` if the run or
+        job has finished or its mailbox is full.
         """
         return self._call(self._there().signal(run, name, payload, job=job))
 
@@ -1202,16 +1295,22 @@ class TitanClient(ClientBase):
         role: str = "",
         seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
-        """Approve a gate, named by its id or by the job it comes after, in the newest run where it waits.
+        """Approves a gate and returns its new state. Repeating an approval has no effect.
 
-        `answers` fill in its form; `by` is the user of this process by default. Saying the same again has
-        no effect. Raises `NotFound`; `InvalidSpec` with everything that is wrong with the answers;
-        `AccessDenied` for one who may not decide; `Conflict` with the reason `gate_decided`, naming who
-        decided and when, or `not_ready` before it waits.
+        `gate` is a gate id, the id of the job that the gate follows, or a `GateView`. `run` defaults
+        to the newest run in which the gate is waiting. `answers` fills in the gate's form. `by`
+        defaults to the user of this process.
 
-        Changing a value that others have approved voids their approvals. `seen` holds the form values that
-        the approver reviewed, by default those of `gate` if it is a `GateView`. If one has changed since,
-        this raises `Conflict` with the reason `gate_changed`.
+        Changing a value that others have approved voids their approvals. `seen` holds the form values
+        that the approver reviewed, by default those of `gate` if it is a `GateView`.
+
+        Raises:
+
+        - `NotFound` if the gate does not exist.
+        - `InvalidSpec` if the answers are invalid.
+        - `AccessDenied` if the caller is not an approver.
+        - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
+          waiting yet, or `gate_changed` if a value in `seen` has changed.
         """
         return self._call(
             self._there().approve(
@@ -1228,38 +1327,41 @@ class TitanClient(ClientBase):
         by: str | None = None,
         role: str = "",
     ) -> Decided:
-        """Reject a gate: it fails and is not tried again. Raises as `approve` does."""
+        """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
         return self._call(self._there().reject(gate, run, comment=comment, by=by, role=role))
 
     def pending_gates(self, run: object | None = None) -> list[GateView]:
-        """The gates that wait for people, those of the newest runs first; at most 1000."""
+        """Returns up to 1,000 gates that are waiting for approval, newest runs first."""
         return self._call(self._there().pending_gates(run))
 
     def get_gate(self, gate: str, run: object | None = None) -> GateView:
-        """One gate, with everything that was decided. Raises `NotFound`."""
+        """Returns a gate with its decisions. Raises `NotFound`."""
         return self._call(self._there().get_gate(gate, run))
 
     # --- fleet.py ---------------------------------------------------------------------------------
 
     def list_workers(self) -> list[WorkerView]:
-        """The workers that the cluster knows."""
+        """Returns the cluster's workers."""
         return self._call(self._there().list_workers())
 
     def get_fleet(self, run_id: object | None = None) -> FleetStatus:
-        """How the cluster fares just now, as its leader sees it: queues, the runs that go on and the latest
-        others, the workers with their last heartbeats. One cheap request, made for asking again and again.
-        `run_id`: tell the jobs of this run, too."""
+        """Returns the leader's view of queues, active and recent runs, and worker heartbeats.
+
+        The request is cheap enough to poll. With `run_id`, the result includes that run's jobs.
+        """
         return self._call(self._there().get_fleet(run_id))
 
     def set_worker_mode(self, worker: str, mode: str, *, timeout_s: float | None = None) -> None:
-        """Let a worker take work (`open`), take none (`cordoned`), or finish and leave (`draining`).
+        """Sets a worker's mode.
 
-        `timeout_s`, for draining: what still runs then is killed and runs elsewhere; 0 kills at once.
+        An `open` worker accepts jobs, a `cordoned` worker accepts no new jobs, and a `draining`
+        worker finishes its jobs and exits. When draining, jobs still running after `timeout_s`
+        seconds are killed and rescheduled; 0 kills them immediately.
         """
         self._call(self._there().set_worker_mode(worker, mode, timeout_s=timeout_s))
 
     def list_pools(self) -> list[PoolView]:
-        """The pools that the autoscaler grows and shrinks."""
+        """Returns the autoscaling worker pools."""
         return self._call(self._there().list_pools())
 
     def set_pool(
@@ -1280,7 +1382,7 @@ class TitanClient(ClientBase):
         permanent: bool = False,
         secret_name: str = "",
     ) -> str:
-        """Make a pool, or change one; answers "made" or "changed". See `docs/workers.md`."""
+        """Creates or updates an autoscaling pool. Returns "made" or "changed"."""
         return self._call(
             self._there().set_pool(
                 name,
@@ -1301,15 +1403,15 @@ class TitanClient(ClientBase):
         )
 
     def remove_pool(self, name: str) -> None:
-        """Start nothing more for a pool; its ephemeral workers finish and leave."""
+        """Deletes a pool. Its ephemeral workers finish their jobs and exit."""
         self._call(self._there().remove_pool(name))
 
     def launch_workers(self, pool: str, count: int = 1) -> list[str]:
-        """Start workers of a pool now; answers the ids of the launches."""
+        """Launches workers in a pool now. Returns the launch ids."""
         return self._call(self._there().launch_workers(pool, count))
 
     def get_retention(self) -> Retention:
-        """How long what has ended is kept."""
+        """Returns the retention policy for finished runs and unused files."""
         return self._call(self._there().get_retention())
 
     def set_retention(
@@ -1320,17 +1422,23 @@ class TitanClient(ClientBase):
         keep_s: float | None = None,
         files_s: float | None = None,
     ) -> Retention:
-        """Change how long what has ended is kept; what is not given stays. Answers the whole policy.
+        """Updates and returns the retention policy. Omitted settings are unchanged.
 
-        `runs`, `jobs`: of the newest finished runs; `keep_s`: after a run's end; `files_s`: a file that
-        nothing refers to, after its upload. What is no longer kept goes by and by.
+        - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
+        - `keep_s`: seconds to keep a run after it finishes.
+        - `files_s`: seconds to keep an unreferenced file after its upload.
+
+        Expired data is deleted in the background.
         """
         return self._call(
             self._there().set_retention(runs=runs, jobs=jobs, keep_s=keep_s, files_s=files_s)
         )
 
     def why(self, job: object, run_id: object | None = None) -> Why:
-        """Why a job does not run, and the smallest change that would start it. `run_id`: also a handle."""
+        """Returns why a job is not running, and the smallest change that would start it.
+
+        `run_id` is a run id or a handle.
+        """
         return self._call(self._there().why(job, run_id))
 
     # --- budgets.py -------------------------------------------------------------------------------
@@ -1347,10 +1455,10 @@ class TitanClient(ClientBase):
         units: Mapping[str, int] | None = None,
         on_limit: str | None = None,
     ) -> BudgetView:
-        """Change the limits of a run's budget, or make or change that of an agent run; answers it.
+        """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-        `budget`: a run that has one, or the id of a budget. What is not given stays; -1 takes a limit away.
-        Raises `NotFound` for a run without a budget.
+        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
+        `NotFound` if the run has no budget.
         """
         return self._call(
             self._there().set_budget(
@@ -1366,19 +1474,19 @@ class TitanClient(ClientBase):
         )
 
     def get_budget(self, budget: object) -> BudgetView:
-        """A budget, by its run or by "agent:" and the agent run. Raises `NotFound`."""
+        """Returns the budget of a run, or of `"agent:<agent run id>"`. Raises `NotFound`."""
         return self._call(self._there().get_budget(budget))
 
     def list_budgets(self) -> list[BudgetView]:
-        """Every budget, by id."""
+        """Returns all budgets, sorted by id."""
         return self._call(self._there().list_budgets())
 
     def agent_runs(self, limit: int = 100) -> list[AgentRunView]:
-        """Agent runs with their totals, the one that began last first."""
+        """Returns agent runs with their totals, newest first."""
         return self._call(self._there().agent_runs(limit))
 
     def agent_run(self, agent_run_id: str) -> AgentRunView:
-        """One agent run with its stages, oldest first. Raises `NotFound`."""
+        """Returns an agent run with its stages, oldest first. Raises `NotFound`."""
         return self._call(self._there().agent_run(agent_run_id))
 
     # --- audit.py ---------------------------------------------------------------------------------
@@ -1394,11 +1502,11 @@ class TitanClient(ClientBase):
         since_ms: int = 0,
         until_ms: int = 0,
     ) -> list[OrderView]:
-        """Orders of people and their programs that took effect, newest first.
+        """Returns audit log entries, newest first.
 
-        `who` and `about`, the object, are parts, in any case; `kind` of the object (run, job,
-        worker, …) and `action` (run.cancel, worker.mode, …) are exact. The newest 2,000
-        for each kind are kept.
+        `who` and `about` (the object) match case-insensitive substrings. `kind` (`run`, `job`,
+        `worker`, …) and `action` (`run.cancel`, `worker.mode`, …) match exactly. The log keeps the
+        newest 2,000 entries of each kind.
         """
         return self._call(
             self._there().audit(
@@ -1415,19 +1523,20 @@ class TitanClient(ClientBase):
     # --- access.py --------------------------------------------------------------------------------
 
     def trust(self) -> TrustView:
-        """Authorities, people, tokens without their secrets, and machines that were shut out."""
+        """Returns the CAs, users, tokens (without their secrets) and revoked machines."""
         return self._call(self._there().trust())
 
     def list_authorities(self) -> list[AuthorityView]:
-        """The cluster's authorities, the one that signs first, and how many certificates each has."""
+        """Returns the cluster's CAs with their certificate counts, the signing CA first."""
         return self._call(self._there().list_authorities())
 
     def rotate_authority(self, *, keep_s: float = 86400, drop_old: bool = False) -> None:
-        """Let a new authority sign. Machines and people get new certificates by themselves.
+        """Rotates the certificate authority. Machines and users renew their certificates
+        automatically.
 
-        The old one counts for `keep_s` at least, for programs that have it in a file, and as long as
-        somebody needs it. `drop_old`: only until all that are connected have new certificates; also for
-        a rotation that is under way, which is not begun again.
+        The old CA stays trusted while it is in use, and for at least `keep_s` seconds for programs
+        that read it from a file. With `drop_old`, it is trusted only until every connected peer has a
+        new certificate. `drop_old` also applies to a rotation in progress, without starting another.
         """
         self._call(self._there().rotate_authority(keep_s=keep_s, drop_old=drop_old))
 
@@ -1440,9 +1549,10 @@ class TitanClient(ClientBase):
         namespaces: Iterable[str] = (),
         require_isolation: bool = False,
     ) -> str:
-        """A token by which a `master`, `worker` or `admin` joins, `uses` times or (0) always.
+        """Creates and returns a join token for a `master`, `worker` or `admin`.
 
-        `namespaces` and `require_isolation` limit the jobs of the workers that join with it.
+        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
+        the jobs of the workers that join with it. It expires after `valid_s` seconds.
         """
         return self._call(
             self._there().create_join_token(
@@ -1462,9 +1572,10 @@ class TitanClient(ClientBase):
         namespaces: Iterable[str] | None = None,
         valid_s: float = 604800,
     ) -> str:
-        """Add or update a user, and return a token that logs in once, as that user only.
+        """Creates or updates a user, and returns a single-use login token valid for `valid_s` seconds.
 
-        `role` and `namespaces` work as in `set_user`. It replaces the user's previous invitation.
+        `role` and `namespaces` work as in `set_user`. The token replaces the user's previous
+        invitation.
         """
         return self._call(
             self._there().invite_user(name, role=role, namespaces=namespaces, valid_s=valid_s)
@@ -1480,10 +1591,12 @@ class TitanClient(ClientBase):
         may: Iterable[str] = (),
         namespaces: Iterable[str] = (),
     ) -> str:
-        """A token for a program of `owner`, with the owner's role or a smaller one. Shown once.
+        """Creates and returns an API access token for `owner`. It expires after `valid_s` seconds
+        and cannot be retrieved later.
 
-        `may` narrows it to some pipelines and keys: "submit:etl-*", "submit:team=data", "keys:etl/*".
-        `namespaces` narrows it to some of the owner's: "research", "prod=viewer".
+        The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
+        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
+        of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
         """
         return self._call(
             self._there().create_access_token(
@@ -1492,7 +1605,7 @@ class TitanClient(ClientBase):
         )
 
     def revoke_token(self, token_id: str) -> None:
-        """A token of either kind opens nothing any more."""
+        """Revokes a join token or an access token."""
         self._call(self._there().revoke_token(token_id))
 
     def set_user(
@@ -1506,11 +1619,13 @@ class TitanClient(ClientBase):
         sso: bool | None = None,
         namespaces: Iterable[str] | None = None,
     ) -> None:
-        """Add a person, or change what is given. Roles: viewer, submitter, operator, admin.
+        """Creates a user, or updates the given fields of an existing one.
 
-        `may` narrows a submitter as it does a token; () lifts that. `sso`: whether whom the provider of
-        sign-ins calls so is this person. `namespaces`: where they have rights, as "research",
-        "prod=viewer" or "*=viewer"; () is the default one alone.
+        - `role`: viewer, submitter, operator or admin.
+        - `may`: restricts a submitter, as in `create_access_token`. `()` removes the restriction.
+        - `sso`: whether the identity provider's account of this name may sign in as this user.
+        - `namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+          `"*=viewer"`. `()` means only the default namespace.
         """
         self._call(
             self._there().set_user(
@@ -1525,19 +1640,19 @@ class TitanClient(ClientBase):
         )
 
     def end_sessions(self, name: str) -> None:
-        """End a user's dashboard sessions and password logins."""
+        """Ends a user's dashboard sessions and password logins."""
         self._call(self._there().end_sessions(name))
 
     def revoke_logins(self, name: str) -> None:
-        """End a user's certificates and sessions. Their role, password and access tokens stay."""
+        """Revokes a user's certificates and sessions. The role, password and access tokens are kept."""
         self._call(self._there().revoke_logins(name))
 
     def list_owned(self, name: str) -> list[OwnedView]:
-        """Return a user's schedules, triggers and live runs, and the tokens they hold or issued."""
+        """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
         return self._call(self._there().list_owned(name))
 
     def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
-        """Transfer the schedules, triggers and live runs of a current or removed user to another.
+        """Transfers the schedules, triggers and active runs of a current or removed user to another.
 
         `pause` pauses the schedules and triggers.
         """
@@ -1546,43 +1661,49 @@ class TitanClient(ClientBase):
     def remove_user(
         self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
     ) -> None:
-        """Remove a user, and revoke the tokens that they hold or issued, except `keep_tokens` (ids).
+        """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
 
         `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
         """
         self._call(self._there().remove_user(name, to=to, pause=pause, keep_tokens=keep_tokens))
 
     def bar(self, holder: str, *, lift: bool = False) -> None:
-        """Shut a machine out at once, or let it in again. `holder`: worker/w-… or master/m-…"""
+        """Revokes a machine's access immediately, or restores it.
+
+        `holder` is `worker/w-…` or `master/m-…`.
+        """
         self._call(self._there().bar(holder, lift=lift))
 
     # --- secrets.py -------------------------------------------------------------------------------
 
     def list_secrets(self) -> list[SecretView]:
-        """By name: who may use each, who set it and when, who used it last."""
+        """Returns each secret's name, allowed pipelines, last update and last use, but not its value."""
         return self._call(self._there().list_secrets())
 
     def set_secret(self, name: str, value: str, *, pipelines: Iterable[str] | None = None) -> None:
-        """Add a secret, or give it another value. `pipelines`: patterns of names that may use it, such as
-        "etl-*"; an empty list lets all of them, None leaves what there is. Raises `UserError`."""
+        """Creates or updates a secret. Raises `UserError` for invalid input.
+
+        `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. An empty
+        list allows all pipelines; None keeps the current setting.
+        """
         self._call(self._there().set_secret(name, value, pipelines=pipelines))
 
     def delete_secret(self, name: str) -> None:
-        """Forget a secret. Jobs that name it fail before they start. Raises `NotFound`."""
+        """Deletes a secret. Jobs that use it fail before they start. Raises `NotFound`."""
         self._call(self._there().delete_secret(name))
 
     def rotate_secrets(self) -> int:
-        """Encrypt every secret anew, by a new key; the old one is forgotten. Answers how many there are."""
+        """Re-encrypts all secrets with a new key and deletes the old key. Returns their count."""
         return self._call(self._there().rotate_secrets())
 
     # --- sign_in.py -------------------------------------------------------------------------------
 
     def who_am_i(self) -> Me:
-        """Whom this client has proved to be, and what they may do."""
+        """Returns this client's authenticated identity and permissions."""
         return self._call(self._there().who_am_i())
 
     def sign_in(self) -> SignInView:
-        """The provider by which people sign in, without its secret."""
+        """Returns the single sign-on (SSO) configuration, without the client secret."""
         return self._call(self._there().sign_in())
 
     def set_sign_in(
@@ -1595,9 +1716,9 @@ class TitanClient(ClientBase):
         scopes: Sequence[str] = (),
         grants: Sequence[Grant] = (),
     ) -> None:
-        """Let people sign in by this provider and no other.
+        """Configures single sign-on with an OIDC provider, replacing any previous provider.
 
-        `client_secret` None keeps the one there is, "" is none.
+        For `client_secret`, None keeps the current secret and "" means no secret.
         """
         self._call(
             self._there().set_sign_in(
@@ -1611,13 +1732,13 @@ class TitanClient(ClientBase):
         )
 
     def remove_sign_in(self) -> None:
-        """Let nobody sign in by a provider. Who has done so is signed out."""
+        """Disables single sign-on and signs out the users who used it."""
         self._call(self._there().remove_sign_in())
 
     # --- channels.py ------------------------------------------------------------------------------
 
     def list_channels(self) -> list[ChannelView]:
-        """By name: where each leads, what it is told, how it went last."""
+        """Returns the notification channels by name, with their subscriptions and delivery status."""
         return self._call(self._there().list_channels())
 
     def set_channel(
@@ -1631,13 +1752,17 @@ class TitanClient(ClientBase):
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
-        """Add a channel, or change one. `on`: what it is told of the whole cluster, each kind after how
-        many milliseconds: `{"failed": 0, "late": 1_800_000}`; None leaves that as it is, and a new channel
-        hears of everything.
+        """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
-        `quiet="22:00-07:00"`: what comes then is told afterwards; `digest="15m"` or `"08:00"`: what came
-        until then is one message. Both are times of `timezone`, and `""` for none. `urgent` kinds wait for
-        neither. Raises `UserError`."""
+        - `on`: the cluster-wide events to report, each with a delay in milliseconds, such as
+          `{"failed": 0, "late": 1_800_000}`. None keeps the current setting, or subscribes a new
+          channel to all events.
+        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          they end. `""` disables them.
+        - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
+          (`"08:00"`). `""` disables batching.
+        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
+        """
         self._call(
             self._there().set_channel(
                 name, address, on=on, quiet=quiet, digest=digest, timezone=timezone, urgent=urgent
@@ -1645,22 +1770,25 @@ class TitanClient(ClientBase):
         )
 
     def delete_channel(self, name: str) -> None:
-        """Forget a channel, with what it has not been told yet. Raises `NotFound`."""
+        """Deletes a notification channel and its pending notifications. Raises `NotFound`."""
         self._call(self._there().delete_channel(name))
 
     def test_channel(self, name: str, *, timeout_s: float = 30.0) -> NoticeView:
-        """Send a message now; `answer` is what the other side said, `problem` why it did not take it.
-        Raises `NotFound`, `TimedOut`."""
+        """Sends a test notification and returns the delivery result.
+
+        In the result, `answer` is the receiver's response and `problem` is the error, if any. Raises
+        `NotFound` or `TimedOut`.
+        """
         return self._call(self._there().test_channel(name, timeout_s=timeout_s))
 
     def list_notices(self, channel: str = "", *, limit: int = 100) -> list[NoticeView]:
-        """What people were told, or are to be, newest first."""
+        """Returns sent and pending notifications, newest first."""
         return self._call(self._there().list_notices(channel, limit=limit))
 
     # --- backups.py -------------------------------------------------------------------------------
 
     def list_backup_plans(self) -> list[BackupPlanView]:
-        """By place: when the next one is due, and how the last ones went."""
+        """Returns the backup plans by destination, with the next backup time and recent results."""
         return self._call(self._there().list_backup_plans())
 
     def plan_backups(
@@ -1673,11 +1801,12 @@ class TitanClient(ClientBase):
         keep: int = 0,
         options: Mapping[str, str] | None = None,
     ) -> None:
-        """Have the cluster make backups in the folder or at the address `to`, `every_s` seconds or at the
-        times of `cron`: the first at once. The newest `keep` stay, or all of them.
+        """Schedules backups to the folder or URL `to`, every `every_s` seconds or on a `cron`
+        schedule.
 
-        `options` are the store's, as fsspec has them: `{"key": "${{ secrets.S3_KEY }}"}`. Raises
-        `UserError`.
+        The first backup starts immediately. `keep` is the number of backups to retain; by default all
+        are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
+        Raises `UserError` for an invalid plan.
         """
         self._call(
             self._there().plan_backups(
@@ -1686,15 +1815,15 @@ class TitanClient(ClientBase):
         )
 
     def drop_backups(self, to: str) -> None:
-        """Make none there any more; those that are there stay. Raises `NotFound`."""
+        """Deletes a backup plan. Existing backups are kept. Raises `NotFound`."""
         self._call(self._there().drop_backups(to))
 
     def check_keyring(self) -> KeyringStatus:
-        """Return whether the masters can decrypt every secret, and whether backups include the keys."""
+        """Returns whether the masters can decrypt every secret, and whether backups include the keys."""
         return self._call(self._there().check_keyring())
 
     def set_recovery_key(self, public_key: str) -> None:
-        """Include the key ring in backups, encrypted for this X25519 key (hex); "" stops that.
+        """Includes the key ring in backups, encrypted for this X25519 key (hex). "" disables that.
 
         `titan.security.recovery` generates keys. Returns once new backups include the key ring.
         """
@@ -1710,8 +1839,11 @@ class TitanClient(ClientBase):
         everything: bool = False,
         reason: str = "",
     ) -> bool:
-        """Let nothing new start in a run and its sub-runs, in all runs of a pipeline, or at all. What runs
-        may end. Answers True; a new reason replaces the one before. Raises `NotFound`, `UserError`."""
+        """Pauses a run and its sub-runs, all runs of a pipeline, or everything. Returns True.
+
+        Running jobs continue, but no new jobs start. Pausing again replaces the reason. Raises
+        `NotFound`, or `UserError` unless exactly one target is given.
+        """
         return self._call(
             self._there().pause(run, pipeline=pipeline, everything=everything, reason=reason)
         )
@@ -1719,27 +1851,32 @@ class TitanClient(ClientBase):
     def resume(
         self, run: object | None = None, *, pipeline: str = "", everything: bool = False
     ) -> bool:
-        """Let it go on, unless another pause holds it. Answers whether it was paused. Raises `NotFound`,
-        `UserError`."""
+        """Removes a pause. Returns whether the target was paused.
+
+        Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
+        given.
+        """
         return self._call(self._there().resume(run, pipeline=pipeline, everything=everything))
 
     def list_pauses(self) -> list[PauseView]:
-        """What is paused, longest first."""
+        """Returns the active pauses, oldest first."""
         return self._call(self._there().list_pauses())
 
     # --- notes.py ---------------------------------------------------------------------------------
 
     def add_note(self, run: object, text: str) -> int:
-        """Write a note on a run, live or ended. Answers its number. Raises `NotFound`; an empty text, a
-        text of more than 2,000 characters and a 51st note are refused."""
+        """Adds a note to an active or finished run and returns the note's number.
+
+        A note has 1 to 2,000 characters, and a run can have 50 notes. Raises `NotFound`.
+        """
         return self._call(self._there().add_note(run, text))
 
     def list_notes(self, run: object) -> list[NoteView]:
-        """The notes on a run, oldest first. Raises `NotFound`."""
+        """Returns a run's notes, oldest first. Raises `NotFound`."""
         return self._call(self._there().list_notes(run))
 
     def remove_note(self, run: object, number: int) -> bool:
-        """Remove a note. Answers whether it was there. Raises `NotFound` for the run."""
+        """Deletes a note. Returns whether it existed. Raises `NotFound` if the run does not exist."""
         return self._call(self._there().remove_note(run, number))
 
     # --- storage.py -------------------------------------------------------------------------------
@@ -1766,40 +1903,43 @@ class TitanClient(ClientBase):
     def set_team(
         self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
     ) -> None:
-        """Give the namespace `name` a share, and quotas such as `{"gpus": 8, "slots": 64}` in place of
-        those it has. What is None stays as it is. Raises `UserError`."""
+        """Sets the fair-share weight and quotas of the namespace `name`.
+
+        Quotas such as `{"gpus": 8, "slots": 64}` replace the existing ones. None leaves a setting
+        unchanged. Raises `UserError` for invalid values.
+        """
         self._call(self._there().set_team(name, share=share, quota=quota))
 
     def remove_team(self, name: str) -> bool:
-        """Back to a share of 1 and no quota. Answers whether it had any of its own."""
+        """Resets a namespace to a share of 1 and no quotas. Returns whether it had custom settings."""
         return self._call(self._there().remove_team(name))
 
     def list_teams(self) -> list[TeamView]:
-        """Every namespace with its share and quotas, what it uses and waits for; at most a second old."""
+        """Returns each namespace's share, quotas, usage and queued work, at most one second old."""
         return self._call(self._there().list_teams())
 
     def list_limits(self) -> LimitsView:
-        """The concurrency keys and rates in use in this namespace, with who holds and who waits."""
+        """Returns this namespace's concurrency keys and rate limits in use, with holders and waiters."""
         return self._call(self._there().list_limits())
 
     # --- namespaces.py ----------------------------------------------------------------------------
 
     def list_namespaces(self) -> list[NamespaceView]:
-        """Those in which the caller has rights, with what each holds."""
+        """Returns the namespaces that the caller can access, with a summary of their contents."""
         return self._call(self._there().list_namespaces())
 
     def remove_namespace(self, name: str) -> None:
-        """Forget an empty namespace and its audit. Raises `NotFound`, `Conflict` for one in use."""
+        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
         self._call(self._there().remove_namespace(name))
 
     # --- transport/session.py ---------------------------------------------------------------------
 
     @property
     def namespace(self) -> str:
-        """Where this client works."""
+        """The client's namespace."""
         return self._there().namespace
 
     @property
     def is_safe(self) -> bool:
-        """Whether the cluster knows who asks; in an open one names are claims."""
+        """Whether the cluster is secure. An insecure cluster does not verify callers' names."""
         return self._there().is_safe

@@ -18,19 +18,22 @@ class TeamsApi(ClientCore):
     async def set_team(
         self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
     ) -> None:
-        """Give the namespace `name` a share, and quotas such as `{"gpus": 8, "slots": 64}` in place of
-        those it has. What is None stays as it is. Raises `UserError`."""
+        """Sets the fair-share weight and quotas of the namespace `name`.
+
+        Quotas such as `{"gpus": 8, "slots": 64}` replace the existing ones. None leaves a setting
+        unchanged. Raises `UserError` for invalid values.
+        """
         await self._write(team_command(name, share=share, quota=quota))
 
     async def remove_team(self, name: str) -> bool:
-        """Back to a share of 1 and no quota. Answers whether it had any of its own."""
+        """Resets a namespace to a share of 1 and no quotas. Returns whether it had custom settings."""
         return bool(await self._write(RemoveTeam(name=name)))
 
     async def list_teams(self) -> list[TeamView]:
-        """Every namespace with its share and quotas, what it uses and waits for; at most a second old."""
+        """Returns each namespace's share, quotas, usage and queued work, at most one second old."""
         answer = await self._ask(AskFleet(), FleetSeen)
         return list(msgspec.msgpack.decode(answer.fleet, type=FleetStatus).teams)
 
     async def list_limits(self) -> LimitsView:
-        """The concurrency keys and rates in use in this namespace, with who holds and who waits."""
+        """Returns this namespace's concurrency keys and rate limits in use, with holders and waiters."""
         return await self._read(ListLimits(), LimitsView)

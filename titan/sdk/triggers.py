@@ -28,17 +28,17 @@ class TriggersApi(SchedulesApi):
     """Triggers of a client."""
 
     async def set_triggers(self, pipeline: str, triggers: Mapping[str, Any]) -> list[str]:
-        """Say which events start a saved pipeline: these, and no others that it had.
+        """Replaces all event triggers of a saved pipeline. Returns their full names.
 
-        `triggers`: by name, as in YAML: `{"push": {"webhook": "github", "secret": "HOOK"}}`. Answers their
-        names in the cluster. Raises `InvalidSpec` with everything that is wrong, `NotFound` without such a
-        pipeline.
+        `triggers` maps names to definitions as in YAML, such as
+        `{"push": {"webhook": "github", "secret": "HOOK"}}`. Raises `InvalidSpec` with all validation
+        errors, or `NotFound` if the pipeline does not exist.
         """
         command = SetTriggers(pipeline=pipeline, triggers=_read(triggers), owner=owner())
         return list(await self._write(command))
 
     async def list_triggers(self, pipeline: str = "") -> list[TriggerView]:
-        """All triggers by name, or those of a pipeline, each with its last event."""
+        """Returns all triggers, or those of one pipeline, sorted by name, each with its last event."""
         found: list[TriggerView] = []
         while True:
             query = ListTriggers(after=found[-1].name if found else "", pipeline=pipeline)
@@ -48,26 +48,31 @@ class TriggersApi(SchedulesApi):
                 return found
 
     async def get_trigger(self, name: str) -> TriggerView:
-        """One trigger with its newest events, and what each has started or why not. Raises `NotFound`."""
+        """Returns a trigger with its recent events and their outcomes. Raises `NotFound`."""
         return await self._read(GetTrigger(name=name), TriggerView)
 
     async def test_trigger(self, name: str, event: Any, *, kind: str = "") -> TrialView:
-        """What an event would lead to; nothing happens. `event`: data, or its JSON as bytes; `kind`: as its
-        sender calls it, such as push. Raises `NotFound`."""
+        """Evaluates a sample event and returns the outcome, without starting a run.
+
+        `event` is a value or JSON bytes. `kind` is the sender's event type, such as "push". Raises
+        `NotFound`.
+        """
         data = event if isinstance(event, bytes) else msgspec.json.encode(event)
         return await self._read(TryTrigger(name=name, event=data, kind=kind), TrialView)
 
     async def pause_trigger(self, name: str) -> bool:
-        """Let it rest: what happens meanwhile starts nothing. Answers whether that is new. Raises
-        `NotFound`."""
+        """Pauses a trigger, so that events start no runs.
+
+        Returns False if it was already paused. Raises `NotFound`.
+        """
         return bool(await self._write(PauseTrigger(name=name, is_paused=True)))
 
     async def resume_trigger(self, name: str) -> bool:
-        """Let it go on with what happens from now on. Raises `NotFound`."""
+        """Resumes a trigger for new events. Raises `NotFound`."""
         return bool(await self._write(PauseTrigger(name=name, is_paused=False)))
 
     async def delete_trigger(self, name: str) -> bool:
-        """Forget it; whether it was there. Runs that it started go on."""
+        """Deletes a trigger. Returns whether it existed. Runs that it started continue."""
         return bool(await self._write(DeleteTrigger(name=name)))
 
 

@@ -21,7 +21,7 @@ from titan.wire.messages import RunUpdate, WatchRun, decode
 
 
 class RunChange(NamedTuple):
-    """The run now, and the jobs that changed (all of them the first time)."""
+    """A run's current state and the jobs that changed. The first update has all jobs."""
 
     run: RunView
     jobs: tuple[JobView, ...]
@@ -31,19 +31,19 @@ class ViewsApi(ClientCore):
     """What a client may ask about runs. Arguments named `run` take a run id or a handle."""
 
     async def get_run(self, run: object) -> RunView:
-        """A run. Raises `NotFound`."""
+        """Returns a run. Raises `NotFound`."""
         return await self._read(GetRun(run=RunId(str(run))), RunView)
 
     async def get_job(self, job_id: str, run: object | None = None) -> JobView:
-        """A job of `run`, else of the newest run that has it. Raises `NotFound`.
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
 
-        Titan v1's prefix `DAG-` is ignored, unless a job is called so.
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
         """
         query = GetJob(job=job_id, run="" if run is None else str(run))
         return await self._read(query, JobView)
 
     async def get_job_status(self, job_id: object, run: object | None = None) -> str:
-        """The state of a job, e.g. "COMPLETED"; of a run when given a run's id."""
+        """Returns the state of a job, such as "COMPLETED", or of a run if given a run id."""
         text = str(job_id)
         if is_run_id(text):
             return (await self.get_run(text)).state
@@ -58,9 +58,12 @@ class ViewsApi(ClientCore):
         agent_run_id: str = "",
         labels: Mapping[str, str | None] | Iterable[str] = (),
     ) -> list[RunView]:
-        """Runs, newest first. `labels` that they all have: `{"team": "data"}`, None for any value; or
-        `["team=data", "nightly"]`. Raises `UserError` for what cannot be one, and `Unavailable` when a
-        master that is older than labels has answered."""
+        """Returns runs, newest first.
+
+        Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
+        `["team=data", "nightly"]`. Raises `UserError` for an invalid label, and `Unavailable` if the
+        master is too old to filter by labels.
+        """
         wanted = _filters(labels)
         found: list[RunView] = []
         while len(found) < limit:
@@ -81,7 +84,7 @@ class ViewsApi(ClientCore):
         return found
 
     async def list_jobs(self, run: object, *, state: str = "") -> list[JobView]:
-        """All jobs of a run, in the order of submission."""
+        """Returns the run's jobs in submission order."""
         found: list[JobView] = []
         while True:
             after = found[-1].id if found else ""
@@ -92,7 +95,7 @@ class ViewsApi(ClientCore):
                 return found
 
     async def job_steps(self, job_id: object, run: object | None = None) -> list[StepView]:
-        """What a job has worked out so far, in the order in which it was done; see `docs/steps.md`."""
+        """Returns a job's recorded steps in completion order."""
         job = await self.get_job(str(job_id), run)
         found: list[StepView] = []
         while True:
@@ -104,7 +107,7 @@ class ViewsApi(ClientCore):
                 return found
 
     async def watch_run(self, run: object, *, jobs: bool = True) -> AsyncIterator[RunChange]:
-        """The run and its jobs now, then every change until the run has ended; through failovers."""
+        """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         async with aclosing(self._watch_run(run, jobs=jobs)) as updates:
             async for change, _ in updates:
                 yield change
@@ -134,9 +137,9 @@ class ViewsApi(ClientCore):
                 yield RunChange(view, fresh), _decode_results(update.results)
 
     async def wait(self, run: object, timeout: float | None = None) -> str:
-        """Wait until every job of the run has ended; answers the run's state.
+        """Waits for the run to finish and returns its state.
 
-        Raises `TimedOut` after `timeout` seconds; the run goes on.
+        Raises `TimedOut` after `timeout` seconds; the run continues.
         """
         try:
             waiting = await self._waits.begin(Wait(run=RunId(str(run))), timeout)
@@ -147,7 +150,7 @@ class ViewsApi(ClientCore):
                         return change.run.state
                 return (await self.get_run(run)).state
         except TimeoutError:
-            raise TimedOut(f"run {run} has not ended after {timeout} s; it goes on") from None
+            raise TimedOut(f"run {run} has not finished after {timeout} s; it continues") from None
 
 
 def _filters(labels: Mapping[str, str | None] | Iterable[str]) -> tuple[str, ...]:
@@ -166,8 +169,8 @@ def _check_filtered(runs: Sequence[RunView], filters: tuple[str, ...]) -> None:
             raise UserError(str(error)) from None
         if not all(has_labels(run.labels, wanted) for run in runs):
             raise Unavailable(
-                "a master that does not know labels yet has answered with other runs too",
-                hint="finish the upgrade of the masters",
+                "the master is too old to filter runs by labels",
+                hint="finish upgrading the masters",
             )
 
 

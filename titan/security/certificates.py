@@ -96,9 +96,7 @@ class Authority:
         if not isinstance(private, ec.EllipticCurvePrivateKey) or (
             private.public_key() != found.public_key()
         ):
-            raise UserError(
-                "the key of the certificate authority does not belong to its certificate"
-            )
+            raise UserError("the CA key does not match the CA certificate")
         return cls(found, private)
 
     @property
@@ -143,9 +141,9 @@ class Authority:
         try:
             asked = x509.load_pem_x509_csr(request)
         except ValueError:
-            raise UserError("that is no request for a certificate") from None
+            raise UserError("invalid certificate signing request") from None
         if not asked.is_signature_valid:
-            raise UserError("the request for a certificate is not signed by its own key")
+            raise UserError("the certificate signing request is not signed by its own key")
         names = [x509.UniformResourceIdentifier(holder.uri), *_names(hosts)]
         subject = x509.Name(
             [x509.NameAttribute(NameOID.COMMON_NAME, _truncated(holder.id, 64) or holder.role)]
@@ -214,8 +212,8 @@ def holder_of(names: Iterable[tuple[str, str]]) -> Holder:
                 ),
             )
     raise AccessDenied(
-        "the certificate names no role in a Titan cluster",
-        hint="certificates of your own need a URI such as titan://worker/NAME among their names",
+        "the certificate contains no Titan role",
+        hint="external certificates need a subject alternative name such as the URI titan://worker/NAME",
     )
 
 

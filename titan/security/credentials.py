@@ -199,7 +199,7 @@ class Credentials:
                         f"the certificate in {self.folder} cannot be used: {error}",
                         hint="remove that folder and join the cluster again with a new token"
                         if self.own_files is None
-                        else f"look at {', '.join(self.own_files.all)}",
+                        else f"check {', '.join(self.own_files.all)}",
                     ) from None
                 log.warning("the files in %s cannot be used yet: %s", self.folder, error)
             self._seen = stamp
@@ -277,7 +277,7 @@ async def _successors(known: bytes, address: str) -> tuple[bytes, bool]:
     offered = (await ask_roots(address)).certificates
     new = certificates.vouched(known, offered)
     if new:
-        log.info("the cluster has a new authority, for which the old one vouches")
+        log.info("trusting the cluster's new CA, which is signed by the old one")
     theirs = certificates.digests_of(offered)
     return new, not set(certificates.digests_of(known + new)).isdisjoint(theirs)
 

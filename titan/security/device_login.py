@@ -98,7 +98,7 @@ async def finish(
             return certificates.holder_in(made).id
         assert isinstance(answer, SignInPending)
         pause_s += HASTY_S if answer.is_hasty else 0
-    raise AccessDenied("nobody has signed in with that code in time", hint="titan login --sso")
+    raise AccessDenied("the code expired before sign-in was completed", hint="titan login --sso")
 
 
 async def _ask(masters: Sequence[str], message: Message, *, root: bytes, since: int = 0) -> Message:

@@ -114,14 +114,14 @@ async def enroll_if_needed(
             )
     if works and (not token or credentials.is_of(Token.parse(token).authority)):
         if token:
-            log.info("the token is not used: %s has a valid certificate", credentials.folder)
+            log.info("ignoring the token: %s has a valid certificate", credentials.folder)
         return b""
     try:
         return await enroll(credentials, token, role=role, masters=masters, name=name, hosts=hosts)
     except TitanError as error:
         if not works:
             raise
-        log.info("the token is of no use, the certificate stays: %s", error)
+        log.info("cannot use the token; keeping the current certificate: %s", error)
         return b""
 
 

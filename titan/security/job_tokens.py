@@ -40,7 +40,7 @@ class JobToken(NamedTuple):
                 raise ValueError
             return cls(AttemptId(int(attempt)), bytes.fromhex(signature), key_id)
         except ValueError:
-            raise NotSignedIn("that is no token of a job") from None
+            raise NotSignedIn("invalid job token") from None
 
 
 class AttemptClaim(msgspec.Struct, frozen=True, array_like=True):

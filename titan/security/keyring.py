@@ -97,7 +97,7 @@ class Keyring:
             return self._keys[key_id]
         raise KeyringMissing(
             f"{self._path} has no key {key_id}",
-            hint="put the key ring of this cluster there, or start another master that has it",
+            hint="copy this cluster's key ring there, or start another master that has it",
         )
 
     def signer(self, key_id: str) -> bytes:
@@ -125,8 +125,8 @@ class Keyring:
                 changed[key.id] = key
             elif known.kind != _DROPPED and known.value != key.value:
                 raise Conflict(
-                    f"{self._path} has another key {key.id} than the one it is given",
-                    hint="two masters made their own: keep the file of the one that can read the secrets",
+                    f"{self._path} already has a different key with the id {key.id}",
+                    hint="two masters generated separate keys: keep the file that can decrypt the secrets",
                 )
         if changed != self._keys:
             self._save(changed)
@@ -176,7 +176,7 @@ class Keyring:
             return AESGCM(self.get(key_id).value).decrypt(nonce, body, name.encode())
         except InvalidTag:
             raise UserError(
-                f"the secret {name} cannot be read with the key ring of this master",
+                f"the secret {name} cannot be decrypted with this master's key ring",
                 hint="the key ring belongs to another cluster; set the secret again",
             ) from None
 

@@ -42,8 +42,8 @@ def given(certificate: Path | None, key: Path | None, roots: Path | None) -> Own
         return None
     if certificate is None or key is None or roots is None:
         raise UserError(
-            "certificates of your own take three files",
-            hint="--tls-cert CERTIFICATE --tls-key KEY --tls-ca AUTHORITIES",
+            "an external certificate requires three files",
+            hint="--tls-cert CERTIFICATE --tls-key KEY --tls-ca CA_BUNDLE",
         )
     found = [str(one.resolve()) for one in (certificate, key, roots)]
     return OwnFiles(certificate=found[0], key=found[1], roots=found[2])

@@ -22,7 +22,7 @@ _MEMORY_BYTES_MAX: Final = 128 * _N * _R * 2
 def hashed(password: str) -> str:
     """What the cluster keeps. Raises `UserError` for one that is too short or too long."""
     if not CHARS_MIN <= len(password) <= CHARS_MAX:
-        raise UserError(f"a password has {CHARS_MIN} to {CHARS_MAX} characters")
+        raise UserError(f"a password must have {CHARS_MIN} to {CHARS_MAX} characters")
     salt = secrets.token_bytes(16)
     made = _derive(password, salt, n=_N, r=_R, p=_P)
     return f"scrypt${_N}${_R}${_P}${_text(salt)}${_text(made)}"

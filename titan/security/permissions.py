@@ -137,7 +137,7 @@ def need(principal: Principal, right: str, *, what: str) -> None:
             role = role and f"{role} in the namespace {principal.namespace}"
         raise AccessDenied(
             f"{principal.name or 'you'} may not {what}",
-            hint=f"that is for the role {role}: an admin gives it by `titan users set`"
+            hint=f"this requires the role {role}: an admin can grant it with `titan users set`"
             if role
             else "",
         )

@@ -52,7 +52,9 @@ class Seals:
             )
             return msgspec.msgpack.decode(plain, type=kind)
         except (ValueError, InvalidTag, KeyringMissing):
-            raise NotSignedIn("the session is not one of this cluster", hint="sign in") from None
+            raise NotSignedIn(
+                "the session does not belong to this cluster", hint="sign in"
+            ) from None
 
     def _cipher(self, key_id: str) -> AESGCM:
         key = self._keyring.get(key_id).value

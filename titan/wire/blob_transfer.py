@@ -46,7 +46,7 @@ async def upload(
         return await _send(connection, message, stream, timeout_s=timeout_s)
     except Conflict as error:
         if error.reason in _AGAIN and at.offset:
-            raise Unavailable(f"{connection.remote} begins anew: {error}") from error
+            raise Unavailable(f"{connection.remote} restarted the upload: {error}") from error
         raise
 
 
@@ -63,7 +63,7 @@ async def _send(
             await channel.finish()
     except TimeoutError:
         channel.cancel()
-        raise TimedOut(f"{connection.remote} took the upload too slowly") from None
+        raise TimedOut(f"the upload to {connection.remote} timed out") from None
     except ConnectionLost:
         if connection.is_closed:
             raise  # else the answer came early: somebody else has just sent the same blob

@@ -102,7 +102,7 @@ class Channel:
                 return await asyncio.shield(self._last)
         except TimeoutError:
             self.cancel()
-            raise TimedOut(f"no answer from {self._connection.remote} in {timeout_s} s") from None
+            raise TimedOut(f"no response from {self._connection.remote} in {timeout_s} s") from None
 
     def cancel(self) -> None:
         """Give up: the acceptor's handler is cancelled. For the opener only."""
@@ -153,7 +153,7 @@ class Channel:
         if self._error is not None:
             raise self._error
         if self._last.done() or self._connection.is_closed:
-            raise ConnectionLost("the other side has ended this exchange")
+            raise ConnectionLost("the peer closed the channel")
 
     @staticmethod
     def _wake(waiter: asyncio.Future[None] | None) -> None:

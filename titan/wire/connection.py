@@ -85,7 +85,7 @@ class Connection(asyncio.Protocol):
             self._calls.pop(ident, None)
 
     def _too_late(self, timeout_s: float) -> TimedOut:
-        return TimedOut(f"no answer from {self.remote} in {timeout_s:g} s")
+        return TimedOut(f"no response from {self.remote} in {timeout_s:g} s")
 
     def ask(self, message: Message) -> asyncio.Future[Message]:
         """The reply as a future without a deadline: it fails when the connection does, which a peer's
@@ -220,7 +220,7 @@ class Connection(asyncio.Protocol):
         assert self._transport is not None, "not connected"
         self._transport.write(data)
         if self._transport.get_write_buffer_size() > SEND_BUFFER_BYTES_MAX:
-            self.close(ConnectionLost(f"{self.remote} does not read what it is sent"))
+            self.close(ConnectionLost(f"{self.remote} is not reading from the connection"))
 
     # --- asyncio's side -----------------------------------------------------------------------
 
@@ -305,7 +305,7 @@ class Connection(asyncio.Protocol):
         elif len(self._early) < _EARLY_FRAMES_MAX:
             self._early.append(frame)
         else:
-            raise ProtocolError("the peer spoke before it was welcomed")
+            raise ProtocolError("the peer sent a message before the handshake finished")
 
     def _dispatch(self, frame: Frame) -> None:
         if self._handler is None:

@@ -24,6 +24,6 @@ def dial_error(failures: Sequence[TitanError]) -> TitanError:
         return wrong[0]
     causes = "; ".join(map(str, [*down[-1:], *wrong[:1]])) or "no master is known"
     return Unavailable(
-        f"no master could be reached; the last one: {causes}",
-        hint="is the cluster up, and are TITAN_MASTERS the right addresses?",
+        f"no master could be reached; last error: {causes}",
+        hint="check that the cluster is running and that TITAN_MASTERS is correct",
     )

@@ -19,10 +19,10 @@ class Reason(NamedTuple):
     kind: type[TitanError] = AccessDenied
 
 
-_JOIN_AGAIN: Final = "join again with a token that an admin makes: titan tokens create {role}"
+_JOIN_AGAIN: Final = "join again with a new token from an admin: titan tokens create {role}"
 _LOG_IN: Final = (
-    "people sign in: titan login; machines join with a token: titan tokens create; "
-    "an admin who is locked out runs on a master: titan users recover"
+    "users sign in: titan login; machines join with a token: titan tokens create; an admin who "
+    "is locked out runs on a master: titan users recover"
 )
 _LOG_IN_AGAIN: Final = (
     "log in again with a password or an invitation (titan users invite NAME); "
@@ -33,79 +33,78 @@ REASONS: Final[dict[str, Reason]] = {
     # --- told by whoever dials --------------------------------------------------------------
     "clock": Reason(
         "the clock of this machine is {minutes} minutes {direction} that of {address}",
-        "let NTP set the one that is wrong: timedatectl set-ntp true",
+        "synchronize the clocks with NTP: timedatectl set-ntp true",
     ),
     "master_expired": Reason(
         "the certificate of the master at {address} has expired",
-        "a master renews it by itself: its log says what keeps it from that",
+        "masters renew their certificates automatically: check that master's log for the cause",
     ),
     "other_host": Reason(
         "the certificate of the master at {address} is for another address",
-        "dial the address that `titan cluster status` shows",
+        "connect to the address that `titan cluster status` shows",
     ),
     "foreign_master": Reason(
-        "the master at {address} belongs to another cluster: a stranger has signed its certificate",
+        "the master at {address} belongs to another cluster: its certificate is signed by an unknown CA",
         "check the address and that master's data directory; after a restore without the key ring, "
         "run on a master: titan users recover NAME --data DIR",
     ),
-    "own_expired": Reason(
-        "{address} refuses the certificate that is shown here: it has expired", _JOIN_AGAIN
-    ),
+    "own_expired": Reason("{address} rejected the client certificate: it has expired", _JOIN_AGAIN),
     "own_foreign": Reason(
-        "{address} refuses the certificate that is shown here: it is of another cluster, or of an "
-        "authority that was replaced",
+        "{address} rejected the client certificate: it was issued by another cluster or by a retired CA",
         _JOIN_AGAIN,
     ),
     "no_tls_there": Reason(
-        "{address} does not speak TLS",
-        "the cluster there is open, or this is not the port of its --listen",
+        "{address} does not use TLS",
+        "that cluster is insecure, or this is not its --listen port",
     ),
     # --- told by a master -------------------------------------------------------------------
     "no_tls": Reason(
-        "this cluster speaks TLS only, and knows everybody who asks",
+        "this cluster requires TLS and authentication",
         _LOG_IN,
     ),
     "no_certificate": Reason(
-        "this cluster wants to know who asks, and the caller shows no certificate",
+        "authentication required: no client certificate was presented",
         _LOG_IN,
     ),
     "other_role": Reason(
-        "a certificate of a {role} does not let greet as a {wanted}",
-        "each machine and person joins with a token of their own: titan tokens create",
+        "a {role} certificate cannot be used to connect as a {wanted}",
+        "each machine and user needs a separate token: titan tokens create",
     ),
     "other_machine": Reason(
-        "the {role} {id} shows the certificate of {holder}",
-        "each machine joins by itself: do not copy its data folder",
+        "the {role} {id} presented the certificate of {holder}",
+        "each machine must join separately: do not copy its data directory",
     ),
     "removed_master": Reason(
         "the master {id} was removed from the cluster",
-        "let it join anew, with an empty data folder and a token: titan tokens create master",
+        "join again with an empty data directory and a token: titan tokens create master",
     ),
     "barred": Reason(
-        "{holder} was shut out of the cluster",
-        "an admin lets it in again: titan workers unbar {id}",
+        "access for {holder} was revoked",
+        "an admin can restore access: titan workers unbar {id}",
     ),
     "removed": Reason(
-        "{id} is no user of this cluster any more",
+        "{id} is no longer a user of this cluster",
         "ask an admin for an invitation: titan users invite {id}",
     ),
     "removed_before": Reason(
-        "this certificate was revoked, or is of an earlier {id}, who was removed", _LOG_IN_AGAIN
+        "this certificate was revoked, or belongs to a removed user named {id}", _LOG_IN_AGAIN
     ),
     "signed_out": Reason(
         "{id} was signed out or has a new password", "titan login HOST:PORT --name {id} --password"
     ),
     "own_authority": Reason(
-        "this cluster takes certificates of its owner's authority, and makes none itself",
-        "ask for one there, and name its files: --tls-cert, --tls-key, --tls-ca",
+        "this cluster uses an external CA and does not issue certificates",
+        "get a certificate from that CA, and pass --tls-cert, --tls-key, --tls-ca",
     ),
     # --- tokens -----------------------------------------------------------------------------
     "no_token": Reason(
-        "that is no token of Titan", "tokens begin with titan-join- or titan-access-", UserError
+        "not a Titan token", "tokens begin with titan-join- or titan-access-", UserError
     ),
-    "token_cut": Reason("the token is cut off or mistyped", "copy the whole line again", UserError),
+    "token_cut": Reason(
+        "the token is truncated or mistyped", "copy the whole line again", UserError
+    ),
     "token_for_programs": Reason(
-        "that token is for programs, not for machines that join",
+        "that is an access token, not a join token",
         "titan tokens create {role}",
         UserError,
     ),
@@ -113,16 +112,16 @@ REASONS: Final[dict[str, Reason]] = {
         "that token is for a {given}, not for a {role}", "titan tokens create {role}", UserError
     ),
     "token_of_other_cluster": Reason(
-        "the master that answers belongs to another cluster than the token",
-        "check the address, or make a token at this cluster: titan tokens create worker",
+        "the token belongs to another cluster",
+        "check the address, or create a token on this cluster: titan tokens create worker",
     ),
     "token_unknown": Reason(
-        "the cluster knows no such token, or it was revoked", "make another: titan tokens create"
+        "the token is unknown or was revoked", "create a new one: titan tokens create"
     ),
-    "token_expired": Reason("the token has expired", "make another: titan tokens create"),
+    "token_expired": Reason("the token has expired", "create a new one: titan tokens create"),
     "token_used_up": Reason(
-        "the token has been used as often as it may",
-        "make another, for more uses: titan tokens create --uses N",
+        "the token has no uses left",
+        "create one with more uses: titan tokens create --uses N",
     ),
 }
 

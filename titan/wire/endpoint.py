@@ -102,7 +102,7 @@ async def ask_roots(address: str, *, timeout_s: float = 5.0) -> Roots:
     finally:
         connection.close()
     if not isinstance(answer, Roots):
-        raise ProtocolError(f"{address} names no authorities")
+        raise ProtocolError(f"{address} sent no CA certificates")
     return answer
 
 
@@ -150,7 +150,7 @@ async def _dial(
             connection.flush()
             frame = await connection.greeting
     except TimeoutError:
-        raise TimedOut(f"{address} did not answer in {timeout_s} s") from None
+        raise TimedOut(f"{address} did not respond within {timeout_s} s") from None
     except (
         ConnectionLost
     ):  # after the handshake: TLS 1.3 lets a master look at our certificate last
@@ -232,9 +232,9 @@ class Listener:
             hello = decode(frame.payload) if frame.kind is Kind.HELLO else None
             self._welcome(connection, hello)
         except TimeoutError:
-            connection.close(ProtocolError("said nothing"))
+            connection.close(ProtocolError("handshake timed out"))
         except msgspec.DecodeError:
-            connection.close(ProtocolError("the first frame is not a greeting"))
+            connection.close(ProtocolError("the first frame is not a handshake"))
         except ConnectionLost:
             pass  # it left before it said who it was
         except TitanError as error:
@@ -245,7 +245,7 @@ class Listener:
 
     def _welcome(self, connection: Connection, hello: object) -> None:
         if not isinstance(hello, Hello):
-            raise ProtocolError("the first frame must say who is calling")
+            raise ProtocolError("the first frame must identify the caller")
         if hello.protocol != PROTOCOL:
             raise ProtocolError(
                 f"this master speaks protocol {PROTOCOL}, the caller {hello.protocol}",

@@ -104,7 +104,7 @@ class FrameDecoder:
             raise ProtocolError("the other side speaks HTTP; this is not a master's --listen port")
         if length >> 16 == _TLS_ALERT:
             raise ProtocolError(
-                "the other side speaks TLS only",
+                "the peer requires TLS",
                 hint="join its cluster with a token, or sign in: titan login",
             )
         if not _OVERHEAD <= length <= self._limit:

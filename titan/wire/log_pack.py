@@ -83,10 +83,10 @@ class PackWriter:
 def index_size(footer: bytes) -> int:
     """How long the index in front of this footer is. Raises `ValueError` when it is none."""
     if len(footer) != FOOTER.size:
-        raise ValueError("a pack of logs is too short")
+        raise ValueError("the log pack is too short")
     size, magic = FOOTER.unpack(footer)
     if magic != _MAGIC:
-        raise ValueError("not a pack of logs")
+        raise ValueError("invalid log pack")
     return int(size)
 
 
@@ -95,7 +95,7 @@ def read_index(data: bytes) -> list[PackedLog]:
     try:
         return _decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise ValueError(f"the index of a pack of logs is damaged: {error}") from None
+        raise ValueError(f"the log pack index is damaged: {error}") from None
 
 
 class Unpacker:

@@ -43,24 +43,24 @@ _INVALID: Final = (
 )
 _TOO_LARGE: Final = ("too_large", "key_limit", "stage_full", "lock_limit", "lock_queue_full")
 _HINTS: Final = {
-    "attempt_not_live": "another attempt of this task has replaced this one; its effects no longer count",
+    "attempt_not_live": "a newer attempt of this task has replaced this one; its writes are rejected",
     "budget_exhausted": "raise the limit: titan budgets set BUDGET --jobs N, or set_budget()",
-    "cas_failed": "read the key again and begin anew; nothing of the commit has happened",
+    "cas_failed": "read the key again and retry; no part of the commit was applied",
     "gate_changed": "review the current answers (titan gates), then approve again",
     "stale_base": "nothing was changed; review the current version, then try again",
-    "job_over": "only a job that has not ended can be told something",
+    "job_over": "only unfinished jobs can receive signals",
     "last_admin": "to end the logins of the only admin, run on a master: titan users recover NAME --revoke",
-    "lock_lost": "somebody else may hold the lock by now; acquire it again and begin anew",
-    "mailbox_full": "let a task take the signals that wait, then try again",
-    "namespace_in_use": "delete what it holds; runs that have ended go as `titan cluster retention` says",
+    "lock_lost": "another client may hold the lock now; acquire it again and retry",
+    "mailbox_full": "wait for a task to consume the pending signals, then retry",
+    "namespace_in_use": "delete its contents; finished runs expire according to `titan cluster retention`",
     "not_in_task": "titan.sdk.current() works in jobs that a worker started",
     "run_over": "the run has ended: submit a new one, or retry one of its jobs",
     "pool_full": "raise its maximum: titan pools set NAME --max N",
-    "revision_changed": "look at the run again, then decide again",
-    "already_started": "only what has not started can be changed; cancel it, or reroute it with restart",
-    "already_over": "it has ended: run it again instead",
+    "revision_changed": "review the run's current state, then retry",
+    "already_started": "a started job cannot be changed; cancel it, or reroute it with restart",
+    "already_over": "it has finished: rerun it instead",
     "not_own_run": "a task may change its own run only",
-    "wrong_type": "the key holds a set and not a value, or the other way round",
+    "wrong_type": "use set operations for sets and value operations for values",
 }
 
 
@@ -77,13 +77,11 @@ def refusal(done: WriteDone) -> TitanError | None:
     if code in _INVALID:
         return InvalidSpec(text, problems=(text,), reason=code)
     if code == "not_an_approver":
-        return AccessDenied(
-            text, hint="say who you are: by a user's name or a role that may decide"
-        )
+        return AccessDenied(text, hint="identify yourself with an approver's name or role")
     if code == "other_namespace":
         return AccessDenied(text)
     if code == "gate_holds":
-        return AccessDenied(text, hint="change it once the gate is open, or ask who may open it")
+        return AccessDenied(text, hint="change it after the gate is approved, or ask an approver")
     if code in _TOO_LARGE:
         return LimitExceeded(text)
     if code == "request_expired":  # it was answered once, too long ago for the answer to be known

@@ -52,7 +52,7 @@ async def free_port() -> int:
 async def test_tcp_wants_a_connection(server: Server) -> None:
     await probes.tcp(HOST, server.port)
     port = await free_port()
-    with pytest.raises(ProbeFailed, match=f"nobody answers at {HOST}:{port}: connection refused"):
+    with pytest.raises(ProbeFailed, match=f"cannot connect to {HOST}:{port}: connection refused"):
         await probes.tcp(HOST, port)
 
 
@@ -68,9 +68,9 @@ async def test_http_is_well_below_400(server: Server, status: int) -> None:
     [
         (b"HTTP/1.1 503 no\r\n\r\n", "status 503"),
         (b"HTTP/1.1 404\r\n\r\n", "status 404"),
-        (b"SSH-2.0-OpenSSH\r\n", "does not speak HTTP"),
-        (b"", "does not speak HTTP"),
-        (b"x" * (2 * PROBE_ANSWER_BYTES_MAX), "does not speak HTTP"),
+        (b"SSH-2.0-OpenSSH\r\n", "is not HTTP"),
+        (b"", "is not HTTP"),
+        (b"x" * (2 * PROBE_ANSWER_BYTES_MAX), "is not HTTP"),
     ],
 )
 async def test_http_that_is_not_well_says_why(server: Server, reply: bytes, told: str) -> None:

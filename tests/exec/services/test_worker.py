@@ -130,7 +130,7 @@ async def test_a_command_that_hangs_is_killed_and_counts_as_a_failure(
     )
     master.say(service(1, free_port(), tmp_path / "no", health=health))
     await until(lambda: told(master, 1) == ["unhealthy"])
-    assert master.health[-1].detail == "no answer within 150 ms"
+    assert master.health[-1].detail == "no response within 150 ms"
     first = pids.read_text().split()[0]
     await until(lambda: not Path(f"/proc/{first}").exists())
 

@@ -285,11 +285,9 @@ class AttemptFiles:
     def _not_stored(self, attempt: AttemptId, error: Exception) -> Ending:
         waited = self._waiting.pop(attempt, "")
         if isinstance(error, TimeoutError) and not str(error):
-            return Ending(
-                cause=NOT_STORED, detail=f"timed out {waited}" if waited else "it took too long"
-            )
+            return Ending(cause=NOT_STORED, detail=f"timed out {waited}" if waited else "timed out")
         reason = reason_of(error, attempt=attempt, doing="storing the files")
-        log.warning("what attempt %d leaves: %s", attempt, reason, extra=about(attempt))
+        log.warning("artifacts of attempt %d: %s", attempt, reason, extra=about(attempt))
         return Ending(cause=NOT_STORED, detail=reason)
 
     async def _publish(self, command: PublishCheckpoint) -> object:
@@ -300,7 +298,7 @@ def _remark(astray: list[str]) -> str:
     if not astray:
         return ""
     more = f" and {len(astray) - 1} more" if len(astray) > 1 else ""
-    return f"artifacts without links that lead out of the job's folder: {astray[0]}{more}"
+    return f"artifacts exclude symlinks that point outside the job's directory: {astray[0]}{more}"
 
 
 def left_behind(names: list[str]) -> str:

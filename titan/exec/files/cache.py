@@ -48,7 +48,7 @@ class FileCache:
     async def hold(self, digest: Digest, *, until: contextlib.ExitStack) -> Path:
         """The same until this stack is closed."""
         if not is_digest(digest):
-            raise CannotStart(f"{digest!r} is not a digest")
+            raise CannotStart(f"invalid digest {digest!r}")
         while not await self._is_here(digest):
             await self._fetches.join(digest)
         return until.enter_context(self._kept.in_use(digest))
@@ -57,7 +57,7 @@ class FileCache:
         """The content of a small blob. Raises `CannotStart`, `Unavailable`."""
         async with self.use(digest) as path:
             if self._kept.size_of(digest) > METADATA_BYTES_MAX:
-                raise CannotStart(f"blob {digest} is too large to be a list of files")
+                raise CannotStart(f"blob {digest} is too large to be a manifest")
             return await asyncio.to_thread(path.read_bytes)
 
     async def adopt(self, digest: Digest, path: Path) -> None:
@@ -118,7 +118,7 @@ class FileCache:
             part.replace(place)
         except OSError as error:
             remove_file(part)  # it may be what fills the disk
-            raise Unavailable(f"blob {digest} cannot be kept: {error.strerror}") from None
+            raise Unavailable(f"cannot store blob {digest}: {error.strerror}") from None
         self._keep(digest, place)
         with self._kept.in_use(digest):  # whoever waits for it has not come yet
             self._make_room()

@@ -43,9 +43,8 @@ class CallValues:
         size = sum(wanted.values())
         if size > CALL_BLOBS_BYTES_MAX:
             raise CannotStart(
-                f"the values that it is given take {size} bytes together; "
-                f"at most {CALL_BLOBS_BYTES_MAX}",
-                hint="combine results in steps, or hand on files",
+                f"its arguments total {size} bytes; the limit is {CALL_BLOBS_BYTES_MAX}",
+                hint="combine results in stages, or pass them as artifacts",
             )
         held = _Held(contextlib.ExitStack(), {})
         with held.until:

@@ -65,7 +65,7 @@ class _Watched:
             fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         if not Path(os.readlink(f"/proc/self/fd/{fd}")).is_relative_to(self._home):  # noqa: PTH115
             os.close(fd)
-            raise OSError("it changes while it is copied")
+            raise OSError("it changed while being copied")
         return fd
 
 
@@ -136,7 +136,7 @@ class Checkpoints:
                 if error.reason == _NOT_LIVE:
                     self.forget(attempt)
                 log.warning(
-                    "the checkpoint of attempt %d is refused: %s",
+                    "the checkpoint of attempt %d was rejected: %s",
                     attempt,
                     error,
                     extra=about(attempt),
@@ -144,7 +144,7 @@ class Checkpoints:
             except (TitanError, OSError) as error:
                 if attempt in self._watched and str(error) != watched.complaint:
                     log.warning(
-                        "the checkpoint of attempt %d must wait: %s",
+                        "the checkpoint of attempt %d is delayed: %s",
                         attempt,
                         error,
                         extra=about(attempt),
@@ -153,7 +153,7 @@ class Checkpoints:
             except Exception as error:  # what one job leaves must not end the worker of all
                 reason = reason_of(error, attempt=attempt, doing="the checkpoint")
                 log.warning(
-                    "no checkpoint of attempt %d from now on: %s",
+                    "checkpoints of attempt %d are disabled: %s",
                     attempt,
                     reason,
                     extra=about(attempt),
@@ -215,5 +215,5 @@ def _take(watched: _Watched, look: Look, scratch: Path) -> dict[str, FileEntry]:
             digest = Digest(sha256_of(copy))
         taken[path] = FileEntry(path, digest, seen.size, seen.mode)
     if watched.look() != look:
-        raise OSError("it changes while it is copied")
+        raise OSError("it changed while being copied")
     return taken

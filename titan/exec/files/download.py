@@ -42,7 +42,7 @@ async def download(
             return
         log.warning("%s %s arrived damaged; fetching it again", what, digest)
         remove_file(part)
-    raise CannotStart(f"{what} {digest} arrives damaged: its SHA-256 is wrong")
+    raise CannotStart(f"{what} {digest} arrived damaged: SHA-256 mismatch")
 
 
 async def _complete(
@@ -55,7 +55,7 @@ async def _complete(
         try:
             await _append(source, digest, file, what=what, bytes_max=bytes_max)
         except NotFound:
-            raise CannotStart(f"the cluster does not hold {what} {digest}") from None
+            raise CannotStart(f"{what} {digest} not found in the cluster") from None
         except Unavailable as error:
             fruitless = 0 if file.size > before else fruitless + 1
             log.info("%s %s interrupted: %s", what, digest, error)

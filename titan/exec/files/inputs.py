@@ -92,10 +92,10 @@ def _choose(
 
 def _require_match(wanted: Input, entries: Sequence[FileEntry]) -> None:
     if not any(matches(wanted.pattern, entry.path) for entry in entries if not entry.is_folder):
-        left = "it has left nothing" if not entries else f"it has left {_names(entries)}"
+        left = "it has no artifacts" if not entries else f"it has {_names(entries)}"
         raise CannotStart(
-            f"job {wanted.job!r} has left no file {wanted.pattern!r}; {left}",
-            hint="its artifacts: {out: […]} say what it leaves",
+            f"job {wanted.job!r} has no artifact {wanted.pattern!r}; {left}",
+            hint="declare the file in that job's artifacts: {out: […]}",
         )
 
 
@@ -112,8 +112,8 @@ def _leaving(job: str, manifests: Mapping[JobId, Manifest]) -> list[JobId]:
         one.count and not (one.files or one.listing) for one in map(manifests.get, names) if one
     ):
         raise CannotStart(
-            f"the instances of {job!r} have left too many files",
-            hint="let each leave an archive, or let several jobs collect them",
+            f"the instances of {job!r} have too many artifacts",
+            hint="have each instance write one archive, or collect the files in several jobs",
         )
     return names
 
@@ -145,8 +145,8 @@ def _is_same(one: FileEntry, other: FileEntry) -> bool:
 
 def _refuse_clash(target: str, one: str, other: str) -> NoReturn:
     raise CannotStart(
-        f"{target!r} comes from job {one!r} and, with another content, from job {other!r}",
-        hint="give one a place of its own ('job:path -> folder'), or name files by $TITAN_ITEM_INDEX",
+        f"{target!r} comes from both job {one!r} and job {other!r}, with different content",
+        hint="give one its own destination ('job:path -> folder'), or name files by $TITAN_ITEM_INDEX",
     )
 
 
@@ -288,7 +288,7 @@ def _make_folder(root: Path, name: str) -> None:
 def _refuse_links(root: Path, path: Path) -> None:
     """What the bundle brought must not lead an input out of the job's folder."""
     if not path.resolve().is_relative_to(root.resolve()):
-        raise CannotStart(f"{path.relative_to(root)} leads out of the job's folder")
+        raise CannotStart(f"{path.relative_to(root)} points outside the job's directory")
 
 
 def _copy_all(blob: Path, root: Path, files: Sequence[Placed]) -> None:

@@ -215,7 +215,7 @@ class MasterLinks:
             except TitanError as error:
                 self._rest(address)
                 problem = error
-        raise Unavailable(f"no master could be reached; the last one: {problem}")
+        raise Unavailable(f"no master could be reached; last error: {problem}")
 
     async def _connect(self, address: str) -> Connection:
         async with self._dialling.setdefault(address, asyncio.Lock()):

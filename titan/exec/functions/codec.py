@@ -93,7 +93,7 @@ class Functions:
         # A task stands for its function; a decorated function is what its decorator has made of it.
         function = found.__wrapped__ if hasattr(found, "task_options") else found
         if not callable(function):
-            raise CallFailed(f"there is no function {order.name!r} in module {order.module!r}")
+            raise CallFailed(f"function {order.name!r} not found in module {order.module!r}")
         return typing.cast("Callable[..., Any]", function)
 
     def _module(self, order: CallOrder) -> ModuleType:
@@ -187,18 +187,18 @@ def _encoded(result: Any, order: CallOrder) -> bytes:
             data = call_pickles.dump_result(result, with_code=order.module == BY_VALUE)
         except CannotTravel as error:
             why = str(error).removeprefix("result: ")
-            raise CallFailed(f"the result of {order.name} cannot be kept: {why}") from None
+            raise CallFailed(f"the result of {order.name} cannot be serialized: {why}") from None
     else:
         try:
             data = encode_result(result)
         except CannotTravel as error:
             raise CallFailed(
-                f"the result of {order.name} cannot be kept: {error}; "
-                "return plain data, or give the task serializer='pickle'"
+                f"the result of {order.name} cannot be serialized: {error}; return plain data, or "
+                "give the task serializer='pickle'"
             ) from None
     if len(data) > OUTPUT_BLOB_BYTES_MAX:
         raise CallFailed(
-            f"the result of {order.name} takes {len(data)} bytes; at most {OUTPUT_BLOB_BYTES_MAX}: "
-            "publish larger data as an artifact, and return its key"
+            f"the result of {order.name} is {len(data)} bytes; the limit is "
+            f"{OUTPUT_BLOB_BYTES_MAX}: publish larger data as an artifact, and return its key"
         )
     return data

@@ -40,8 +40,8 @@ class Lender:
         found = PathFinder.find_spec(name, place, target)
         if name == "msgspec" and not _is_for_this_python(found):
             raise ModuleNotFoundError(
-                f"{sys.executable} is Python {sys.version.split()[0]}, which cannot use the 'msgspec' that "
-                "the worker's Python has; add 'msgspec' and 'pathspec' to what is installed in it",
+                f"{sys.executable} is Python {sys.version.split()[0]}, which cannot use the "
+                "worker's 'msgspec'; install 'msgspec' and 'pathspec' in it",
                 name=name,
             )
         return found

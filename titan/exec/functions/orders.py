@@ -38,9 +38,9 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
     assert call is not None
     if len(order.results) != len(call.inputs):
         raise CannotStart(
-            f"the results that {call.name} is given are not all there, or take more than "
-            f"{CALL_INPUTS_BYTES_MAX} bytes together",
-            hint="every job whose result is an argument has to complete; combine many in steps",
+            f"the results passed to {call.name} are incomplete, or total more than "
+            f"{CALL_INPUTS_BYTES_MAX} bytes",
+            hint="every job whose result is an argument must complete; combine many results in stages",
         )
     env = {**order.env, **order.spec.env}
     env.pop("PATH", None)  # the process has it already, behind its Python layer

@@ -23,8 +23,8 @@ def put_out(result: bytes, path: str) -> tuple[bytes, bool]:
         return b"", True
     if written > OUTPUT_BLOB_BYTES_MAX:
         raise CallFailed(
-            f"the call has put out {written} bytes; at most {OUTPUT_BLOB_BYTES_MAX}: "
-            "publish larger data as an artifact"
+            f"the call's output is {written} bytes; the limit is {OUTPUT_BLOB_BYTES_MAX}: publish "
+            "larger data as an artifact"
         )
     if written > OUTPUT_BYTES_MAX:
         return b"", True

@@ -328,7 +328,7 @@ class FunctionPool:
         try:
             return process.take_value(), ""
         except OSError as error:
-            return None, f"its result is gone: {error.strerror}"
+            return None, f"cannot read its result: {error.strerror}"
 
     def _store(self, end: ProcessEnded, value: Path) -> None:
         """The attempt has not ended before its result is stored: then nothing of it is lost."""

@@ -132,7 +132,7 @@ class FunctionProcess:
             try:
                 ends = [end_decoder.decode(body) for body in take_frames(self._inbox)]
             except (ValueError, msgspec.MsgspecError):
-                log.warning("function process %d says what makes no sense", self.key)
+                log.warning("function process %d sent an invalid message", self.key)
                 self._hang_up()
                 return
             for end in ends:

@@ -21,7 +21,7 @@ from titan.limits import (
     UNFIT_REST_LAST_MS,
 )
 
-OUTPUT_CUT: Final = "its worker's disk is full: what it wrote may be cut"
+OUTPUT_CUT: Final = "its worker's disk is full: its output may be truncated"
 
 # Of the worker's own folders, disk and limits; what a declaration is to blame for has other ones.
 _OWN_ERRORS: Final = frozenset(

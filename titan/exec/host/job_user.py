@@ -54,11 +54,11 @@ class JobUser(NamedTuple):
                 hint="start it as root, or without --run-as",
             )
         if not known.pw_uid:
-            raise UserError("jobs that run as root can read everything", hint="name another user")
+            raise UserError("jobs that run as root can read everything", hint="choose another user")
         if _groups_there_are() <= _GROUPS_FROM + _GROUPS:
             raise UserError(
-                "this container has too few group numbers for --run-as",
-                hint="start it without a user namespace of its own",
+                "this container has too few group IDs for --run-as",
+                hint="start it without a separate user namespace",
             )
         own = (one.gr_gid for one in grp.getgrall() if name in one.gr_mem)
         groups = tuple(dict.fromkeys((known.pw_gid, *own)))
@@ -78,7 +78,7 @@ class JobUser(NamedTuple):
         for folder in (*reversed(data.parents),):
             if not self._may_enter(folder):
                 raise UserError(
-                    f"{self.name} cannot enter {folder}, and jobs have their folders below it",
+                    f"{self.name} cannot access {folder}, which contains the job directories",
                     hint="choose another --data, such as /var/lib/titan-worker",
                 )
         for path in data.iterdir():

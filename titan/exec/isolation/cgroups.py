@@ -189,7 +189,7 @@ def _open(
 ) -> _Place:
     place = found.get(controller) or found.get("")
     if place is None:
-        raise LookupError("no control groups are mounted")
+        raise LookupError("no cgroups are mounted")
     folder = place.folder.parent if place.folder.name == _LEAF else place.folder
     has_moved = place.is_unified and _delegate(folder, controller, self_pid=self_pid)
     own = _Place(folder / f"titan-{worker}", place.is_unified, has_moved)
@@ -219,8 +219,7 @@ def _delegate(folder: Path, controller: str, *, self_pid: int | None) -> bool:
     inside = _processes(folder)
     if inside and inside != [pid] and (folder / "cgroup.type").exists():  # the root has no type
         raise LookupError(
-            "other processes are in the worker's control group: "
-            "start it as a service with Delegate=yes"
+            "other processes are in the worker's cgroup: start it as a service with Delegate=yes"
         )
     if inside == [pid]:
         leaf = folder / _LEAF

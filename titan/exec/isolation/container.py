@@ -136,8 +136,8 @@ class Engine:
         for name in passed:
             if leads_engine(name):
                 raise CannotStart(
-                    f"the container engine itself reads {os.fsdecode(name)}: no secret can be in it",
-                    hint="put the secret into another variable",
+                    f"{os.fsdecode(name)} cannot hold a secret, because the container engine reads it",
+                    hint="use another environment variable for the secret",
                 )
             long += [b"--env", name]
         told = [os.fsencode(word) for word in [*words, "--env-file", str(env_file)]]
@@ -171,7 +171,7 @@ class Engine:
     async def ensure(self, image: str, *, log_to: Path) -> None:
         """Have the image here. Raises `NotPrepared` when it cannot be had in time."""
         if image.startswith("-") or not image.isprintable():
-            raise NotPrepared(f"{image!r} is not the name of an image")
+            raise NotPrepared(f"invalid image name {image!r}")
         if self._sweep is not None:  # it would take a new container for an old one
             await asyncio.wait({self._sweep})
         seen_s = self._images.get(image)
@@ -180,7 +180,7 @@ class Engine:
         if self._pull == "always" or not await self._has(image):
             if self._pull == "never":
                 raise NotPrepared(
-                    f"there is no image {image!r} on this worker, and it does not fetch any",
+                    f"image {image!r} not found on this worker, and pulling is disabled",
                     hint=f"{Path(self._base[0]).name} pull {image}, or --container-pull missing",
                 )
             await self._pulled(image, log_to)
@@ -228,7 +228,7 @@ class Engine:
         )
         if code:
             why = reason_in(last_of(log_to))
-            raise NotPrepared(f"the image {image!r} cannot be had: {why}")
+            raise NotPrepared(f"cannot pull image {image!r}: {why}")
 
     # --- afterwards ---------------------------------------------------------------------------
 
@@ -282,9 +282,9 @@ def _note_sweep(done: asyncio.Task[int]) -> None:
     if done.cancelled():
         return
     if (error := done.exception()) is not None:
-        log.warning("containers of an earlier life may be left: %s", error)
+        log.warning("containers of a previous worker process may remain: %s", error)
     elif done.result():
-        log.warning("removed %d containers that an earlier life left", done.result())
+        log.warning("removed %d containers left by a previous worker process", done.result())
 
 
 def find_engine(command: str) -> tuple[list[str], str]:
@@ -296,7 +296,7 @@ def find_engine(command: str) -> tuple[list[str], str]:
         found = shutil.which(candidate)
         if found is not None:
             return [found, *options], ""
-    return [], f"there is no {name or ' or '.join(ENGINES)} in PATH"
+    return [], f"{name or ' or '.join(ENGINES)} not found in PATH"
 
 
 def open_to_all(workspace: Workspace) -> None:

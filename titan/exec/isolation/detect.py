@@ -57,7 +57,7 @@ def report(techniques: IsolationCapabilities) -> list[tuple[str, str, str]]:
         rows[-1] = ("isolation container", "yes", f"by {techniques.engine.title}")
     for controller, limit in _LIMIT_OF.items():
         why = techniques.cgroups.missing.get(controller, "")
-        how = _without(limit, why) if why else "by a control group"
+        how = _without(limit, why) if why else "by a cgroup"
         rows.append((f"limit {limit}", "no" if why and limit != "memory_mb" else "yes", how))
     rows += [("limit open_files", "yes", "by an rlimit"), ("limit output_mb", "yes", "")]
     return rows
@@ -65,5 +65,5 @@ def report(techniques: IsolationCapabilities) -> list[tuple[str, str, str]]:
 
 def _without(limit: str, why: str) -> str:
     if limit == "memory_mb":
-        return f"of each process alone, by an rlimit: {why}"
+        return f"per process, by an rlimit: {why}"
     return f"not enforced: {why}"

@@ -21,7 +21,11 @@ class ExitCause:
 
 def killed_in_container(limit_mb: int, *, is_told: bool) -> ExitCause:
     """Podman does not see kills for memory on the older control groups, where nobody else kills."""
-    how = "" if is_told else "; it was killed, not by Titan, and the engine does not say by whom"
+    how = (
+        ""
+        if is_told
+        else "; it was killed from outside Titan, and the container engine reports no cause"
+    )
     return ExitCause("out_of_memory", f"its limit is {limit_mb} MiB{how}")
 
 

@@ -506,7 +506,7 @@ class IsolationLauncher:
         if not ground.limits.memory_mb or not ground.cgroup.oom_kills():
             return ExitCause()
         peak = ground.cgroup.peak_mb()
-        known = f"; it had {peak} MiB at most" if peak else ""
+        known = f"; peak usage was {peak} MiB" if peak else ""
         return ExitCause("out_of_memory", f"its limit is {ground.limits.memory_mb} MiB{known}")
 
     def forget(self, attempt: AttemptId) -> None:

@@ -56,5 +56,7 @@ def rlimits_of(limits: Limits, *, has_memory_cgroup: bool) -> Rlimits:
     for which, bound in found:
         hard = resource.getrlimit(which)[1]
         if hard not in (resource.RLIM_INFINITY,) and bound > hard:
-            raise NotPrepared(f"the job wants {bound} open files, this worker may give {hard}")
+            raise NotPrepared(
+                f"the job requests {bound} open files, but this worker's limit is {hard}"
+            )
     return tuple(found)

@@ -108,7 +108,7 @@ class Sandbox:
             return
         if not all(_is_shown(one, seen) for one in (path, path.resolve())):
             raise NotPrepared(
-                f"{path} is not to be seen from inside a sandbox",
+                f"{path} is not visible inside a sandbox",
                 hint=f"titan worker --sandbox-bind {path.parent}",
             )
 
@@ -121,8 +121,8 @@ class Sandbox:
                 real.is_relative_to((self._data_dir / one).resolve()) for one in _JOB_FOLDERS
             ):
                 raise CannotStart(
-                    f"a sandboxed job cannot use the Python {path}, which is among the files of jobs",
-                    hint="name an interpreter that is installed on the worker",
+                    f"a sandboxed job cannot use the Python {path}, which is inside the job directories",
+                    hint="use an interpreter that is installed on the worker",
                 )
 
     def search(self, path: bytes, binds: Iterable[Path]) -> bytes:

@@ -132,7 +132,9 @@ def _by_its_first_line(spec: JobSpec, *, python: str) -> list[bytes]:
     if asked.program in _TAKE_TEXT:
         return [*asked.words, b"-e", spec.shell]
     wanted = os.fsdecode(asked.program)
-    raise CannotStart(f"its command asks for {wanted} in its first line", hint="put it into a file")
+    raise CannotStart(
+        f"its command requires {wanted} in its #! line", hint="move the command to a script file"
+    )
 
 
 def _file_command(spec: JobSpec, *, cwd: Path, python: str) -> list[bytes]:
@@ -185,7 +187,7 @@ def _shell_for(asked: Shebang, *, name: str) -> list[bytes]:
         return [_bash(), *asked.options]
     if not os.access(asked.words[0], os.X_OK):
         wanted = os.fsdecode(asked.words[0])
-        why = f"{name} asks for {wanted} in its first line, which this worker does not have"
+        why = f"{name} requires {wanted} in its #! line, which this worker does not have"
         raise NotHere(why)
     return list(asked.words)
 
@@ -194,7 +196,7 @@ def _bash() -> bytes:
     """The worker's bash, whatever PATH the job has given itself."""
     found = shutil.which("bash")
     if found is None:
-        raise CannotStart("there is no bash on this worker")
+        raise CannotStart("bash not found on this worker")
     return os.fsencode(found)
 
 
@@ -207,9 +209,9 @@ def inside(folder: Path, name: str) -> Path:
     if _is_plain_file(folder, parts):
         return path
     if not path.resolve().is_relative_to(folder.resolve()):
-        raise CannotStart(f"{name!r} leads out of the bundle")
+        raise CannotStart(f"{name!r} points outside the bundle")
     if not path.exists():
-        raise CannotStart(f"there is no file {name!r} in the bundle; {_contents(folder)}")
+        raise CannotStart(f"file {name!r} not found in the bundle; {_contents(folder)}")
     if not path.is_file():
         raise CannotStart(f"{name!r} is not a file")
     return path
@@ -235,13 +237,13 @@ def _contents(folder: Path) -> str:
     if not names:
         return "the job has no bundle, or it is empty"
     more = ", …" if len(names) > shown else ""
-    return f"it holds {', '.join(names[:shown])}{more}"
+    return f"it contains {', '.join(names[:shown])}{more}"
 
 
 def _program(name: bytes, *, cwd: Path, env: Mapping[bytes, bytes]) -> bytes:
     """The path of program `name`, as a shell would find it in the job's folder and PATH."""
     if b"\0" in name or not name:
-        raise CannotStart(f"{os.fsdecode(name)!r} is not the name of a program")
+        raise CannotStart(f"invalid program name {os.fsdecode(name)!r}")
     if b"/" in name:
         path = os.path.join(os.fsencode(cwd), name)  # noqa: PTH118 - bytes
         _check_program(path, name)
@@ -253,7 +255,7 @@ def _program(name: bytes, *, cwd: Path, env: Mapping[bytes, bytes]) -> bytes:
         return _search(name, folders, start=os.fsencode(cwd))
     except CannotStart as error:
         if (cwd / os.fsdecode(name)).is_file():
-            error.hint = f"the project has such a file: ./{os.fsdecode(name)}"
+            error.hint = f"to run the project's file, use ./{os.fsdecode(name)}"
         elif b"$" in folders:
             error.hint = "variables in `env` are not expanded: write the whole PATH"
         raise
@@ -289,10 +291,10 @@ def _check_program(path: bytes, name: bytes) -> None:
     asked = read_shebang(Path(os.fsdecode(path)))
     if asked.is_from_windows:
         raise CannotStart(
-            f"{shown!r} has the line ends of Windows", hint="save it with those of Unix"
+            f"{shown!r} has Windows line endings (CRLF)", hint="save it with Unix line endings (LF)"
         )
     if asked.program and not os.access(asked.words[0], os.X_OK):
         wanted = os.fsdecode(asked.words[0])
         raise CannotStart(
-            f"{shown!r} asks for {wanted} in its first line, which this worker does not have"
+            f"{shown!r} requires {wanted} in its #! line, which this worker does not have"
         )

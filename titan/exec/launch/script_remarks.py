@@ -37,9 +37,7 @@ def watch(spec: JobSpec, env: dict[bytes, bytes], *, cwd: Path) -> None:
 def remark_on(spec: JobSpec, *, cwd: Path, output: Path, exit_code: int) -> str:
     """What to say of a job that has ended; "" when there is nothing."""
     if _has_windows_lines(spec, cwd):
-        return (
-            f"{spec.file or 'its command'} has the line ends of Windows, which shells take for text"
-        )
+        return f"{spec.file or 'its command'} has Windows line endings (CRLF), which shells do not support"
     if not _has_lines(spec):
         return ""
     status, line = _take_note(output.with_name(output.name + _NOTE_SUFFIX))
@@ -48,8 +46,8 @@ def remark_on(spec: JobSpec, *, cwd: Path, output: Path, exit_code: int) -> str:
     if not line or status == exit_code:
         return ""  # it was the last one
     if spec.file:
-        return f"line {line} of {spec.file} ended with {status} and the script went on"
-    return f"line {line} ended with {status} and the command went on"
+        return f"line {line} of {spec.file} exited with {status} and the script continued"
+    return f"line {line} exited with {status} and the command continued"
 
 
 def _is_for_bash(text: bytes) -> bool:

@@ -19,7 +19,7 @@ def variables(order: RunAttempt) -> dict[str, str]:
     try:
         return filled_in(order.spec.secrets, order.secrets.__getitem__)
     except KeyError as name:
-        raise CannotStart(f"the secret {name} did not come with the order") from None
+        raise CannotStart(f"the master did not send the secret {name}") from None
 
 
 def hidden(order: RunAttempt) -> list[bytes]:

@@ -27,5 +27,5 @@ async def watch_for_a_leader(
         now_s = time.monotonic()
         alone_since_s = alone_since_s or now_s
         if (now_s - alone_since_s) * 1000 >= orphan_ms and not core.is_leaving:
-            log.warning("no leader for %d ms: this ephemeral worker leaves", orphan_ms)
+            log.warning("no leader for %d ms: this ephemeral worker is exiting", orphan_ms)
             leave()

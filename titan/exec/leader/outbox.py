@@ -78,7 +78,7 @@ class Outbox:
         written = os.write(self._fd, record)
         if written != len(record):  # the disk filled up in the middle: do not leave half a record
             os.ftruncate(self._fd, self._size_bytes)
-            raise OSError(f"{self._path} took {written} of {len(record)} bytes")
+            raise OSError(f"short write to {self._path}: {written} of {len(record)} bytes")
         self._size_bytes += written
 
     def _compact(self) -> None:

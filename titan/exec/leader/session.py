@@ -137,10 +137,10 @@ class LeaderSession:
                 self._hint, redirects = None, 0
             except Conflict as error:
                 if error.reason in (_LAUNCH_OVER, _BARRED):
-                    raise Fatal(f"this worker is not wanted: {error}") from error
+                    raise Fatal(f"the cluster rejected this worker: {error}") from error
                 conflicts, failures = conflicts + 1, max(failures, 0)  # these tries must take time
                 self._hint = address
-                log.warning("%s refuses this worker: %s", address, error)
+                log.warning("%s rejected this worker: %s", address, error)
                 if conflicts >= _CONFLICTS_MAX:
                     raise Fatal(
                         f"another worker uses the id {self._hello.id}: {error}",
@@ -148,7 +148,9 @@ class LeaderSession:
                     ) from error
             except TitanError as error:
                 if isinstance(error, AccessDenied) and error.reason == _BARRED:
-                    raise Fatal(f"this worker is not wanted: {error}", hint=error.hint) from error
+                    raise Fatal(
+                        f"the cluster rejected this worker: {error}", hint=error.hint
+                    ) from error
                 if was_named and isinstance(error, ConnectionLost | TimedOut):
                     self._unreachable = address
                 known = (address, str(error)) in told
@@ -176,7 +178,7 @@ class LeaderSession:
             _check_policy_support(registration, link.connection)
             reply = await link.connection.call(registration, timeout_s=_REGISTER_TIMEOUT_S)
             if not isinstance(reply, Registered):
-                raise ProtocolError(f"{address} answered {type(reply).__name__}")
+                raise ProtocolError(f"unexpected response from {address}: {type(reply).__name__}")
             log.info("registered with %s, epoch %d", address, reply.epoch)
             self._learn(reply.masters)
             self.presence.registrations += 1
@@ -241,7 +243,7 @@ class _Link(Refusing):
         elif len(self._early) < _EARLY_NOTES_MAX:
             self._early.append(message)
         else:
-            raise ProtocolError("the master speaks before it has registered this worker")
+            raise ProtocolError("the master sent a message before registering this worker")
 
     async def on_channel(
         self, connection: Connection, message: Message, channel: Channel

@@ -128,4 +128,4 @@ def _open(path: Path) -> int:
     try:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
-        raise NotFound("the log has been removed to make room") from None
+        raise NotFound("the log was deleted to free disk space") from None

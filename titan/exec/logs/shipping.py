@@ -62,7 +62,9 @@ class LogShipper:
         if len(self._waiting) >= LOGS_UNSHIPPED_MAX:
             about = {"run": finished.run, "job": finished.job, "attempt": finished.attempt}
             log.warning(
-                "too many logs wait; that of attempt %d stays here", finished.attempt, extra=about
+                "the log upload queue is full; the log of attempt %d stays on this worker",
+                finished.attempt,
+                extra=about,
             )
             return
         with contextlib.suppress(OSError):
@@ -113,10 +115,10 @@ class LogShipper:
             try:
                 await self._send(batch)
             except Conflict as error:
-                log.warning("the masters refuse logs: %s", error)
+                log.warning("the masters rejected a log upload: %s", error)
                 return
             except (TitanError, OSError) as error:
-                log.info("%d logs must wait: %s", len(batch), error)
+                log.info("upload of %d logs is delayed: %s", len(batch), error)
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, _RETRY_CAP_S)
             else:

@@ -236,7 +236,7 @@ class LogStore:
     def _folder(self, run: RunId) -> Path:
         ok = 0 < len(run) <= _RUN_CHARS_MAX and run.replace("-", "").isalnum() and run.isascii()
         if not ok:
-            raise ValueError(f"{run!r} is not a run id")
+            raise ValueError(f"invalid run id {run!r}")
         return self._root / run
 
     def _path(self, run: RunId, job: JobId, attempt: AttemptId) -> Path:
@@ -309,7 +309,7 @@ class LogStore:
                 file.write(packed(running.unwritten))
         except OSError as error:  # a full disk costs the times of some lines, never a result
             log.warning(
-                "no index of the log of attempt %d: %s", attempt, error, extra=about(attempt)
+                "cannot index the log of attempt %d: %s", attempt, error, extra=about(attempt)
             )
         running.unwritten.clear()
         running.has_index = True
@@ -356,7 +356,7 @@ def _index(path: Path) -> Path:
 
 def _checked_job(job: JobId) -> str:
     if not is_job_id(job):
-        raise ValueError(f"{job!r} is not a job id")
+        raise ValueError(f"invalid job id {job!r}")
     return job
 
 

@@ -159,7 +159,8 @@ def find(name: str, *, search: str) -> str:
     path = Path(name)
     if not path.is_absolute():
         raise CannotStart(
-            f"python {name!r} is not an absolute path", hint="it is a path on the worker"
+            f"python {name!r} is not an absolute path",
+            hint="use the interpreter's full path on the worker",
         )
     if path.is_dir():
         path = path / "bin" / "python"
@@ -187,5 +188,5 @@ def _read(path: str, code: int, said: str) -> Interpreter:
         )
     except (ValueError, LookupError, TypeError):
         raise NotPrepared(
-            f"{path} does not answer as a Python: exit code {code}, {reason_in(said)}"
+            f"{path} is not a working Python: exit code {code}, {reason_in(said)}"
         ) from None

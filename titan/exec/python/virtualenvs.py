@@ -214,7 +214,7 @@ class Virtualenvs:
             await asyncio.shield(build.task)
         except asyncio.CancelledError:
             if build.task.cancelled():
-                raise NotPrepared("the building of its environment was stopped") from None
+                raise NotPrepared("its environment build was stopped") from None
             raise
         finally:
             build.waiters -= 1

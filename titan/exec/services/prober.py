@@ -119,7 +119,7 @@ class Prober:
             async with asyncio.timeout(health.timeout_ms / 1000):
                 await self._question(order, health)
         except TimeoutError:
-            return f"no answer within {in_words(health.timeout_ms)}"
+            return f"no response within {in_words(health.timeout_ms)}"
         except probes.ProbeFailed as error:
             return str(error)
         return ""

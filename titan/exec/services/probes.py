@@ -38,7 +38,7 @@ async def http(host: str, port: int, path: str) -> None:
         writer.close()
     status = _status_of(line)
     if status is None:
-        raise ProbeFailed(f"GET {path}: what answers does not speak HTTP")
+        raise ProbeFailed(f"GET {path}: the response is not HTTP")
     if not 200 <= status < 400:
         raise ProbeFailed(f"GET {path}: status {status}")
 
@@ -48,7 +48,7 @@ async def _connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.
         return await asyncio.open_connection(host, port, limit=PROBE_ANSWER_BYTES_MAX)
     except OSError as error:
         raise ProbeFailed(
-            f"nobody answers at {join_address(host, port)}: {_words(error)}"
+            f"cannot connect to {join_address(host, port)}: {_words(error)}"
         ) from None
 
 

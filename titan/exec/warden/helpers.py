@@ -90,7 +90,7 @@ class HelperPrograms:
             async with asyncio.timeout(timeout_s):
                 code: int = await asyncio.shield(over)
         except TimeoutError:
-            raise HelperFailed(f"{_name(argv)} did not end within {timeout_s:g} s") from None
+            raise HelperFailed(f"{_name(argv)} timed out after {timeout_s:g} s") from None
         finally:
             if not over.done():
                 self._spawner.kill(key)
@@ -144,7 +144,7 @@ def reason_in(text: str) -> str:
     """The line that says what went wrong: the first error among the last lines, else the last one."""
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     errors = [line for line in lines[-20:] if line.lower().startswith(("error", "docker:"))]
-    return (errors or lines[-1:] or ["it said nothing"])[0]
+    return (errors or lines[-1:] or ["no output"])[0]
 
 
 def _name(argv: Sequence[str | bytes]) -> str:

@@ -132,7 +132,7 @@ class _Tree:
             return
         joined = os.path.normpath(path.parent.relative_to(self._root) / destination)
         if joined.split("/")[0] == "..":
-            raise ArchiveRefused(f"the link {name!r} leads out of the bundle, to {destination!r}")
+            raise ArchiveRefused(f"the link {name!r} points outside the bundle, to {destination!r}")
         self._make(path, name, destination)
         self._links.append((path, name))
 
@@ -156,7 +156,7 @@ class _Tree:
             except OSError:
                 inside = False
             if not inside:
-                raise ArchiveRefused(f"the link {name!r} leads out of the bundle")
+                raise ArchiveRefused(f"the link {name!r} points outside the bundle")
         for path, name, destination in self._leaving:
             self._make(path, name, destination)
 
@@ -169,7 +169,7 @@ class _Tree:
             raise ArchiveRefused(f"{name[:200]!r} is not a path inside the bundle")
         longest = max((len(os.fsencode(part)) for part in pure.parts), default=0)
         if longest > _NAME_BYTES_MAX or len(os.fsencode(name)) > _PATH_BYTES_MAX:
-            raise ArchiveRefused(f"{name[:200]!r}… is too long a name")
+            raise ArchiveRefused(f"the name {name[:200]!r}… is too long")
         return self._root / pure
 
     def _make_folders(self, folder: Path, name: str) -> None:
@@ -206,7 +206,7 @@ def _tar_content(archive: tarfile.TarFile, member: tarfile.TarInfo) -> IO[bytes]
     except KeyError:
         source = None
     if source is None:
-        raise ArchiveRefused(f"the link {member.name!r} leads out of the bundle")
+        raise ArchiveRefused(f"the link {member.name!r} points outside the bundle")
     return source
 
 

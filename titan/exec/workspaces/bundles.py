@@ -46,7 +46,7 @@ class BundleCache:
     async def use(self, digest: Digest) -> AsyncIterator[Path]:
         """The unpacked files, read-only, kept as long as the context lasts. Raises `CannotStart`."""
         if not is_digest(digest):
-            raise CannotStart(f"{digest!r} is not the digest of a bundle")
+            raise CannotStart(f"invalid bundle digest {digest!r}")
         while not await self._is_here(digest):
             await self._fetches.join(digest)
         with self._kept.in_use(digest) as folder:

@@ -19,5 +19,5 @@ def open_shared(folder: Path | None, *, user: JobUser | None) -> str:
             if user is not None:
                 os.chown(folder, user.uid, -1)
     except OSError as error:
-        raise UserError(f"cannot make the shared folder {folder}: {error.strerror}") from None
+        raise UserError(f"cannot create the shared folder {folder}: {error.strerror}") from None
     return str(folder.resolve())

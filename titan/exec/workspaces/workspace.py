@@ -202,7 +202,7 @@ def refuse_link(folder: Path) -> None:
     """Raise `OSError` when a job has put a link in the place of a folder of its workspace: a sandbox sees
     nothing of the worker's, and the worker must not bring it what the link leads to."""
     if folder.is_symlink():
-        raise OSError(f"the job's folder {folder.name} is a link by now")
+        raise OSError(f"the job's directory {folder.name} was replaced by a symlink")
 
 
 def take_large_output(output: Path, target: Path) -> None:

@@ -68,7 +68,7 @@ class BlobAccess:
         elif (self._replica.state.namespaces or not by.rights) and await self.unusable(
             (digest,), by
         ):
-            raise NotFound(f"there is no blob {digest[:12]}…")
+            raise NotFound(f"blob {digest[:12]}… not found")
 
     def note_artifact(self, reply: Message, by: Principal) -> None:
         """The caller has looked up an artifact, and may download it even if it is replaced meanwhile."""

@@ -198,7 +198,7 @@ class BlobKeeper:
     async def _fetch(self, digest: Digest) -> None:
         blob = self._published(digest)
         if blob is None:
-            raise NotFound(f"there is no blob {digest[:12]}…")
+            raise NotFound(f"blob {digest[:12]}… not found")
         holders = [one for one in blob.holders if one in self._peers.addresses]
         others = [one for one in self._peers.addresses if one not in holders]
         problems: list[str] = []
@@ -209,7 +209,7 @@ class BlobKeeper:
                     return
                 except TitanError as error:
                     problems.append(f"{address}: {error}")
-        raise Unavailable(f"no master could give the blob {digest[:12]}…: " + "; ".join(problems))
+        raise Unavailable(f"no master could provide blob {digest[:12]}…: " + "; ".join(problems))
 
     async def _fetch_from(self, address: str, digest: Digest, size: int) -> None:
         connection = await self._peers.connect(address)
@@ -271,7 +271,7 @@ class BlobKeeper:
             elif not self.store.has(digest):
                 await self.fetch(digest)
         except TitanError as error:
-            log.warning("%s; it will be asked for again", error)
+            log.warning("%s; will retry", error)
             return False
         except OSError as error:
             log.warning("blob %s could not be deleted: %s", digest, error)

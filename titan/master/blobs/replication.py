@@ -68,7 +68,7 @@ class BlobReplication:
             pending = [task for task in self._tasks.values() if not task.done()]
             left_s = deadline - asyncio.get_running_loop().time()
             if not pending or left_s <= 0:
-                raise Unavailable(f"too few masters could take a copy: {self._problems()}")
+                raise Unavailable(f"too few masters could store a replica: {self._problems()}")
             await asyncio.wait(pending, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
     def _problems(self) -> str:

@@ -51,7 +51,7 @@ class BlobStore:
     def path(self, digest: Digest) -> Path:
         """Where the blob is, or would be."""
         if not is_digest(digest):
-            raise UserError(f"{digest!r} is not a digest: 64 hex digits are expected")
+            raise UserError(f"invalid digest {digest!r}: expected 64 hex digits")
         return self._folder / digest[:2] / digest
 
     def has(self, digest: Digest) -> bool:
@@ -66,7 +66,10 @@ class BlobStore:
     def check_room(self, size: int) -> None:
         """Raise `DiskFull` when another `size` bytes would eat the reserve."""
         if self.free_bytes() < size + DISK_RESERVE_BYTES:
-            raise DiskFull(f"no room for a blob of {size} bytes", hint="free space on the masters")
+            raise DiskFull(
+                f"not enough disk space for a blob of {size} bytes",
+                hint="free space on the masters",
+            )
 
     # --- writing ------------------------------------------------------------------------------
 
@@ -161,7 +164,7 @@ class BlobStore:
         except FileNotFoundError:
             pass  # another reader was faster
         _sums_of(path).unlink(missing_ok=True)
-        log.error("blob %s is damaged on this disk; it is in %s now", digest, aside)
+        log.error("blob %s is damaged on this disk; moved to %s", digest, aside)
         return BlobDamaged(f"this master's copy of the blob {digest[:12]}… is damaged")
 
 

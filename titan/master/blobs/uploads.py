@@ -154,7 +154,7 @@ class Uploads:
         if part.size != size or part.summing.digest != digest:
             part.path.unlink(missing_ok=True)
             raise Conflict(
-                f"the upload does not match its digest ({part.size} of {size} bytes came)",
+                f"the upload does not match its digest (received {part.size} of {size} bytes)",
                 reason=DIGEST_MISMATCH,
                 hint="the file changed while it was read; send it again",
             )
@@ -214,7 +214,7 @@ class _Part:
         there = seen.st_size
         if there < self.size:
             raise Conflict(
-                f"{there} bytes of this blob are here, not {self.size}", reason=OFFSET_MISMATCH
+                f"{there} bytes of this blob were received, not {self.size}", reason=OFFSET_MISMATCH
             )
         os.ftruncate(self._fd, self.size)
         if before is not None and (before.size, before._left_ns) == (self.size, seen.st_ctime_ns):
@@ -228,7 +228,7 @@ class _Part:
         """Add bytes. Blocks."""
         written = os.pwrite(self._fd, piece, self.size)
         if written != len(piece):
-            raise OSError(f"{self.path} took {written} of {len(piece)} bytes")
+            raise OSError(f"short write to {self.path}: {written} of {len(piece)} bytes")
         self.summing.update(piece)
         self.size += written
         if self.size - self._synced >= BLOB_UNSYNCED_BYTES:

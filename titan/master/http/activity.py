@@ -46,10 +46,11 @@ from titan.spec.cron import Calendar
 
 
 class SearchQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which runs: all conditions must hold, and `word` and `label` may be repeated.
+    """Run filters. All must match; `word` and `label` may be repeated.
 
-    `word`: a label's key, or a part of the name, the agent run or (from 6 characters on) the id. `name`
-    is exact, `owner` a part. `since_ms` and `until_ms` bound the time of submission.
+    `word` matches a label key, or a substring of the name, the agent run or (with at least 6
+    characters) the id. `name` matches exactly and `owner` by substring. `since_ms` and `until_ms`
+    bound the submission time.
     """
 
     word: tuple[str, ...] = ()
@@ -65,7 +66,7 @@ class SearchQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobSearchQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`word` is a part of the id; `run` is searched beside the last run of each pipeline."""
+    """`word` matches a substring of the job id. Searches `run` and each pipeline's latest run."""
 
     word: str = ""
     run: str = ""
@@ -73,21 +74,21 @@ class JobSearchQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ActivityQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`since_ms`: failed runs that ended before are left out."""
+    """`since_ms` excludes failed runs that finished earlier."""
 
     since_ms: int = 0
     consistent: bool = False
 
 
 class TimelineQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """How far to look back; it looks ahead a quarter of that."""
+    """The time window to look back. The timeline also extends a quarter of it into the future."""
 
     back_ms: Annotated[int, msgspec.Meta(ge=60_000, le=FINISHED_KEEP_MS)] = 86_400_000
     consistent: bool = False
 
 
 class LastRunsQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """How many of the last runs."""
+    """The number of recent runs to return."""
 
     limit: int = 25
     consistent: bool = False
@@ -186,14 +187,14 @@ ENDPOINTS: Final = (
              SearchQuery),
     Endpoint("GET", "/api/v1/search/jobs", Can.VIEW, search_jobs, "Find jobs", Page[JobView],
              JobSearchQuery),
-    Endpoint("GET", _ACTIVITY, Can.VIEW, get_activity, "What runs, what failed", Activity,
+    Endpoint("GET", _ACTIVITY, Can.VIEW, get_activity, "Get active and failed runs", Activity,
              ActivityQuery),
-    Endpoint("GET", f"{_ACTIVITY}/decisions", Can.VIEW, get_decisions, "What waits for people",
+    Endpoint("GET", f"{_ACTIVITY}/decisions", Can.VIEW, get_decisions, "List items that need attention",
              Decisions, ReadQuery),
-    Endpoint("GET", f"{_ACTIVITY}/timeline", Can.VIEW, get_timeline, "What runs when", Timeline,
+    Endpoint("GET", f"{_ACTIVITY}/timeline", Can.VIEW, get_timeline, "Get the run timeline", Timeline,
              TimelineQuery),
     Endpoint("GET", f"{_ACTIVITY}/pipelines", Can.VIEW, list_pipeline_summaries,
-             "Pipelines with their last runs", Page[PipelineSummary], ReadQuery),
+             "List pipelines with their recent runs", Page[PipelineSummary], ReadQuery),
     Endpoint("GET", "/api/v1/pipelines/{name}/history", Can.VIEW, get_pipeline_history,
-             "The last runs of a pipeline, job by job", PipelineHistory, LastRunsQuery),
+             "Get job states of a pipeline's recent runs", PipelineHistory, LastRunsQuery),
 )  # fmt: skip

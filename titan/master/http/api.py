@@ -54,13 +54,13 @@ _Request = TypeVar("_Request", bound=Message)
 
 
 class KeyReused(UserError):
-    """This Idempotency-Key stands for another request."""
+    """This Idempotency-Key was used for a different request."""
 
     code = "idempotency_key_reused"
 
 
 class Done(msgspec.Struct, frozen=True):
-    """A write that took effect at `index`."""
+    """The write was committed at log position `index`."""
 
     index: int
     value: Any
@@ -232,8 +232,8 @@ class Api:
             return _UNNAMED
         if known and self._what not in known:
             raise KeyReused(
-                "this Idempotency-Key was given to another request",
-                hint="a key stands for one request and its repeats: draw a new one",
+                "this Idempotency-Key was used for a different request",
+                hint="use a new key for each request, and reuse it only for retries",
             )
         return self._what
 

@@ -13,7 +13,7 @@ from titan.master.http.endpoint import Call, Endpoint, Page
 
 
 class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which orders: `who` and `object` are parts, in any case; `before` is the cursor."""
+    """`who` and `object` match case-insensitive substrings; `before` is the cursor."""
 
     limit: int = 100
     before: int = 0
@@ -45,6 +45,6 @@ async def list_orders(api: Api, call: Call) -> Page[OrderView]:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/audit", Can.VIEW, list_orders, "Who did what", Page[OrderView],
+    Endpoint("GET", "/api/v1/audit", Can.VIEW, list_orders, "List audit log entries", Page[OrderView],
              AuditQuery),
 )  # fmt: skip

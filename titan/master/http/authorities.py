@@ -16,8 +16,9 @@ from titan.wire.messages import ReplaceAuthority
 
 
 class Rotation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`replaces`: the digest of the authority that signs, "" for whichever does. `drop_old`: wait for
-    nobody who is away; with more than one authority no further one is made."""
+    """`replaces` is the digest of the current signing CA, or "" for any. `drop_old` retires the old
+    CA without waiting for offline peers; during a rotation, it does not create another CA.
+    """
 
     replaces: str = ""
     keep_ms: Annotated[int, msgspec.Meta(ge=0, le=DURATION_MS_MAX)] = 86_400_000
@@ -43,8 +44,8 @@ async def rotate(api: Api, call: Call) -> Page[AuthorityView]:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/authorities", Can.VIEW, list_authorities, "Who signs certificates",
+    Endpoint("GET", "/api/v1/authorities", Can.VIEW, list_authorities, "List certificate authorities",
              Page[AuthorityView], ReadQuery),
     Endpoint("POST", "/api/v1/authorities/rotate", Can.MANAGE_MASTERS, rotate,
-             "Let a new authority sign", Page[AuthorityView], body=Rotation),
+             "Rotate the certificate authority", Page[AuthorityView], body=Rotation),
 )  # fmt: skip

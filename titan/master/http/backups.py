@@ -24,8 +24,9 @@ from titan.wire.messages import KeyringStatus
 
 
 class NewBackups(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Backups in the folder or at the address `to`, every `every_ms` or at the times of `cron`; the newest
-    `keep` stay, or all. `options` are the store's."""
+    """A plan for backups to the folder or URL `to`, every `every_ms` or on a `cron` schedule. `keep`
+    is the number to retain, by default all. `options` are fsspec storage options.
+    """
 
     to: str
     every_ms: int = 0
@@ -36,13 +37,13 @@ class NewBackups(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Place(msgspec.Struct, frozen=True):
-    """Where backups are made."""
+    """A backup destination."""
 
     to: str
 
 
 class BackupsChange(msgspec.Struct, frozen=True):
-    """It has taken effect. `done`: made, changed or dropped."""
+    """The result of the change. `done` is `made`, `changed` or `dropped`."""
 
     index: int
     done: str
@@ -93,10 +94,12 @@ async def set_recovery_key(api: Api, call: Call) -> BackupsChange:
 
 _PATH: Final = "/api/v1/cluster/backups"
 ENDPOINTS: Final = (
-    Endpoint("GET", _PATH, Can.VIEW, list_backup_plans, "Backups", Page[BackupPlanView], ReadQuery),
-    Endpoint("PUT", _PATH, Can.MANAGE_MASTERS, plan_backups, "Plan backups", BackupsChange,
+    Endpoint("GET", _PATH, Can.VIEW, list_backup_plans, "List backup plans", Page[BackupPlanView],
+             ReadQuery),
+    Endpoint("PUT", _PATH, Can.MANAGE_MASTERS, plan_backups, "Set a backup plan", BackupsChange,
              body=NewBackups),
-    Endpoint("DELETE", _PATH, Can.MANAGE_MASTERS, drop_backups, "Drop backups", BackupsChange,
+    Endpoint("DELETE", _PATH, Can.MANAGE_MASTERS, drop_backups, "Delete a backup plan",
+             BackupsChange,
              Place),
     Endpoint("GET", "/api/v1/cluster/keyring", Can.VIEW, check_keyring, "Check the key ring",
              KeyringStatus),

@@ -26,7 +26,7 @@ from titan.spec.budgets import BudgetSpec, problem_of
 
 
 class PageQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """A page; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = 100
     after: str = ""
@@ -34,7 +34,7 @@ class PageQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Limits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What is to change: what is missing stays as it is, -1 takes a limit away."""
+    """The limits to update. Omitted limits are unchanged; -1 removes a limit."""
 
     jobs: int | None = None
     depth: int | None = None
@@ -45,7 +45,7 @@ class Limits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BudgetSet(msgspec.Struct, frozen=True):
-    """The limits hold from this index of the log on. `done`: made or changed."""
+    """The limits apply from log position `index`. `done` is `made` or `changed`."""
 
     index: int
     done: str
@@ -111,12 +111,12 @@ def _small(units: Mapping[str, int]) -> Mapping[str, int]:
 _BUDGET: Final = "/api/v1/budgets/{id}"
 _AGENTS: Final = "/api/v1/agents"
 ENDPOINTS: Final = (
-    Endpoint("GET", _AGENTS, Can.VIEW, list_agents, "Agent runs, newest first", Page[AgentRunView],
+    Endpoint("GET", _AGENTS, Can.VIEW, list_agents, "List agent runs, newest first", Page[AgentRunView],
              PageQuery),
-    Endpoint("GET", f"{_AGENTS}/{{id}}", Can.VIEW, get_agent, "One agent run", AgentRunView,
+    Endpoint("GET", f"{_AGENTS}/{{id}}", Can.VIEW, get_agent, "Get an agent run", AgentRunView,
              ReadQuery),
-    Endpoint("GET", "/api/v1/budgets", Can.VIEW, list_budgets, "Budgets", Page[BudgetView],
+    Endpoint("GET", "/api/v1/budgets", Can.VIEW, list_budgets, "List budgets", Page[BudgetView],
              PageQuery),
-    Endpoint("GET", _BUDGET, Can.VIEW, get_budget, "One budget", BudgetView, ReadQuery),
-    Endpoint("PUT", _BUDGET, Can.OPERATE, set_budget, "Set limits", BudgetSet, body=Limits),
+    Endpoint("GET", _BUDGET, Can.VIEW, get_budget, "Get a budget", BudgetView, ReadQuery),
+    Endpoint("PUT", _BUDGET, Can.OPERATE, set_budget, "Set a budget", BudgetSet, body=Limits),
 )  # fmt: skip

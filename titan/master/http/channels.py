@@ -25,9 +25,12 @@ from titan.spec.pace import why_not_timezone
 
 
 class NewChannel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`on`: what it is told of the whole cluster, by kind: after how many ms. What is left out stays; a new
-    channel hears of everything. `quiet` is like 22:00-07:00, `digest` like 15m or 08:00, both in `timezone`
-    and "" for none; `urgent` are kinds that wait for neither."""
+    """A notification channel. Omitted fields are unchanged.
+
+    `on` maps cluster-wide event kinds to delays in milliseconds; a new channel defaults to all kinds.
+    `quiet` (such as 22:00-07:00) and `digest` (15m or 08:00) use `timezone`; "" disables them. The
+    kinds in `urgent` bypass both.
+    """
 
     address: str = ""
     on: dict[str, int] | None = None
@@ -38,14 +41,14 @@ class NewChannel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ChannelChange(msgspec.Struct, frozen=True):
-    """It has taken effect. `done`: made, changed, removed, or the number of the notice that is sent."""
+    """`done` is `made`, `changed`, `removed`, or the number of the test notification."""
 
     index: int
     done: str | int
 
 
 class NoticeQuery(msgspec.Struct, frozen=True):
-    """To this channel, or only the notice of this number."""
+    """Filters by channel or by notification number."""
 
     channel: str = ""
     number: int = 0
@@ -91,12 +94,14 @@ async def list_notices(api: Api, call: Call) -> Page[NoticeView]:
 
 _ONE: Final = "/api/v1/channels/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/channels", Can.VIEW, list_channels, "Channels", Page[ChannelView],
+    Endpoint("GET", "/api/v1/channels", Can.VIEW, list_channels, "List channels", Page[ChannelView],
              ReadQuery),
-    Endpoint("PUT", _ONE, Can.SET_CHANNELS, set_channel, "Set a channel", ChannelChange,
-             body=NewChannel),
-    Endpoint("DELETE", _ONE, Can.SET_CHANNELS, remove_channel, "Forget a channel", ChannelChange),
-    Endpoint("POST", f"{_ONE}/test", Can.SET_CHANNELS, try_channel, "Try a channel", ChannelChange),
-    Endpoint("GET", "/api/v1/notices", Can.VIEW, list_notices, "Notices", Page[NoticeView],
+    Endpoint("PUT", _ONE, Can.SET_CHANNELS, set_channel, "Create or update a notification channel",
+             ChannelChange, body=NewChannel),
+    Endpoint("DELETE", _ONE, Can.SET_CHANNELS, remove_channel, "Delete a notification channel",
+             ChannelChange),
+    Endpoint("POST", f"{_ONE}/test", Can.SET_CHANNELS, try_channel, "Send a test notification",
+             ChannelChange),
+    Endpoint("GET", "/api/v1/notices", Can.VIEW, list_notices, "List notifications", Page[NoticeView],
              NoticeQuery),
 )  # fmt: skip

@@ -25,25 +25,25 @@ from titan.wire.messages import (
 
 
 class Address(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A master's host:port, as workers and clients dial it."""
+    """The host:port at which workers and clients reach a master."""
 
     address: str
 
 
 class To(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The next leader; whoever has caught up most when it is empty."""
+    """The next leader. If empty, the most up-to-date master is chosen."""
 
     address: str = ""
 
 
 class Named(msgspec.Struct, frozen=True):
-    """Who leads now."""
+    """The current leader."""
 
     leader: str
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """A snapshot that is durable at the leader."""
+    """A snapshot that the leader has written to disk."""
 
     name: str
     size: int
@@ -84,18 +84,18 @@ async def snapshot(api: Api, call: Call) -> Snapshot:
 async def _govern(api: Api, message: Message, kind: type[Message]) -> Message:
     done = await api.gateway.govern(message, forwarded=False)
     if not isinstance(done, kind):
-        raise TitanError(f"the leader answered {type(done).__name__}")
+        raise TitanError(f"unexpected response from the leader: {type(done).__name__}")
     return done
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/cluster", Can.VIEW, get_cluster, "The masters", Masters, ReadQuery),
+    Endpoint("GET", "/api/v1/cluster", Can.VIEW, get_cluster, "Get cluster status", Masters, ReadQuery),
     Endpoint("POST", "/api/v1/cluster/masters", Can.MANAGE_MASTERS, add_master, "Add a master",
              Masters, body=Address),
     Endpoint("DELETE", "/api/v1/cluster/masters/{address}", Can.MANAGE_MASTERS, remove_master,
              "Remove a master", Masters),
     Endpoint("POST", "/api/v1/cluster/transfer", Can.MANAGE_MASTERS, transfer,
-             "Move the leadership", Named, body=To),
+             "Transfer leadership", Named, body=To),
     Endpoint("POST", "/api/v1/cluster/snapshot", Can.MANAGE_MASTERS, snapshot, "Take a snapshot",
              Snapshot),
 )  # fmt: skip

@@ -27,14 +27,14 @@ from titan.spec.yaml_form import job_form
 
 
 class ComparisonQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`base`: the run to compare with; without one, the last COMPLETED run of that name before this one."""
+    """`base` is the run to compare with, by default the previous COMPLETED run of the same name."""
 
     base: str = ""
     consistent: bool = False
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """A value in the base and in the run; null where there is none."""
+    """A value in the base run and in this run; null if absent."""
 
     name: str
     before: Any
@@ -42,7 +42,7 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """A job in one of the two runs. `output` is there only when the two differ."""
+    """A job's result in one of the two runs. `output` is included only if the outputs differ."""
 
     state: str
     took_ms: int | None
@@ -50,7 +50,7 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ComparedJob(msgspec.Struct, frozen=True, kw_only=True):
-    """A job of either run, with the fields of its declaration that differ."""
+    """A job in either run, with the fields of its definition that differ."""
 
     id: JobId
     before: JobOutcome | None
@@ -59,7 +59,7 @@ class ComparedJob(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True):
-    """`jobs`: failures first, then what differs otherwise; `more_jobs` counts those that are left out."""
+    """`jobs` lists failures first, then other differences. `more_jobs` counts the omitted jobs."""
 
     base: RunView
     parameters: list[Difference]
@@ -149,5 +149,5 @@ def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Di
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/runs/{run}/comparison", Can.VIEW, get_comparison,
-             "What differs from the last good run", Comparison, ComparisonQuery),
+             "Compare a run with an earlier run", Comparison, ComparisonQuery),
 )  # fmt: skip

@@ -39,16 +39,14 @@ class Pages:
         """A file, or the page. `below` is what a proxy has left of its own path."""
         path = request.path.removeprefix(below)
         if path.startswith("/api/"):
-            raise NotFound(
-                f"there is no {path}", hint="GET /api/v1/openapi.json lists what there is"
-            )
+            raise NotFound(f"{path} not found", hint="GET /api/v1/openapi.json lists all endpoints")
         if path.startswith(_ASSETS) and path not in self._files:
             raise NotFound(
-                f"there is no {path}", hint="Titan has another version now: load the page again"
+                f"{path} not found", hint="the Titan version has changed: reload the page"
             )
         name = path if path in self._files else _PAGE
         if name not in self._files:
-            raise NotFound("the dashboard is not built", hint="in the sources: make web")
+            raise NotFound("the dashboard is not built", hint="run `make web` in the source tree")
         kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
         if name == _PAGE:
             depth = request.rel_url.raw_path.removeprefix(below).count("/") - 1

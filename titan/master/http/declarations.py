@@ -27,14 +27,14 @@ from titan.spec.problems import Problem
 
 
 class Check(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A declaration to look at. With `run`, its jobs are to join that run."""
+    """A pipeline to validate. With `run`, its jobs are validated as additions to that run."""
 
     run: str = ""
     with_inputs: bool = False  # the answer has its parameters as declared, for a form
 
 
 class Submit(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A declaration to run. `parameters` and `labels` go over those of the YAML."""
+    """A pipeline to run. `parameters` and `labels` override those in the YAML."""
 
     parameters: dict[str, Scalar] = {}
     labels: dict[str, str] = {}
@@ -59,11 +59,11 @@ class Save(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Join(Draft, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Jobs for a live run: the `jobs` of the YAML, whose parents may be jobs of the run."""
+    """Jobs to add to an active run, from the YAML's `jobs`. They may depend on existing jobs."""
 
 
 class ProblemView(msgspec.Struct, frozen=True):
-    """One thing that must be mended; `line` and `column` count from 1, 0 when it has no place."""
+    """A validation error. `line` and `column` start at 1, and are 0 if there is no location."""
 
     message: str
     field: str
@@ -72,7 +72,7 @@ class ProblemView(msgspec.Struct, frozen=True):
 
 
 class Checked(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All problems at once; none of them when it can run. `notes` are on what may not be meant so."""
+    """All validation errors; none if the pipeline is valid. `notes` are warnings."""
 
     problems: list[ProblemView]
     notes: list[ProblemView] = []
@@ -80,16 +80,16 @@ class Checked(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Submitted(msgspec.Struct, frozen=True):
-    """The run, and the index of the log at which it is visible."""
+    """The new run, and the log index at which it was created."""
 
     index: int
     run: RunId
 
 
 class Saved(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The version: the latest one's number when nothing has changed, and after a dry run (0: none).
+    """The saved version. After a dry run or if nothing changed, the latest version (0 if none).
 
-    A dry run adds its `changes` and the `revision` that it compared with.
+    A dry run also returns its `changes` and the `revision` that it compared with.
     """
 
     index: int
@@ -196,7 +196,7 @@ async def add_jobs(api: Api, call: Call) -> Changed:
     bundle = await _stored(api, ready)
     jobs = ready.loaded.spec.jobs
     if not bundle and (named := [job for job in jobs if job.file]):
-        raise InvalidSpec(f"job {named[0].id!r} names a file that did not come along")
+        raise InvalidSpec(f"job {named[0].id!r} refers to a file that was not uploaded")
     jobs = tuple(msgspec.structs.replace(job, bundle=bundle) for job in jobs)
     done = await api.write(addition(run, jobs), key=call.idempotency_key)
     return Changed(done.index)
@@ -216,8 +216,8 @@ async def _stored(api: Api, ready: Packed) -> Digest:
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/schema/pipeline", Can.VIEW, schema,
-             "The JSON Schema of a pipeline's YAML", dict[str, Any]),
-    Endpoint("POST", "/api/v1/pipelines/check", Can.VIEW, check, "What is wrong with a pipeline",
+             "Get the JSON Schema for pipeline YAML", dict[str, Any]),
+    Endpoint("POST", "/api/v1/pipelines/check", Can.VIEW, check, "Validate a pipeline",
              Checked, body=Check),
     Endpoint("PUT", "/api/v1/pipelines/{name}", Can.SAVE_PIPELINES, save, "Save a pipeline", Saved,
              body=Save),

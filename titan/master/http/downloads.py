@@ -47,7 +47,7 @@ class Sending(Sink):
     async def send(self, piece: bytes) -> None:
         """Waits while the reader is slow. Ends the connection of one who was shut out meanwhile."""
         if not self._identities.counts(self._request):
-            raise ConnectionResetError("the reader was shut out")
+            raise ConnectionResetError("access was revoked")
         await self._prepare()
         await self._response.write(piece)
 

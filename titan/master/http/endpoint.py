@@ -49,7 +49,7 @@ class NoQuery(msgspec.Struct, frozen=True):
 
 
 class Page(msgspec.Struct, Generic[T], frozen=True):
-    """A part of a list. `next` is the cursor of the following page, null after the last one."""
+    """A page of results. `next` is the cursor of the next page, or null on the last page."""
 
     items: list[T]
     next: str | None = None
@@ -83,7 +83,9 @@ async def take(endpoint: Endpoint, request: web.Request) -> Call:
     unknown = sorted(set(given) - set(endpoint.query.__struct_fields__))
     if unknown:
         known = ", ".join(endpoint.query.__struct_fields__) or "nothing"
-        raise UserError(f"unknown query parameter {unknown[0]!r}", hint=f"it takes {known}")
+        raise UserError(
+            f"unknown query parameter {unknown[0]!r}", hint=f"valid parameters: {known}"
+        )
     query = _convert(given, endpoint.query, where="query string")
     body = await _body(endpoint, request) if endpoint.body is not None else None
     return Call(request, dict(request.match_info), query, body)
@@ -94,7 +96,7 @@ def _check_text(request: web.Request) -> None:
     try:
         unquote_to_bytes(request.rel_url.raw_path_qs).decode()
     except UnicodeDecodeError:
-        raise UserError("the address is not UTF-8 behind its percent signs") from None
+        raise UserError("the percent-encoded URL is not valid UTF-8") from None
 
 
 def _given(request: web.Request, query: type[msgspec.Struct]) -> dict[str, Any]:
@@ -103,7 +105,7 @@ def _given(request: web.Request, query: type[msgspec.Struct]) -> dict[str, Any]:
     asked = request.query
     for name in asked:
         if name not in several and len(asked.getall(name)) > 1:
-            raise UserError(f"query string: {name[:100]!r} is there twice")
+            raise UserError(f"query string: duplicate parameter {name[:100]!r}")
     return {
         name: asked.getall(name) if name in several else asked[name]
         for name in asked
@@ -132,18 +134,16 @@ async def _body(endpoint: Endpoint, request: web.Request) -> Any:
             raw = await request.read()
     except TimeoutError:
         _end_after_answer(request)
-        raise UserError(f"the body was not there after {HTTP_BODY_S:.0f} s") from None
+        raise UserError(f"the request body was not received within {HTTP_BODY_S:.0f} s") from None
     except web.HTTPRequestEntityTooLarge:
         raise LimitExceeded(
             f"the body is larger than {HTTP_BODY_BYTES_MAX} bytes ({HTTP_BODY_BYTES_MAX >> 20} MiB)",
-            hint="deploy a large project by `titan run` or the SDK",
+            hint="deploy a large project with `titan run` or the SDK",
         ) from None
     except web.RequestPayloadError:
         _end_after_answer(request)
         encoding = request.headers.get("Content-Encoding", "")
-        raise UserError(
-            f"the body is not what its Content-Encoding {encoding[:50]!r} says"
-        ) from None
+        raise UserError(f"the body does not match its Content-Encoding {encoding[:50]!r}") from None
     if len(raw) > _ASIDE_BYTES:
         return await asyncio.to_thread(json_body.decode, raw, endpoint.body)
     return json_body.decode(raw, endpoint.body)

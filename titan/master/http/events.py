@@ -30,7 +30,7 @@ _ID_CHARS_MAX: Final = 40  # two numbers of the log
 
 
 class Fact(msgspec.Struct, frozen=True):
-    """Something that happened. `id` is unique and grows; `about` has the event's own fields."""
+    """An event. `id` is unique and increasing; `about` holds the event-specific fields."""
 
     id: str  # index-position
     index: int
@@ -40,7 +40,7 @@ class Fact(msgspec.Struct, frozen=True):
 
 
 class FactsQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """The newest facts; `before` is the cursor."""
+    """Pagination, newest first: `before` is the cursor."""
 
     limit: int = 200
     before: str = ""
@@ -98,11 +98,11 @@ async def list_facts(api: Api, call: Call) -> Page[Fact]:
 def _place(fact: str) -> tuple[int, int]:
     index, _, position = fact.partition("-")
     if not (index.isdecimal() and position.isdecimal()) or len(fact) > _ID_CHARS_MAX:
-        raise UserError(f"before: {fact[:50]!r} is no id of a fact")
+        raise UserError(f"before: invalid event id {fact[:50]!r}")
     return int(index), int(position)
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/events", Can.VIEW, list_facts, "What happened, newest first",
+    Endpoint("GET", "/api/v1/events", Can.VIEW, list_facts, "List events, newest first",
              Page[Fact], FactsQuery),
 )  # fmt: skip

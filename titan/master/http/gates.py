@@ -19,7 +19,7 @@ from titan.spec.model import Scalar
 
 
 class GatesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which gates: of one run, or of all; `after` is the cursor."""
+    """Optionally filters gates by run; `after` is the cursor."""
 
     run: str = ""
     limit: int = LIST_PAGE_MAX
@@ -28,10 +28,11 @@ class GatesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Word(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who decides, in which role, and why. `answers` fill in the form; a rejection needs none.
+    """A decision with its approver, role and reason. `answers` fills in the form; rejections need
+    none.
 
-    `seen` and `seen_opened_ms` are the gate's `answers` and `opened_ms` as the approver saw them. If they
-    have changed, the approval is refused with 409.
+    `seen` and `seen_opened_ms` are the gate's `answers` and `opened_ms` as the approver saw them. If
+    they have changed, the approval fails with 409.
     """
 
     by: str
@@ -98,12 +99,12 @@ async def _decide(api: Api, call: Call, decision: str) -> Decided:
 
 _GATE: Final = "/api/v1/runs/{run}/gates/{gate}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/gates", Can.VIEW, list_gates, "Gates that wait for people",
+    Endpoint("GET", "/api/v1/gates", Can.VIEW, list_gates, "List pending approvals",
              Page[GateView], GatesQuery),
     Endpoint("GET", "/api/v1/gates/{gate}", Can.VIEW, get_gate,
-             "A gate of the newest run where it waits", GateView, ReadQuery),
-    Endpoint("GET", _GATE, Can.VIEW, get_gate, "One gate", GateView, ReadQuery),
-    Endpoint("POST", f"{_GATE}/approve", Can.DECIDE, approve, "Approve at a gate", Decided,
+             "Get a pending gate from the newest run that has it", GateView, ReadQuery),
+    Endpoint("GET", _GATE, Can.VIEW, get_gate, "Get a gate", GateView, ReadQuery),
+    Endpoint("POST", f"{_GATE}/approve", Can.DECIDE, approve, "Approve a gate", Decided,
              body=Word),
-    Endpoint("POST", f"{_GATE}/reject", Can.DECIDE, reject, "Reject at a gate", Decided, body=Word),
+    Endpoint("POST", f"{_GATE}/reject", Can.DECIDE, reject, "Reject a gate", Decided, body=Word),
 )  # fmt: skip

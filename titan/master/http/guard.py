@@ -66,7 +66,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Refusal(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The body of every answer that is not a success. `code` never changes; decide on it."""
+    """The body of every error response. `code` is stable: match on it, not on the message."""
 
     code: str
     message: str
@@ -126,16 +126,17 @@ class Guard:
         if is_loopback(split_address(self.address)[0]) and not is_known:
             raise AccessDenied(
                 f"unknown host {host}",
-                hint="use the address that Titan printed, or name a proxy's by `titan node --public-url`",
+                hint="use the address that Titan printed, or set the proxy's URL with `titan "
+                "node --public-url`",
             )
         origin = request.headers.get("Origin")
         if origin is not None and not self._is_ours(origin, request):
-            raise AccessDenied("the request comes from a page of another site")
+            raise AccessDenied("cross-origin request rejected")
         is_plain = CHANGE_HEADER not in request.headers and not _is_hook(request)
         if request.method not in SAFE_METHODS and is_plain:
             raise AccessDenied(
                 f"{request.method} needs the header {CHANGE_HEADER}",
-                hint=f"send '{CHANGE_HEADER}: 1'; browsers do not let foreign pages do so",
+                hint=f"send '{CHANGE_HEADER}: 1'; this header protects against cross-site request forgery",
             )
 
     def _is_ours(self, origin: str, request: web.Request) -> bool:
@@ -217,7 +218,7 @@ def json_response(value: Any, *, status: int = 200) -> web.Response:
 def _defect(error: Exception) -> TitanError:
     return TitanError(
         f"internal error: {type(error).__name__}",
-        hint="this is a defect of Titan; the master's log has the details",
+        hint="this is a bug in Titan; see the master's log for details",
     )
 
 
@@ -243,7 +244,7 @@ def _of_router(error: web.HTTPException, request: web.Request) -> web.StreamResp
     body = Refusal(
         code=codes.get(error.status, "user_error"),
         message=message,
-        hint="GET /api/v1/openapi.json lists what there is",
+        hint="GET /api/v1/openapi.json lists all endpoints",
     )
     response = json_response(body, status=error.status)
     if isinstance(error, web.HTTPMethodNotAllowed):

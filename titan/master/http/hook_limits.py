@@ -41,7 +41,7 @@ class HookLimits:
                     if size > EVENT_BYTES_MAX:
                         raise LimitExceeded(f"the body is larger than {EVENT_BYTES_MAX // MIB} MiB")
                     if size > EVENT_INLINE_BYTES_MAX and self._buffered > EVENT_BUFFER_BYTES_MAX:
-                        raise Unavailable("too many large events at once", hint="send it again")
+                        raise Unavailable("too many large events at once", hint="retry the request")
             pieces = [b"".join(pieces)]
             yield pieces[0]
         finally:

@@ -51,7 +51,7 @@ def evaluate(payload: Payload) -> Evaluated:
     if (sender, kind) == ("slack", "url_verification"):
         return Evaluated(challenge=str(data.get("challenge", "")))
     if (sender, kind) == ("github", "ping"):
-        return Evaluated(Verdict(SKIPPED, {}, "GitHub has found the web hook"), ident, kind)
+        return Evaluated(Verdict(SKIPPED, {}, "GitHub ping received"), ident, kind)
     return Evaluated(judge(payload.spec, Event(data, kind)), ident, kind)
 
 

@@ -50,7 +50,9 @@ _DECLARED_ANEW: Final = "stale_trigger"
 
 
 class Taken(msgspec.Struct, frozen=True):
-    """The event is in the log. `outcome`: started, skipped or (GitLab) failed; `again`: a redelivery."""
+    """The event was recorded. `outcome` is `started`, `skipped` or (for GitLab) `failed`. `again`
+    marks a redelivery.
+    """
 
     outcome: str
     run: RunId
@@ -71,7 +73,7 @@ async def take(api: Api, call: Call) -> Taken | web.Response:
 
 
 async def _deliver(api: Api, call: Call, request: Request) -> Taken | web.Response:
-    why = "no answer from the leader"
+    why = "no response from the leader"
     with suppress(TimeoutError):
         async with asyncio.timeout(EVENT_ANSWER_S + EVENT_PARSE_S * _is_large(request)):
             while True:
@@ -83,7 +85,7 @@ async def _deliver(api: Api, call: Call, request: Request) -> Taken | web.Respon
                         raise
                     why = str(error)
                 await asyncio.sleep(_RETRY_S)
-    raise Unavailable(f"the event was not taken: {why}", hint="send it again")
+    raise Unavailable(f"the event was not accepted: {why}", hint="retry the request")
 
 
 async def _record_rejection(api: Api, call: Call, error: TitanError) -> None:
@@ -108,7 +110,7 @@ async def _settle(api: Api, call: Call, request: Request) -> Taken | web.Respons
     await api.catch_up()
     trigger = api.state.triggers.get(call.path["trigger"])
     if trigger is None or trigger.spec.on != WEBHOOK:
-        raise NotFound("there is no web hook of this name", hint="titan triggers list")
+        raise NotFound("webhook not found", hint="titan triggers list")
     spec, revision = trigger.spec, trigger.revision
     await asyncio.to_thread(check, spec.what, request, await _secret(api, trigger))
     event = await _evaluate(api, spec, request)
@@ -131,7 +133,7 @@ async def _settle(api: Api, call: Call, request: Request) -> Taken | web.Respons
     )
     outcome, run, why, again = done.value
     if outcome == FAILED and spec.what != "gitlab":  # GitLab disables a hook after four errors
-        raise InvalidSpec(problems=(str(why),), hint="send it again once that is mended")
+        raise InvalidSpec(problems=(str(why),), hint="fix the problem, then redeliver the event")
     return Taken(outcome, RunId(run), why, again)
 
 
@@ -162,5 +164,5 @@ async def _evaluate(api: Api, spec: TriggerSpec, request: Request) -> Evaluated:
 
 
 ENDPOINTS: Final = (
-    Endpoint("POST", HOOK, PUBLIC, take, "Tell a trigger that something has happened", Taken),
+    Endpoint("POST", HOOK, PUBLIC, take, "Deliver a webhook event to a trigger", Taken),
 )

@@ -45,7 +45,7 @@ _NOTE: Final = (
 
 
 class SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A name with its password, or a token."""
+    """A username and password, or a token."""
 
     name: str = ""
     password: str = ""
@@ -102,9 +102,7 @@ class Identities:
         text = header.removeprefix(_BEARER) if header.startswith(_BEARER) else ""
         text = text or request.cookies.get(COOKIE, "")
         if not text:
-            raise NotSignedIn(
-                "this cluster wants to know who asks", hint="sign in, or send a token"
-            )
+            raise NotSignedIn("authentication required", hint="sign in, or send a token")
         return text
 
     def of_text(self, text: str) -> Principal:
@@ -123,9 +121,9 @@ class Identities:
     def _user(self, name: str) -> User:
         trust = self._state().trust
         if name not in trust.users:
-            raise NotSignedIn(f"{name} is no user of this cluster any more")
+            raise NotSignedIn(f"{name} is no longer a user of this cluster")
         if f"client/{name}" in trust.barred:
-            raise NotSignedIn(f"{name} was shut out of the cluster")
+            raise NotSignedIn(f"access for {name} was revoked")
         return trust.users[name]
 
     # --- sessions -----------------------------------------------------------------------------
@@ -148,7 +146,7 @@ class Identities:
     def session(self, text: str) -> Session:
         """The session as it was begun. Raises `NotSignedIn` when it has ended."""
         if self._seals is None:
-            raise NotSignedIn("this cluster is open: it has no sessions")
+            raise NotSignedIn("this cluster is insecure: it has no sessions")
         session = self._seals.open(text, Session)
         has_ended = (
             _now_ms() >= min(session.ends_ms, session.pass_ms or session.ends_ms)
@@ -167,7 +165,7 @@ class Identities:
 
     def _sealed(self, session: Session) -> str:
         if self._seals is None:
-            raise Unavailable("nobody signs in to an open cluster")
+            raise Unavailable("this cluster is insecure: authentication is disabled")
         return self._seals.seal(session)
 
     # --- tokens and passwords -----------------------------------------------------------------
@@ -236,5 +234,5 @@ def _now_ms() -> int:
     return int(time.time() * 1000)
 
 
-_WRONG: Final = "the name or the password is wrong"
-_ENDED: Final = "the session or token has ended"
+_WRONG: Final = "invalid username or password"
+_ENDED: Final = "the session or token is no longer valid"

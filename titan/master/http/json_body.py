@@ -38,7 +38,7 @@ def check_range(value: Any, *, where: str) -> None:
     """Raise `UserError` for a whole number that nothing of Titan could keep."""
     place = next(_out_of_range(msgspec.to_builtins(value), "$"), "")
     if place:
-        raise UserError(f"{where}: a whole number has at most 64 bits - at `{place}`")
+        raise UserError(f"{where}: integers must fit in 64 bits - at `{place}`")
 
 
 def _refuse_repeats(raw: bytes) -> None:
@@ -46,7 +46,7 @@ def _refuse_repeats(raw: bytes) -> None:
         names = set()
         for name, _ in pairs:
             if name in names:
-                raise UserError(f"body: {name[:100]!r} is there twice in one object")
+                raise UserError(f"body: duplicate key {name[:100]!r}")
             names.add(name)
 
     try:

@@ -37,21 +37,21 @@ _ESCAPES: Final = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x0
 
 
 class SearchQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`text` is found in capitals and small letters alike; `after` is the cursor."""
+    """`text` is matched case-insensitively; `after` is the cursor."""
 
     text: Annotated[str, msgspec.Meta(min_length=1, max_length=LOG_HIT_CHARS_MAX)]
     after: int = -1
 
 
 class LogHit(msgspec.Struct, frozen=True):
-    """A line, without colours; of a long one the part around the text. The first `line` is 1."""
+    """A matching line without color codes, trimmed around the match if long. `line` starts at 1."""
 
     line: int
     text: str
 
 
 class JobHits(msgspec.Struct, frozen=True, kw_only=True):
-    """The first `hits` of the `count` in a job's newest log. `problem`: why not all of it was searched."""
+    """The first `hits` of `count` matches in a job's latest log. `problem` explains a partial search."""
 
     job: JobId
     count: int
@@ -77,7 +77,7 @@ class Finder(Sink):
             await self._search(whole)
         rest = rest[rest.rstrip(b"\r").rfind(b"\r") + 1 :]  # a progress bar overwrites itself
         if len(rest) > LOG_LINE_BYTES_MAX:
-            self.problem = f"line {self.lines + 1:,} is too long to be searched to its end"
+            self.problem = f"line {self.lines + 1:,} is too long to search completely"
         self._rest = rest[:LOG_LINE_BYTES_MAX]
         await asyncio.sleep(0)  # a large log must not hold up the master
 
@@ -141,5 +141,5 @@ async def _search(api: Api, run: RunId, job: JobId, text: str) -> JobHits:
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/runs/{run}/log/search", Can.VIEW, search_logs,
-             "Lines with a text in a run's logs", Page[JobHits], SearchQuery),
+             "Search a run's logs", Page[JobHits], SearchQuery),
 )  # fmt: skip

@@ -24,10 +24,11 @@ _BEYOND: Final = 1 << 50  # the end of every log
 
 
 class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`attempt` 0 is the newest; `offset` in bytes; with `follow` it goes on until the job has ended. With
-    `tail_bytes` at most so much of the end of what an ended attempt has written. `grep`: lines with this
-    text; `since_ms` and `until_ms`: what was written in between. `marks`: with the escape sequences around
-    stderr that the logs of some jobs have."""
+    """`attempt` 0 is the latest. `offset` is in bytes. `follow` streams until the job finishes.
+    `tail_bytes` returns only the end of a finished attempt's log. `grep` filters lines by text, and
+    `since_ms` and `until_ms` by time. `marks` keeps the escape sequences that delimit stderr in some
+    logs.
+    """
 
     attempt: int = 0
     offset: int = 0
@@ -40,15 +41,16 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TimesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`attempt` 0 is the newest; `offset`: from which byte of the log on."""
+    """`attempt` 0 is the latest. `offset` is the starting byte in the log."""
 
     attempt: int = 0
     offset: Annotated[int, msgspec.Meta(ge=0, le=_BEYOND)] = 0
 
 
 class LogTimes(msgspec.Struct, frozen=True):
-    """By the worker's clock the log had `sizes[i]` bytes, marks included, at `at_ms[i]`. A page: ask again
-    from the last size on until an answer is empty."""
+    """The log had `sizes[i]` bytes, including marks, at `at_ms[i]` on the worker's clock. To
+    paginate, repeat the request from the last size until the response is empty.
+    """
 
     at_ms: list[int]
     sizes: list[int]
@@ -73,7 +75,7 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
     response = Sending(api, call.request, HEADERS)
     end = await api.gateway.channel(api.admitted(message), response, forwarded=False)
     if not isinstance(end, LogEnd):
-        raise TitanError("the log did not end as it should")
+        raise TitanError("the log stream ended unexpectedly")
     return await response.close()
 
 
@@ -108,7 +110,7 @@ def _tail(api: Api, call: Call) -> int:
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/log", Can.VIEW, read_log,
-             "What a job has written", query=LogQuery, content="text/plain"),
+             "Get a job's log", query=LogQuery, content="text/plain"),
     Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/log/times", Can.VIEW, read_times,
-             "When a job has written what", LogTimes, TimesQuery),
+             "Get the timestamps of a job's log", LogTimes, TimesQuery),
 )  # fmt: skip

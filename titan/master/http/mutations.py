@@ -29,7 +29,7 @@ from titan.master.http.runs import ReadQuery
 
 
 class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`at` is a revision, 0 for now; `after` is the cursor."""
+    """`at` is a revision, or 0 for the current one; `after` is the cursor."""
 
     at: int = 0
     limit: int = 1000
@@ -38,7 +38,7 @@ class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeadQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which dead letters; `after` is the cursor."""
+    """Dead letter filters; `after` is the cursor."""
 
     limit: int = 100
     after: str = ""
@@ -51,7 +51,7 @@ class DeadQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DeadCountQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which dead letters to count."""
+    """Dead letter filters."""
 
     run: str = ""
     name: str = ""
@@ -62,20 +62,20 @@ class DeadCountQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Counted(msgspec.Struct, frozen=True):
-    """How many there are."""
+    """The number of matches."""
 
     count: int
 
 
 class Letter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One dead letter by name."""
+    """A reference to a dead letter."""
 
     run: RunId
     job: JobId
 
 
 class Changes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """All of the edits or none; with `if_revision` only while that is the run's revision."""
+    """Edits to apply atomically. With `if_revision`, they apply only if the run has that revision."""
 
     edits: tuple[AnyEdit, ...]
     if_revision: int = 0
@@ -84,7 +84,7 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Which(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which dead letters to run again; all when nothing is said. With `letters` these alone."""
+    """The dead letters to replay, by default all. `letters` selects specific ones."""
 
     run: str = ""
     name: str = ""
@@ -101,7 +101,7 @@ class Revised(msgspec.Struct, frozen=True):
 
 
 class Replayed(msgspec.Struct, frozen=True):
-    """So many will run again. `more`: ask again for the rest."""
+    """The number of jobs replayed. If `more` is true, repeat the request for the rest."""
 
     replayed: int
     more: bool
@@ -202,13 +202,13 @@ def _letters(api: Api, which: Which) -> tuple[Letter, ...]:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint("POST", f"{_RUN}/changes", Can.CHANGE_RUNS, change_run, "Change a run", Revised,
+    Endpoint("POST", f"{_RUN}/changes", Can.CHANGE_RUNS, change_run, "Edit a run", Revised,
              body=Changes),
-    Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "How a run's graph has changed",
+    Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "List a run's revisions",
              list[RevisionView], ReadQuery),
-    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "A run's graph", GraphView, GraphQuery),
-    Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "Dead letters", Page[DeadView], DeadQuery),
-    Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "How many dead letters", Counted,
+    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphView, GraphQuery),
+    Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "List dead letters", Page[DeadView], DeadQuery),
+    Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "Count dead letters", Counted,
              DeadCountQuery),
     Endpoint("POST", "/api/v1/dead/replay", Can.CHANGE_RUNS, replay, "Replay dead letters",
              Replayed, body=Which),

@@ -24,7 +24,7 @@ async def remove_namespace(api: Api, call: Call) -> Changed:
 
 _ALL: Final = "/api/v1/namespaces"
 ENDPOINTS: Final = (
-    Endpoint("GET", _ALL, Can.VIEW, list_namespaces, "Namespaces", Page[NamespaceView], ReadQuery,
+    Endpoint("GET", _ALL, Can.VIEW, list_namespaces, "List namespaces", Page[NamespaceView], ReadQuery,
              role_in="any"),
     Endpoint("DELETE", f"{_ALL}/{{name}}", Can.OPERATE, remove_namespace,
              "Remove an empty namespace", Changed, role_in="default"),

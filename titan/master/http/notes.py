@@ -18,14 +18,14 @@ from titan.master.http.schedules import Effect
 
 
 class NewNote(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`by`: who writes, where the cluster does not know it."""
+    """A new note. `by` names the author if the caller is not authenticated."""
 
     text: str
     by: str = ""
 
 
 class NoteAdded(msgspec.Struct, frozen=True):
-    """The note has this `number` on its run."""
+    """The note's `number` within its run."""
 
     index: int
     number: int
@@ -48,7 +48,7 @@ async def remove_note(api: Api, call: Call) -> Effect:
     """Says whether it was there."""
     number = call.path["number"]
     if not re.fullmatch("[0-9]{1,9}", number):
-        raise UserError(f"{number[:50]!r} is not the number of a note")
+        raise UserError(f"invalid note number {number[:50]!r}")
     command = RemoveNote(run=RunId(call.path["run"]), number=int(number))
     done = await api.write(command, key=call.idempotency_key)
     return Effect(done.index, bool(done.value))
@@ -56,8 +56,8 @@ async def remove_note(api: Api, call: Call) -> Effect:
 
 _NOTES: Final = "/api/v1/runs/{run}/notes"
 ENDPOINTS: Final = (
-    Endpoint("GET", _NOTES, Can.VIEW, list_notes, "Notes on a run", Page[NoteView], ReadQuery),
-    Endpoint("POST", _NOTES, Can.CHANGE_RUNS, add_note, "Write a note on a run", NoteAdded,
+    Endpoint("GET", _NOTES, Can.VIEW, list_notes, "List a run's notes", Page[NoteView], ReadQuery),
+    Endpoint("POST", _NOTES, Can.CHANGE_RUNS, add_note, "Add a note to a run", NoteAdded,
              body=NewNote),
     Endpoint("DELETE", f"{_NOTES}/{{number}}", Can.CHANGE_RUNS, remove_note, "Remove a note",
              Effect),

@@ -57,17 +57,19 @@ def _operation(endpoint: Endpoint, schema_of: dict[str, Any]) -> dict[str, Any]:
         "parameters": [*_path_parameters(endpoint), *_query_parameters(endpoint), _NAMESPACE],
         "responses": {
             str(endpoint.status): {
-                "description": "done",
+                "description": "Success",
                 "content": {endpoint.content: {"schema": schema}},
             },
             "default": {
-                "description": "refused",
+                "description": "Error",
                 "content": {"application/json": {"schema": schema_of[repr(Refusal)]}},
             },
         },
     }
     if endpoint.method == "GET" and endpoint.answers is not None:
-        operation["responses"]["304"] = {"description": "as `If-None-Match` has it"}
+        operation["responses"]["304"] = {
+            "description": "Not modified: the ETag matches `If-None-Match`."
+        }
     if endpoint.changes:
         operation["parameters"] += _CHANGE_PARAMETERS
     if endpoint.body is not None:
@@ -111,21 +113,21 @@ _CHANGE_PARAMETERS: Final[list[dict[str, Any]]] = [
         "name": CHANGE_HEADER,
         "in": "header",
         "required": True,
-        "description": "any value; a form of a foreign page cannot send it",
+        "description": "Any value. Protects against cross-site request forgery.",
         "schema": {"type": "string"},
     },
     {
         "name": WHO_HEADER,
         "in": "header",
         "required": False,
-        "description": "who asks, in URL encoding, for the audit; a claim, no proof",
+        "description": "The caller's name for the audit log, URL-encoded. Not verified.",
         "schema": {"type": "string"},
     },
     {
         "name": "Idempotency-Key",
         "in": "header",
         "required": False,
-        "description": "a repeat with the same key, at any master, has no second effect",
+        "description": "Requests with the same key take effect once, on any master.",
         "schema": {"type": "string"},
     },
 ]

@@ -35,8 +35,9 @@ _FRACTION: Final = re.compile(r'"\\u0000(-?[0-9.]+(?:[eE][-+]?[0-9]+)?)"')
 
 
 class OutputView(msgspec.Struct, frozen=True, kw_only=True):
-    """What a job has put out, for people. `kind`: none, json (indented), text, or bytes (no text then).
-    Of a large one the beginning; `size` counts all of it as it was put out."""
+    """A preview of a job's output. `kind` is `none`, `json` (indented), `text` or `bytes` (no
+    preview). Large outputs are truncated; `size` is the full size.
+    """
 
     kind: str
     size: int
@@ -45,7 +46,7 @@ class OutputView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FilesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which files; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
@@ -53,14 +54,14 @@ class FilesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FileQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which of the files."""
+    """The artifact to download."""
 
     path: str
     consistent: bool = False
 
 
 class FileView(msgspec.Struct, frozen=True, kw_only=True):
-    """A file that a job has left. `digest` is "" for one in a pack of many."""
+    """A job's artifact. `digest` is "" if the file is stored in a pack with others."""
 
     path: str
     size: int
@@ -132,7 +133,7 @@ async def download_file(api: Api, call: Call) -> web.StreamResponse:
     entries = await _entries(api, manifest)
     found = next((one for one in entries if one.path == path and not one.is_folder), None)
     if found is None:
-        raise NotFound(f"job {api.job_named(call.path)[1]!r} has left no file {path[:200]!r}")
+        raise NotFound(f"job {api.job_named(call.path)[1]!r} has no artifact {path[:200]!r}")
     name = path.rsplit("/", 1)[-1]
     if not found.size:
         return await Sending(api, call.request, attachment(name)).close()
@@ -186,12 +187,12 @@ async def _entries(api: Api, manifest: Manifest) -> tuple[FileEntry, ...]:
 _JOB: Final = "/api/v1/runs/{run}/jobs/{job}"
 _BYTES: Final = "application/octet-stream"
 ENDPOINTS: Final = (
-    Endpoint("GET", f"{_JOB}/output", Can.VIEW, get_output, "What a job has put out", OutputView,
+    Endpoint("GET", f"{_JOB}/output", Can.VIEW, get_output, "Get a job's output", OutputView,
              ReadQuery),
-    Endpoint("GET", f"{_JOB}/output/raw", Can.VIEW, download_output, "The same, as bytes",
+    Endpoint("GET", f"{_JOB}/output/raw", Can.VIEW, download_output, "Download a job's output",
              query=ReadQuery, content=_BYTES),
-    Endpoint("GET", f"{_JOB}/artifacts", Can.VIEW, list_files, "Files that a job has left",
+    Endpoint("GET", f"{_JOB}/artifacts", Can.VIEW, list_files, "List a job's artifacts",
              Page[FileView], FilesQuery),
-    Endpoint("GET", f"{_JOB}/artifacts/file", Can.VIEW, download_file, "One of them, as bytes",
+    Endpoint("GET", f"{_JOB}/artifacts/file", Can.VIEW, download_file, "Download an artifact",
              query=FileQuery, content=_BYTES),
 )  # fmt: skip

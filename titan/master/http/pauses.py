@@ -16,7 +16,7 @@ from titan.master.http.schedules import Effect
 
 
 class PauseOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`by`: who asks, where the cluster does not know it."""
+    """A pause request. `by` names the requester if the caller is not authenticated."""
 
     reason: str = ""
     by: str = ""
@@ -55,7 +55,9 @@ _PAUSED: Final = (
     ("/api/v1/cluster", "everything", Can.OPERATE),
 )
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pauses", Can.VIEW, list_pauses, "Pauses", Page[PauseView], ReadQuery),
+    Endpoint(
+        "GET", "/api/v1/pauses", Can.VIEW, list_pauses, "List pauses", Page[PauseView], ReadQuery
+    ),
     *(
         Endpoint("POST", f"{path}/pause", can, pause, f"Pause {what}", Effect, body=PauseOrder)
         for path, what, can in _PAUSED

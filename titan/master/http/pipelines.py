@@ -27,7 +27,7 @@ from titan.spec.model import Scalar
 
 
 class PipelinesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """A page of names; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
@@ -35,21 +35,22 @@ class PipelinesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VersionQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which version; 0 is the latest."""
+    """The version; 0 means the latest."""
 
     version: int = 0
     consistent: bool = False
 
 
 class WhichQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which version; 0 is all of them."""
+    """The version; 0 means all versions."""
 
     version: int = 0
 
 
 class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What to start: a version, 0 for the latest, with values for its parameters and more labels. `run` is
-    the id of the run, drawn here when it is missing."""
+    """The version to run (0 for the latest), parameter values and extra labels. `run` is the run id,
+    generated if omitted.
+    """
 
     version: int = 0
     parameters: dict[str, Scalar] = {}
@@ -61,14 +62,14 @@ class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Started(msgspec.Struct, frozen=True):
-    """The run, and the index of the log at which it was created."""
+    """The new run, and the log index at which it was created."""
 
     index: int
     run: RunId
 
 
 class Deleted(msgspec.Struct, frozen=True):
-    """How many versions were forgotten."""
+    """The number of versions deleted."""
 
     index: int
     versions: int
@@ -92,7 +93,7 @@ async def start(api: Api, call: Call) -> Started:
     """A run of it. With an `Idempotency-Key` a repeat answers the same run."""
     asked: Start = call.body
     if asked.run and not is_run_id(asked.run):
-        raise UserError(f"run: {asked.run!r} is no run id")
+        raise UserError(f"run: invalid run id {asked.run!r}")
     try:
         parameters = scalars(asked.parameters)
     except ValueError as why:
@@ -121,12 +122,12 @@ async def delete(api: Api, call: Call) -> Deleted:
 
 _PIPELINE: Final = "/api/v1/pipelines/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pipelines", Can.VIEW, list_pipelines, "Saved pipelines",
+    Endpoint("GET", "/api/v1/pipelines", Can.VIEW, list_pipelines, "List saved pipelines",
              Page[PipelineView], PipelinesQuery),
-    Endpoint("GET", _PIPELINE, Can.VIEW, get_pipeline, "One saved pipeline", PipelineView,
+    Endpoint("GET", _PIPELINE, Can.VIEW, get_pipeline, "Get a saved pipeline", PipelineView,
              VersionQuery),
-    Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Start a run of it", Started,
+    Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Run a saved pipeline", Started,
              body=Start),
-    Endpoint("DELETE", _PIPELINE, Can.SAVE_PIPELINES, delete, "Forget a saved pipeline", Deleted,
+    Endpoint("DELETE", _PIPELINE, Can.SAVE_PIPELINES, delete, "Delete a saved pipeline", Deleted,
              WhichQuery),
 )  # fmt: skip

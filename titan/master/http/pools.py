@@ -18,13 +18,13 @@ from titan.wire.messages import ExplainJob, JobExplained
 
 
 class Launches(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How many workers to start."""
+    """The number of workers to launch."""
 
     count: Annotated[int, msgspec.Meta(ge=1, le=LAUNCHES_PER_COMMAND_MAX)] = 1
 
 
 class Launched(msgspec.Struct, frozen=True):
-    """The workers are on their way, as of `index`."""
+    """The launches were recorded at log position `index`."""
 
     index: int
     count: int
@@ -52,10 +52,10 @@ async def why(api: Api, call: Call) -> Why:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pools", Can.VIEW, list_pools, "Pools of workers", Page[PoolView],
+    Endpoint("GET", "/api/v1/pools", Can.VIEW, list_pools, "List worker pools", Page[PoolView],
              ReadQuery),
     Endpoint("POST", "/api/v1/pools/{pool}/launches", Can.OPERATE, launch,
-             "Start workers of a pool", Launched, body=Launches, role_in="default"),
+             "Launch workers in a pool", Launched, body=Launches, role_in="default"),
     Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/why", Can.VIEW, why,
-             "Why a job does not run, and the smallest change that would start it", Why),
+             "Explain why a job is not running", Why),
 )  # fmt: skip

@@ -38,6 +38,6 @@ async def redeploy(api: Api, call: Call) -> Submitted:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint("POST", f"{_RUN}/redeploy", Can.START_RUNS, redeploy, "The same jobs as a new run",
+    Endpoint("POST", f"{_RUN}/redeploy", Can.START_RUNS, redeploy, "Resubmit a run's jobs as a new run",
              Submitted, body=Redeploy),
 )  # fmt: skip

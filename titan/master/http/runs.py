@@ -20,9 +20,9 @@ from titan.spec.model import JobSpec
 
 
 class RunsQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which runs: by exact name, state, agent run or labels; `before` is the cursor.
+    """Filters runs by exact name, state, agent run or labels; `before` is the cursor.
 
-    `label`: `key=value`, or `key` for any value; may be repeated, and all of them must hold.
+    `label` is `key=value`, or `key` for any value. It may be repeated, and all must match.
     """
 
     limit: int = 100
@@ -35,7 +35,7 @@ class RunsQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobsQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which jobs of the run; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = 1000
     after: str = ""
@@ -44,13 +44,13 @@ class JobsQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReadQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`consistent`: first catch up with everything that was committed before."""
+    """With `consistent`, the response reflects every write committed before the request."""
 
     consistent: bool = False
 
 
 class Changed(msgspec.Struct, frozen=True):
-    """The write is committed at this index of the log."""
+    """The write was committed at log position `index`."""
 
     index: int
 
@@ -59,7 +59,7 @@ def state_named(word: str, states: type[JobState | RunState]) -> str:
     """A state in whatever case; "" for any. Raises `UserError` for a word that is none."""
     if word and word.upper() not in states.__members__:
         known = ", ".join(states.__members__)
-        raise UserError(f"there is no state {word[:50]!r}", hint=f"it is one of {known}")
+        raise UserError(f"unknown state {word[:50]!r}", hint=f"use one of {known}")
     return word.upper()
 
 
@@ -109,7 +109,7 @@ async def get_job(api: Api, call: Call) -> JobView:
 
 
 class StepsQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which steps; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
@@ -150,19 +150,19 @@ async def _write(api: Api, call: Call, command: CancelRun | CancelJob | RetryJob
 _RUN: Final = "/api/v1/runs/{run}"
 _JOB: Final = "/api/v1/runs/{run}/jobs/{job}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/runs", Can.VIEW, list_runs, "Runs, newest first", Page[RunView],
+    Endpoint("GET", "/api/v1/runs", Can.VIEW, list_runs, "List runs, newest first", Page[RunView],
              RunsQuery),
-    Endpoint("GET", _RUN, Can.VIEW, get_run, "One run", RunView, ReadQuery),
+    Endpoint("GET", _RUN, Can.VIEW, get_run, "Get a run", RunView, ReadQuery),
     Endpoint("POST", f"{_RUN}/cancel", Can.CHANGE_RUNS, cancel_run, "Cancel a run", Changed),
-    Endpoint("GET", f"{_RUN}/jobs", Can.VIEW, list_jobs, "Jobs of a run", Page[JobView], JobsQuery),
-    Endpoint("GET", _JOB, Can.VIEW, get_job, "One job", JobView, ReadQuery),
-    Endpoint("GET", f"{_JOB}/spec", Can.VIEW, get_spec, "A job's declaration", JobSpec, ReadQuery),
-    Endpoint("GET", f"{_JOB}/steps", Can.VIEW, list_steps, "A job's steps", Page[StepView],
+    Endpoint("GET", f"{_RUN}/jobs", Can.VIEW, list_jobs, "List a run's jobs", Page[JobView], JobsQuery),
+    Endpoint("GET", _JOB, Can.VIEW, get_job, "Get a job", JobView, ReadQuery),
+    Endpoint("GET", f"{_JOB}/spec", Can.VIEW, get_spec, "Get a job's definition", JobSpec, ReadQuery),
+    Endpoint("GET", f"{_JOB}/steps", Can.VIEW, list_steps, "List a job's steps", Page[StepView],
              StepsQuery),
     Endpoint("POST", f"{_JOB}/cancel", Can.CHANGE_RUNS, cancel_job,
              "Cancel a job and its descendants", Changed),
-    Endpoint("POST", f"{_JOB}/retry", Can.CHANGE_RUNS, retry_job, "Run an ended job again",
+    Endpoint("POST", f"{_JOB}/retry", Can.CHANGE_RUNS, retry_job, "Retry a finished job",
              Changed),
-    Endpoint("GET", "/api/v1/jobs/{job}", Can.VIEW, get_job, "A job of the newest run that has it",
+    Endpoint("GET", "/api/v1/jobs/{job}", Can.VIEW, get_job, "Get a job from the newest run that has it",
              JobView, ReadQuery),
 )  # fmt: skip

@@ -46,7 +46,7 @@ def _one_of(*words: str) -> msgspec.Meta:
 
 
 class SchedulesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """A page of names; `after` is the cursor."""
+    """Pagination: `after` is the cursor."""
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
@@ -54,7 +54,7 @@ class SchedulesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CronQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """An expression in a zone. Times are later than `after_ms` (0: now), and earlier than `until_ms`."""
+    """A cron expression and time zone. Returns times after `after_ms` (0: now) and before `until_ms`."""
 
     cron: str
     timezone: str = "UTC"
@@ -64,8 +64,9 @@ class CronQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Explained(msgspec.Struct, frozen=True):
-    """An expression in words, and its next times. `count` firings lie before `until_ms`, if that was
-    given; `more`: they were too many to count."""
+    """A cron expression's description and next times. `count` is the number of times before
+    `until_ms`, if given; `more` means that the count was capped.
+    """
 
     words: str
     firings: list[Nominal]
@@ -74,9 +75,10 @@ class Explained(msgspec.Struct, frozen=True):
 
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a schedule is to be, as in YAML: `jitter` in seconds, `version` 0 for the latest at each
-    firing. `paused` is how it begins; it changes nothing of a schedule that is there. With `if_revision`
-    the request is refused unless the schedule has that revision; 0 means that it must not exist."""
+    """A schedule definition, as in YAML. `jitter` is in seconds. `version` 0 always runs the latest
+    version. `paused` applies only to a new schedule. With `if_revision`, the request fails unless the
+    schedule has that revision; 0 means that it must not exist.
+    """
 
     cron: str
     timezone: str = "UTC"
@@ -92,21 +94,21 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Span(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The nominal times from `from_ms` on and before `until_ms`."""
+    """The scheduled times from `from_ms` (inclusive) to `until_ms` (exclusive)."""
 
     from_ms: _Moment
     until_ms: _Moment
 
 
 class Effect(msgspec.Struct, frozen=True):
-    """Whether it changed anything."""
+    """Whether the request changed anything."""
 
     index: int
     changed: bool
 
 
 class Revision(msgspec.Struct, frozen=True):
-    """The schedule is as asked, as of this revision."""
+    """The schedule's revision after the request."""
 
     index: int
     revision: int
@@ -251,17 +253,17 @@ async def _write(api: Api, call: Call, command: ClientCommand) -> Done:
 _ALL: Final = "/api/v1/schedules"
 _ONE: Final = "/api/v1/schedules/{name}"
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
-    Endpoint("GET", _ALL, Can.VIEW, list_schedules, "Schedules", Page[Scheduled], SchedulesQuery),
-    Endpoint("GET", _ONE, Can.VIEW, get_schedule, "One schedule", Scheduled, ReadQuery),
-    Endpoint("PUT", _ONE, Can.SAVE_PIPELINES, set_schedule, "Set a schedule", Revision,
+    Endpoint("GET", _ALL, Can.VIEW, list_schedules, "List schedules", Page[Scheduled], SchedulesQuery),
+    Endpoint("GET", _ONE, Can.VIEW, get_schedule, "Get a schedule", Scheduled, ReadQuery),
+    Endpoint("PUT", _ONE, Can.SAVE_PIPELINES, set_schedule, "Create or update a schedule", Revision,
              body=Timing),
-    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Forget a schedule", Effect),
-    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Let a schedule rest", Effect),
-    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Let a schedule go on", Effect),
-    Endpoint("POST", f"{_ONE}/run", Can.SAVE_PIPELINES, run_now, "Start its pipeline now",
+    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Delete a schedule", Effect),
+    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Pause a schedule", Effect),
+    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Resume a schedule", Effect),
+    Endpoint("POST", f"{_ONE}/run", Can.SAVE_PIPELINES, run_now, "Run a schedule now",
              Triggered),
-    Endpoint("POST", f"{_ONE}/backfill", Can.SAVE_PIPELINES, backfill, "Make up for a range",
+    Endpoint("POST", f"{_ONE}/backfill", Can.SAVE_PIPELINES, backfill, "Backfill a schedule",
              Effect, body=Span),
-    Endpoint("GET", "/api/v1/cron", Can.VIEW, explain, "What a cron expression means", Explained,
+    Endpoint("GET", "/api/v1/cron", Can.VIEW, explain, "Explain a cron expression", Explained,
              CronQuery),
 )  # fmt: skip

@@ -15,7 +15,9 @@ from titan.wire.messages import PutSecret, RotateSecrets
 
 
 class NewSecret(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The value, and patterns of names of pipelines that may use it: [] lets all, null changes nothing."""
+    """A secret's value, and name patterns of the pipelines that may use it. `[]` allows all
+    pipelines; null keeps the current setting.
+    """
 
     value: str
     allowed: tuple[str, ...] | None = None
@@ -25,7 +27,7 @@ class NewSecret(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SecretChange(msgspec.Struct, frozen=True):
-    """It has taken effect. `done`: made, changed, removed, or how many were encrypted anew."""
+    """`done` is `made`, `changed`, `removed`, or the number of secrets re-encrypted."""
 
     index: int
     done: str | int
@@ -58,11 +60,11 @@ async def rotate(api: Api, call: Call) -> SecretChange:
 
 _ONE: Final = "/api/v1/secrets/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/secrets", Can.VIEW, list_secrets, "Secrets", Page[SecretView],
+    Endpoint("GET", "/api/v1/secrets", Can.VIEW, list_secrets, "List secrets", Page[SecretView],
              ReadQuery),
     Endpoint("PUT", _ONE, Can.SET_SECRETS, set_secret, "Set a secret", SecretChange,
              body=NewSecret),
-    Endpoint("DELETE", _ONE, Can.SET_SECRETS, remove_secret, "Forget a secret", SecretChange),
-    Endpoint("POST", "/api/v1/secrets/rotate", Can.SET_SECRETS, rotate, "Encrypt all secrets anew",
+    Endpoint("DELETE", _ONE, Can.SET_SECRETS, remove_secret, "Delete a secret", SecretChange),
+    Endpoint("POST", "/api/v1/secrets/rotate", Can.SET_SECRETS, rotate, "Rotate the encryption key",
              SecretChange, role_in="default"),
 )  # fmt: skip

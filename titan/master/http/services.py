@@ -32,9 +32,9 @@ async def stop_service(api: Api, call: Call) -> Changed:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/services", Can.VIEW, list_services, "Services", Page[ServiceView],
+    Endpoint("GET", "/api/v1/services", Can.VIEW, list_services, "List services", Page[ServiceView],
              ReadQuery),
-    Endpoint("GET", "/api/v1/services/{name}", Can.VIEW, get_service, "The service of a name",
+    Endpoint("GET", "/api/v1/services/{name}", Can.VIEW, get_service, "Get a service",
              ServiceView, ReadQuery),
     Endpoint("POST", "/api/v1/runs/{run}/services/{name}/stop", Can.CHANGE_RUNS, stop_service,
              "Stop a service", Changed),

@@ -99,7 +99,8 @@ def _standard(request: Request, secret: str) -> None:
         key = base64.b64decode(secret.removeprefix(_KEY), validate=True)
     except ValueError:
         raise AccessDenied(
-            "the secret of this trigger is no signing token", hint=f"it looks like {_KEY}BASE64"
+            "this trigger's secret is not a valid signing token",
+            hint=f"the expected format is {_KEY}BASE64",
         ) from None
     signed = f"{ident}.{time}.".encode(errors="replace") + request.body
     digest = base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()
@@ -116,17 +117,17 @@ def _header(request: Request, name: str) -> str:
     if not value:
         raise AccessDenied(
             f"the header {name} is missing",
-            hint="give the sender the secret of this trigger: then it signs what it sends",
+            hint="configure the sender to sign requests with this trigger's secret",
         )
     return value
 
 
 def _check_time(request: Request, time: str) -> None:
     if not (time.isascii() and time.isdecimal() and len(time) <= 12):
-        raise AccessDenied("the signature has no time")
+        raise AccessDenied("the signature has no timestamp")
     if abs(request.now_s - int(time)) > EVENT_LATE_S:
         raise AccessDenied(
-            f"the signature is from another time than this: more than {EVENT_LATE_S} s away",
+            f"the signature's timestamp is off by more than {EVENT_LATE_S} s",
             hint="check the clocks of both sides",
         )
 
@@ -135,8 +136,8 @@ def _compare(given: Iterable[str], wanted: str) -> None:
     """Senders sign with the old secret and the new one while it changes."""
     if not any(hmac.compare_digest(one.encode(errors="replace"), wanted.encode()) for one in given):
         raise AccessDenied(
-            "the signature does not fit",
-            hint="the sender's secret and that of this trigger are to be the same",
+            "invalid signature",
+            hint="the sender and this trigger must use the same secret",
         )
 
 

@@ -26,7 +26,7 @@ from titan.spec.version_gates import Since
 
 
 class Pass(msgspec.Struct, frozen=True):
-    """For `Authorization: Bearer` at other masters. It ends with the session, and at `expires_ms`."""
+    """A bearer token for other masters. It expires at `expires_ms` or when the session ends."""
 
     text: str
     expires_ms: int
@@ -124,10 +124,10 @@ def _me(api: Api, who: Principal) -> Me:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/session", Can.VIEW, who_am_i, "Who one is, and what one may do", Me,
+    Endpoint("GET", "/api/v1/session", Can.VIEW, who_am_i, "Get the current user and permissions", Me,
              role_in="any"),
     Endpoint("POST", "/api/v1/session", PUBLIC, sign_in, "Sign in", Me, body=SignIn),
     Endpoint("DELETE", "/api/v1/session", PUBLIC, sign_out, "Sign out"),
     Endpoint("POST", "/api/v1/session/pass", Can.VIEW, give_pass,
-             "Go on at another master's address", Pass, role_in="any"),
+             "Get a session token for other masters", Pass, role_in="any"),
 )  # fmt: skip

@@ -252,7 +252,7 @@ def run_named(api: Api, run_id: str) -> Run:
     """The run itself, to be read at once. Raises `NotFound`."""
     run = api.state.runs.get(RunId(run_id))
     if run is None:
-        raise NotFound(f"there is no run {run_id}")
+        raise NotFound(f"run {run_id} not found")
     return run
 
 
@@ -333,8 +333,8 @@ def _put(name: str, content: bytes, into: _Unpacked) -> None:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint("GET", f"{_RUN}/source", Can.VIEW, get_source, "The run's pipeline with its files",
+    Endpoint("GET", f"{_RUN}/source", Can.VIEW, get_source, "Get a run's source files",
              Source, ReadQuery),
     Endpoint("GET", "/api/v1/pipelines/{name}/source", Can.VIEW, get_saved_source,
-             "A saved pipeline with its files", Source, VersionQuery),
+             "Get a saved pipeline's source files", Source, VersionQuery),
 )  # fmt: skip

@@ -31,19 +31,19 @@ _PROBLEM_CHARS: Final = 400
 
 
 class SignInOptions(msgspec.Struct, frozen=True):
-    """How people can sign in to the dashboard. `provider`: whose page there is for it, "" for none."""
+    """The dashboard's sign-in methods. `provider` names the SSO provider, or is "" if there is none."""
 
     provider: str
 
 
 class BeginQuery(msgspec.Struct, frozen=True):
-    """`to`: the page to go on at, else the first one."""
+    """`to` is the page to open after sign-in, by default the home page."""
 
     to: str = ""
 
 
 class ProviderGiven(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A provider as an admin describes it. `client_secret` null keeps the one there is, "" is none."""
+    """An OIDC provider. For `client_secret`, null keeps the current secret and "" means no secret."""
 
     issuer: str
     client_id: str
@@ -85,13 +85,13 @@ async def come_back(api: Api, request: web.Request) -> web.Response:
         sign_ins = need_sign_ins(api.gateway.sign_ins)
         note = request.cookies.get(NOTE, "")
         if not note:
-            raise NotSignedIn("this browser has begun no sign-in here, or too long ago")
+            raise NotSignedIn("the sign-in has expired or was not started in this browser")
         begun = sign_ins.begun(note)
         to = begun.to
         given = request.query
         if "code" not in given:
             why = given.get("error_description") or given.get("error", "no reason given")
-            raise AccessDenied(f"the provider has not let you in: {why}")
+            raise AccessDenied(f"the identity provider denied access: {why}")
         owner = await sign_ins.finish(
             begun, code=given["code"], state=given.get("state", ""), issuer=given.get("iss", "")
         )
@@ -152,15 +152,15 @@ async def _put(api: Api, provider: bytes, *, secret: str | None) -> Done:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/session/options", PUBLIC, options, "How people can sign in",
+    Endpoint("GET", "/api/v1/session/options", PUBLIC, options, "List sign-in methods",
              SignInOptions),
     Endpoint("GET", "/api/v1/session/sso", PUBLIC, begin,
-             "Sign in by the provider, with a browser", query=BeginQuery, status=302,
+             "Start single sign-on (SSO) in a browser", query=BeginQuery, status=302,
              content="text/html"),
     Endpoint("GET", "/api/v1/sign-in", Can.VIEW, get_provider,
-             "The provider by which people sign in", SignInView),
-    Endpoint("PUT", "/api/v1/sign-in", Can.MANAGE_ACCESS, set_provider, "Set the provider", Done,
+             "Get the SSO configuration", SignInView),
+    Endpoint("PUT", "/api/v1/sign-in", Can.MANAGE_ACCESS, set_provider, "Configure SSO", Done,
              body=ProviderGiven),
     Endpoint("DELETE", "/api/v1/sign-in", Can.MANAGE_ACCESS, remove_provider,
-             "Let nobody sign in by a provider", Done),
+             "Disable SSO", Done),
 )  # fmt: skip

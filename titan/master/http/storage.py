@@ -56,7 +56,7 @@ async def prune(api: Api, call: Call) -> Pruned:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/storage", Can.VIEW, list_storage, "Storage usage and budgets",
+    Endpoint("GET", "/api/v1/storage", Can.VIEW, list_storage, "Get storage usage and budgets",
              Page[StorageView]),
     Endpoint("PUT", "/api/v1/storage/budgets/{name}", Can.OPERATE, set_budget, "Set storage budgets",
              Effect, body=StorageBudgetBody, role_in="default"),

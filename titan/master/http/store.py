@@ -37,8 +37,9 @@ class KeysQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Value(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A new value. `ttl_ms` 0 keeps it for ever. With `expected` it is set only if the key has that
-    value now; null means that the key is absent. With `keep_ttl`, the key keeps its expiry."""
+    """A new value. `ttl_ms` 0 means no expiry, and `keep_ttl` keeps the current expiry. With
+    `expected`, the key is set only if it has that value; null requires that it does not exist.
+    """
 
     value: str
     ttl_ms: int = 0
@@ -47,7 +48,7 @@ class Value(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How much to add to a counter."""
+    """The amount to add to a counter."""
 
     by: int = 1
 
@@ -59,7 +60,7 @@ class Member(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What the write answered, and its index in the log."""
+    """The result of the write, and its log index."""
 
     index: int
     value: int | bool | None
@@ -76,7 +77,7 @@ async def get_key(api: Api, call: Call) -> KvView:
     """One key."""
     view: KvView | None = api.read(KvGet(key=call.path["key"]))
     if view is None:
-        raise NotFound(f"there is no key {call.path['key']!r}")
+        raise NotFound(f"key {call.path['key']!r} not found")
     return view
 
 
@@ -129,14 +130,14 @@ async def _write(api: Api, call: Call, command: ClientCommand) -> Answer:
 
 _KEY: Final = "/api/v1/store/{key}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/store", Can.VIEW, list_keys, "Keys with a prefix", Page[KvView],
+    Endpoint("GET", "/api/v1/store", Can.VIEW, list_keys, "List keys by prefix", Page[KvView],
              KeysQuery),
-    Endpoint("GET", _KEY, Can.VIEW, get_key, "One key", KvView, ReadQuery),
+    Endpoint("GET", _KEY, Can.VIEW, get_key, "Get a key", KvView, ReadQuery),
     Endpoint("PUT", _KEY, Can.WRITE_DATA, put_key, "Set a key", Answer, body=Value),
-    Endpoint("DELETE", _KEY, Can.WRITE_DATA, delete_key, "Remove a key", Answer),
-    Endpoint("POST", f"{_KEY}/incr", Can.WRITE_DATA, add, "Add to a counter", Answer, body=Step),
+    Endpoint("DELETE", _KEY, Can.WRITE_DATA, delete_key, "Delete a key", Answer),
+    Endpoint("POST", f"{_KEY}/incr", Can.WRITE_DATA, add, "Increment a counter", Answer, body=Step),
     Endpoint("POST", f"{_KEY}/sadd", Can.WRITE_DATA, add_member, "Add a member to a set", Answer,
              body=Member),
-    Endpoint("POST", f"{_KEY}/srem", Can.WRITE_DATA, remove_member, "Remove a member", Answer,
+    Endpoint("POST", f"{_KEY}/srem", Can.WRITE_DATA, remove_member, "Remove a member from a set", Answer,
              body=Member),
 )  # fmt: skip

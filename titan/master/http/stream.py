@@ -54,7 +54,7 @@ HEADERS: Final = {
 
 
 class StreamQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """What to follow. `since` is the same as the header `Last-Event-ID`, for a first request."""
+    """The views to stream. `since` replaces the `Last-Event-ID` header in the first request."""
 
     runs: bool = False
     run: str = ""
@@ -115,7 +115,7 @@ def _since(call: Call) -> int | None:
         since: int | None = call.query.since
         return since
     if not text.isdecimal() or len(text) > _INDEX_CHARS_MAX:
-        raise UserError(f"Last-Event-ID is an index of the log, not {text[:50]!r}")
+        raise UserError(f"Last-Event-ID must be a log index, not {text[:50]!r}")
     return int(text)
 
 
@@ -303,6 +303,6 @@ def _one(state: State, query: Query) -> Any:
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/stream", Can.VIEW, stream,
-             "Live views as server-sent events, resumed by Last-Event-ID at any master",
+             "Stream updates as server-sent events; resume on any master with Last-Event-ID",
              query=StreamQuery, content="text/event-stream"),
 )  # fmt: skip

@@ -47,7 +47,7 @@ class _Collector(Stream):
         """One piece of it."""
         self.data += piece
         if len(self.data) > self._bytes_max:
-            raise Conflict("the blob is larger than a page takes", reason="too_large")
+            raise Conflict("the blob is too large for the dashboard", reason="too_large")
 
     async def finish(self) -> None:
         """All is here."""

@@ -16,7 +16,9 @@ from titan.wire.messages import AskFleet
 
 
 class TeamOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What is left out stays. `quota`: all of them, as `{"gpus": 8}` or `"gpus=8,slots=64"`."""
+    """Omitted fields are unchanged. `quota` replaces all quotas: `{"gpus": 8}` or
+    `"gpus=8,slots=64"`.
+    """
 
     share: int | str | None = None
     quota: dict[str, float] | str | None = None
@@ -47,12 +49,12 @@ async def list_limits(api: Api, call: Call) -> LimitsView:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/teams", Can.VIEW, list_teams, "Teams, their use and what waits",
+    Endpoint("GET", "/api/v1/teams", Can.VIEW, list_teams, "List teams with their usage and queued jobs",
              Page[TeamView]),
     Endpoint("PUT", "/api/v1/teams/{team}", Can.OPERATE, set_team, "Set share and quotas", Effect,
              body=TeamOrder, role_in="default"),
     Endpoint("DELETE", "/api/v1/teams/{team}", Can.OPERATE, remove_team, "Remove share and quotas",
              Effect, role_in="default"),
-    Endpoint("GET", "/api/v1/limits", Can.VIEW, list_limits, "Concurrency keys and rates",
+    Endpoint("GET", "/api/v1/limits", Can.VIEW, list_limits, "List concurrency keys and rate limits",
              LimitsView, ReadQuery),
 )  # fmt: skip

@@ -69,4 +69,4 @@ class Tries:
 
 
 def _too_many(wait_s: float) -> NotSignedIn:
-    return NotSignedIn(f"too many tries; wait {wait_s:.0f} s")
+    return NotSignedIn(f"too many attempts; wait {wait_s:.0f} s")

@@ -28,7 +28,7 @@ from titan.spec.triggers import read as read_triggers
 
 
 class TriggersQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """A page of names; `after` is the cursor. `pipeline`: only those of this one."""
+    """`pipeline` filters triggers by pipeline; `after` is the cursor."""
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
@@ -44,14 +44,14 @@ class Wanted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Names(msgspec.Struct, frozen=True):
-    """The triggers that the pipeline has now."""
+    """The pipeline's current triggers."""
 
     index: int
     triggers: list[str]
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An event that might come. `kind`: as its sender calls it, such as push."""
+    """A sample event. `kind` is the sender's event type, such as `push`."""
 
     event: Any
     kind: str = ""
@@ -116,12 +116,12 @@ _ALL: Final = "/api/v1/triggers"
 _ONE: Final = "/api/v1/triggers/{name}"
 _OF_PIPELINE: Final = "/api/v1/pipelines/{name}/triggers"
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
-    Endpoint("GET", _ALL, Can.VIEW, list_triggers, "Triggers", Page[TriggerView], TriggersQuery),
-    Endpoint("GET", _ONE, Can.VIEW, get_trigger, "One trigger", TriggerView, ReadQuery),
-    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Forget a trigger", Effect),
-    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Let a trigger rest", Effect),
-    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Let a trigger go on", Effect),
-    Endpoint("POST", f"{_ONE}/test", Can.VIEW, try_trigger, "What an event would start", TrialView,
+    Endpoint("GET", _ALL, Can.VIEW, list_triggers, "List triggers", Page[TriggerView], TriggersQuery),
+    Endpoint("GET", _ONE, Can.VIEW, get_trigger, "Get a trigger", TriggerView, ReadQuery),
+    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Delete a trigger", Effect),
+    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Pause a trigger", Effect),
+    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Resume a trigger", Effect),
+    Endpoint("POST", f"{_ONE}/test", Can.VIEW, try_trigger, "Test a trigger with a sample event", TrialView,
              body=Trial),
     Endpoint("PUT", _OF_PIPELINE, Can.SAVE_PIPELINES, set_triggers, "Set a pipeline's triggers",
              Names, body=Wanted),

@@ -152,7 +152,7 @@ def _network(text: str) -> Network:
     except ValueError:
         raise UserError(
             f"--trusted-proxy {text} is neither an address nor a network",
-            hint="give the address from which the proxy calls, like 127.0.0.1 or 10.0.0.0/24",
+            hint="use the proxy's source address, such as 127.0.0.1 or 10.0.0.0/24",
         ) from None
 
 

@@ -19,9 +19,11 @@ from titan.wire.messages import AskFleet
 
 
 class Mode(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`open` takes work, `cordoned` takes no new work, `draining` is to leave.
+    """`open` accepts jobs, `cordoned` accepts no new jobs, and `draining` finishes its jobs and
+    exits.
 
-    `timeout_ms`, of a drain: what still runs then is killed and runs elsewhere; 0 kills at once.
+    When draining, jobs still running after `timeout_ms` are killed and rescheduled; 0 kills them
+    immediately.
     """
 
     mode: Literal["open", "cordoned", "draining"]
@@ -42,7 +44,7 @@ async def set_mode(api: Api, call: Call) -> Changed:
 
 
 class Barring(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`lift`: let it in again."""
+    """`lift` restores the worker's access instead of revoking it."""
 
     lift: bool = False
 
@@ -54,14 +56,14 @@ async def bar(api: Api, call: Call) -> Changed:
 
 
 class PulseView(msgspec.Struct, frozen=True):
-    """The beats that this master has counted, oldest first, one every `beat_ms`."""
+    """Samples recorded by this master, oldest first, one every `beat_ms`."""
 
     beat_ms: int
     beats: list[Beat]
 
 
 class FleetQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`whole`: with an `overview` of runs and workers; `run`: with the jobs of this one, too."""
+    """`whole` adds an `overview` of runs and workers; `run` adds that run's jobs."""
 
     whole: bool = False
     run: str = ""
@@ -80,16 +82,16 @@ async def pulse(api: Api, call: Call) -> PulseView:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/workers", Can.VIEW, list_workers, "Workers", Page[WorkerView],
+    Endpoint("GET", "/api/v1/workers", Can.VIEW, list_workers, "List workers", Page[WorkerView],
              ReadQuery),
     Endpoint("POST", "/api/v1/workers/{worker}/mode", Can.OPERATE, set_mode,
-             "Let a worker take work, or not", Changed, body=Mode, role_in="default"),
+             "Cordon, drain or uncordon a worker", Changed, body=Mode, role_in="default"),
     Endpoint("POST", "/api/v1/workers/{worker}/bar", Can.MANAGE_ACCESS, bar,
-             "Shut a worker out, or let it in again", Changed, body=Barring),
+             "Revoke or restore a worker's access", Changed, body=Barring),
     Endpoint("GET", "/api/v1/fleet", Can.VIEW, fleet,
-             "Heartbeats of the workers and depths of the queues, as the leader knows them",
+             "Get worker heartbeats and queue depths from the leader",
              FleetStatus, FleetQuery),
     Endpoint("GET", "/api/v1/pulse", Can.VIEW, pulse,
-             "Throughput and latencies of the last quarter of an hour, as this master has counted them",
+             "Get throughput and latency for the last 15 minutes, as measured by this master",
              PulseView),
 )  # fmt: skip

@@ -162,7 +162,7 @@ def _edited(draft: Draft, project: Project) -> list[Entry]:
         above = [entries.pop(str(one)) for one in Path(name).parents if str(one) in entries]
         is_folder = any(other.startswith(f"{name}/") for other in entries)
         if is_folder or any(one.source is not None or one.target for one in above):
-            raise UserError(f"{name!r} is a file and a folder at once")
+            raise UserError(f"{name!r} is both a file and a folder")
         is_executable = (
             entries[name].is_executable if name in entries else content.startswith(b"#!")
         )
@@ -186,7 +186,7 @@ def _write(folder: Path, path: str, content: bytes) -> None:
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(content)
     except (FileExistsError, IsADirectoryError, NotADirectoryError):
-        raise UserError(f"{path!r} is a file and a folder at once") from None
+        raise UserError(f"{path!r} is both a file and a folder") from None
     if content.startswith(b"#!"):
         target.chmod(0o755)
 
@@ -194,8 +194,8 @@ def _write(folder: Path, path: str, content: bytes) -> None:
 def _contents(draft: Draft) -> dict[str, bytes]:
     if len(draft.files) + len(draft.binary) > DRAFT_FILES_MAX:
         raise LimitExceeded(
-            f"at most {DRAFT_FILES_MAX} files travel with a page's pipeline",
-            hint="deploy the project by `titan run` or the SDK",
+            f"at most {DRAFT_FILES_MAX} files can be uploaded with a pipeline over HTTP",
+            hint="deploy the project with `titan run` or the SDK",
         )
     contents = {path: text.encode("utf-8", "surrogatepass") for path, text in draft.files.items()}
     contents |= _decoded(draft.binary)
@@ -223,4 +223,4 @@ def check_path(path: str) -> None:
     except UnicodeEncodeError:
         is_short = False
     if not is_plain or not is_short or len(parts) > DRAFT_FILES_MAX or path == _FILE:
-        raise UserError(f"{path!r} cannot be the path of a file beside the pipeline")
+        raise UserError(f"invalid project file path {path!r}")

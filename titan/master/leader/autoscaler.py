@@ -101,13 +101,15 @@ class Autoscaler:
         names = tuple(new_launch_id() for _ in range(launch.count))
         command = RecordLaunch(pool=launch.pool, launches=names, master=self._address)
         if self._propose(f"pool {launch.pool}", command):
-            log.info("pool %s: %d more workers: %s", launch.pool, launch.count, launch.reason)
+            log.info(
+                "pool %s: launching %d more workers: %s", launch.pool, launch.count, launch.reason
+            )
 
     def _retire(self, state: State, retirement: Retire) -> None:
         worker = state.workers[retirement.worker]
         command = RetireWorker(worker=worker.id, incarnation=worker.incarnation)
         if self._propose(f"worker {worker.id}", command):
-            log.info("worker %s (%s) may leave: %s", worker.id, worker.name, retirement.reason)
+            log.info("scaling down worker %s (%s): %s", worker.id, worker.name, retirement.reason)
 
     def _settle(self, launch: str, outcome: str, *, why: str = "") -> None:
         command = SettleLaunch(launch=launch, outcome=outcome, why=why, master=self._address)
@@ -120,7 +122,7 @@ class Autoscaler:
         try:
             answer = self._submit(command)
         except TitanError as error:
-            log.info("%s must wait: %s", about, error)
+            log.info("%s is delayed: %s", about, error)
             return False
         self._proposed[about] = None
         answer.add_done_callback(lambda _: self._proposed.pop(about, None))
@@ -181,7 +183,7 @@ class Autoscaler:
     def _called(self, launch: str, done: asyncio.Task[None]) -> None:
         del self._calls[launch]
         if not done.cancelled() and (error := done.exception()) is not None:
-            log.error("call for launch %s: a defect", launch, exc_info=error)
+            log.error("provider call for launch %s: internal error", launch, exc_info=error)
             self._settle(launch, "failed", why=f"internal error: {type(error).__name__}")
 
     async def _start(self, launch: str, what: tuple[Provider | None, WorkerOrder]) -> None:
@@ -211,5 +213,5 @@ class Autoscaler:
             if provider is not None:
                 await provider.end(await self._with_secret(order))
         except ProviderFailed as error:
-            log.warning("what is left of launch %s may still be there: %s", launch, error)
+            log.warning("resources of launch %s may not have been cleaned up: %s", launch, error)
         self._settle(launch, "ended")

@@ -46,7 +46,7 @@ class ClockCheck(LeaderService):
         if not better:
             return
         log.warning(
-            "the clock of this master is %.0f s off: %s leads instead",
+            "this master's clock is %.0f s off: transferred leadership to %s",
             abs(ahead_ms[better]) / 1000, better,
         )  # fmt: skip
         await self.raft.transfer(better, timeout_s=TRANSFER_TIMEOUT_S)

@@ -84,13 +84,13 @@ class BackupScheduler(LeaderService):
         except OSError as error:
             problem = f"the leader cannot prepare it: {error.strerror}"
         except Exception as error:  # a defect must stop neither the master nor later backups
-            log.exception("backup to %s: a defect", plan.to)
+            log.exception("backup to %s: internal error", plan.to)
             problem = f"internal error: {type(error).__name__}"
         else:
             problem = ""
             log.info("backup %s to %s: %d new files", answer.name, plan.to, answer.new_files)
         if problem:
-            log.warning("no backup to %s: %s", plan.to, problem)
+            log.warning("backup to %s failed: %s", plan.to, problem)
             pause_ms = min(BACKUP_RETRY_MS_FIRST << min(plan.failures, 16), BACKUP_RETRY_MS_LAST)
             again_ms = self.now_ms() + pause_ms
             note = msgspec.structs.replace(note, next_ms=again_ms, problem=problem)
@@ -167,14 +167,14 @@ class BackupScheduler(LeaderService):
                     line = await process.stdout.readline()
         except TimeoutError:
             raise Unavailable(
-                f"{order.to} took nothing for {BACKUP_STILL_S / 60:.0f} min"
+                f"{order.to} accepted no data for {BACKUP_STILL_S / 60:.0f} min"
             ) from None
         finally:
             with suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
         if not line:
-            raise Unavailable("the process that makes it has ended; the master's log may say why")
+            raise Unavailable("the backup process exited; see the master's log")
         answer = msgspec.json.decode(line, type=Answer)
         if answer.problem:
             raise Unavailable(scrubbed(answer.problem, confidential))
@@ -187,4 +187,4 @@ def _next(plan: BackupPlan, *, after_ms: int) -> int:
             after_ms=after_ms, every_ms=plan.every_ms, cron=plan.cron, timezone=plan.timezone
         )
     except ValueError as error:
-        raise Unavailable(f"this master cannot say when the next one is due: {error}") from None
+        raise Unavailable(f"this master cannot compute the next backup time: {error}") from None

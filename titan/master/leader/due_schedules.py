@@ -163,7 +163,9 @@ class CronScheduler(LeaderService):
             try:
                 self._calendars[key] = Calendar(key[0], timezone=key[1])
             except ValueError as error:
-                log.warning("schedule %s does not fire here: %s", spelt(schedule.name), error)
+                log.warning(
+                    "schedule %s cannot fire on this master: %s", spelt(schedule.name), error
+                )
                 self._calendars[key] = None
         return self._calendars[key]
 

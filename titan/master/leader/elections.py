@@ -108,7 +108,7 @@ class CurrentLeadership:
         if not reigning.cancelled() and (error := reigning.exception()) is not None:
             if not isinstance(error, TitanError):
                 raise error  # a bug: the process stops rather than lead half alive
-            log.info("leadership of epoch %d could not go on: %s", status.term, error)
+            log.info("leadership of epoch %d failed: %s", status.term, error)
             await asyncio.sleep(PAUSE_S)
 
     async def _until_over(self, term: int, reigning: asyncio.Task[None]) -> None:

@@ -63,7 +63,7 @@ def evaluate(trigger: Trigger, read: Callable[[], Event | None]) -> Verdict:
     try:
         event = read()
         if event is None:
-            return Verdict(SKIPPED, {}, "the run is no longer remembered")
+            return Verdict(SKIPPED, {}, "the run has been deleted")
         verdict = judge(trigger.spec, event)
         msgspec.msgpack.encode(verdict)
     except Exception as error:

@@ -106,9 +106,9 @@ def _check_readable(store: Any, base: str, *, is_bucket: bool) -> None:
     try:
         store.ls(base)
     except FileNotFoundError:
-        where = " on the machine of the leading master" if "file" in store.protocol else ""
+        where = " on the leader's machine" if "file" in store.protocol else ""
         missing = f"bucket {bucket}" if is_bucket else f"folder {base}{where}"
-        raise FileNotFoundError(f"there is no {missing}") from None
+        raise FileNotFoundError(f"no such {missing}") from None
 
 
 def _file(path: str, info: Mapping[str, Any]) -> File:

@@ -79,7 +79,7 @@ class FileTriggers(LeaderService):
             except TitanError as error:
                 problem = f"{error}; {error.hint}" if error.hint else str(error)
             except Exception as error:  # a defect must not stop the other triggers
-                log.exception("looking for files of %s: a defect", spelt(trigger.name))
+                log.exception("listing files for %s: internal error", spelt(trigger.name))
                 problem = f"internal error: {type(error).__name__}"
             await self._report(trigger, problem[:ERROR_TEXT_BYTES_MAX])
             await asyncio.sleep((trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000)
@@ -105,7 +105,7 @@ class FileTriggers(LeaderService):
         await asyncio.wait([listing], timeout=STORE_TIMEOUT_S)
         if not listing.done():
             await self._report(
-                trigger, f"listing {redacted(where)} takes more than {STORE_TIMEOUT_S:g} s"
+                trigger, f"listing {redacted(where)} timed out after {STORE_TIMEOUT_S:g} s"
             )
         found = await listing
         if isinstance(found, str):

@@ -245,7 +245,7 @@ class Leadership:
         except TitanError as error:
             about = {"run": command.run, "job": command.job, "worker": command.worker}
             log.info(
-                "assignment of %s/%s put off: %s", command.run, command.job, error, extra=about
+                "assignment of %s/%s deferred: %s", command.run, command.job, error, extra=about
             )
             self._settle(command, accepted=False)
             return
@@ -392,7 +392,7 @@ class Leadership:
             else:
                 about = {"worker": worker}
                 log.warning(
-                    "worker %s (%s) has been silent too long", worker, known.name, extra=about
+                    "worker %s (%s) missed its heartbeat deadline", worker, known.name, extra=about
                 )
                 self._expire(self._silence_of(known))
 

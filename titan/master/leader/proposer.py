@@ -147,7 +147,7 @@ class Proposer:
             raise NotLeader(leader=self._raft.status.leader or None)
         if len(proposal) > ENTRY_BYTES_MAX - _ENTRY_OVERHEAD_BYTES:
             raise LimitExceeded(
-                f"the request takes {len(proposal)} bytes; one entry holds {ENTRY_BYTES_MAX}",
+                f"the request is {len(proposal)} bytes; the limit is {ENTRY_BYTES_MAX}",
                 hint="store large data as a file and pass its digest",
             )
         is_full = self._waiting_bytes + len(proposal) > PROPOSALS_WAITING_BYTES_MAX

@@ -44,4 +44,4 @@ class VersionUpgrade(LeaderService):
         common = min([self.reads(), *(info.version for info in infos)])
         if common > self.term.state.version:
             await self.term.propose(RaiseVersion(version=common))
-            log.info("every master reads version %d now", common)
+            log.info("every master now supports version %d", common)

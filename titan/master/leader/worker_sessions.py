@@ -127,7 +127,9 @@ class WorkerSession(Refusing):
                 self, message.attempt
             ):
                 log.warning(
-                    "worker %s speaks for attempt %d of another", self.worker, message.attempt
+                    "worker %s reported attempt %d, which belongs to another worker",
+                    self.worker,
+                    message.attempt,
                 )
             case AttemptEnded():
                 self._sessions.on_ended(self, message)
@@ -264,12 +266,12 @@ class WorkerSessions:
             return
         if old.incarnation != message.incarnation:
             raise Conflict(
-                f"a worker with the id {message.worker} is connected already",
+                f"a worker with the id {message.worker} is already connected",
                 reason="worker_connected",
-                hint="every worker needs a data directory of its own",
+                hint="every worker needs its own data directory",
             )
         old.is_heard = old.is_open = False
-        old.connection.close(ConnectionLost("the worker has connected anew"))
+        old.connection.close(ConnectionLost("the worker has reconnected"))
 
     def _activate(self, session: WorkerSession, todo: Reconciliation, message: Register) -> None:
         if self._by_worker.get(session.worker) is not session or not self._leadership.is_on:
@@ -277,7 +279,7 @@ class WorkerSessions:
         session.is_open = True
         for promised in todo.live:
             if promised not in self._state.attempts:  # since the reply, when no order could be sent
-                self.kill(promised, session.worker, reason="not live for the leader")
+                self.kill(promised, session.worker, reason="no longer active on the leader")
         for held in message.holds:
             live = self._state.attempts.get(held)
             if live is not None and (live.lent is not None or live.returns):
@@ -305,7 +307,7 @@ class WorkerSessions:
         """The values are in the order alone. When they cannot be had, the job fails before its start."""
         try:
             if session.reads < Since.SECRETS:
-                raise Unavailable(f"worker {session.worker} is too old to be given secrets")
+                raise Unavailable(f"worker {session.worker} is too old to receive secrets")
             assert self._secrets is not None
             values = await self._secrets.of_job(run, run.jobs[attempt.job])
         except TitanError as error:
@@ -430,7 +432,7 @@ class WorkerSessions:
         try:
             answer = self._leadership.submit(command)
         except TitanError as error:
-            log.info("%s must wait: %s", type(command).__name__, error)
+            log.info("%s is delayed: %s", type(command).__name__, error)
             again()
         else:
             answer.add_done_callback(settled)
@@ -450,7 +452,11 @@ class WorkerSessions:
                 ExpireWorker(worker=session.worker, incarnation=session.incarnation, cause="left")
             )
         except TitanError as error:
-            log.info("worker %s will be missed instead: %s", session.worker, error)
+            log.info(
+                "cannot record that worker %s left; it will time out instead: %s",
+                session.worker,
+                error,
+            )
 
     def on_restarting(self, session: WorkerSession, message: Restarting) -> None:
         """The worker process exits and its jobs keep running. Until the state records that, which needs

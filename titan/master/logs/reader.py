@@ -64,7 +64,7 @@ class LogReader:
     def _job(self, message: ReadLog) -> Job:
         job = seen_from(self._replica.state, message.namespace).job(message.run, message.job)
         if job is None:
-            raise NotFound(f"there is no job {message.job} in run {message.run}")
+            raise NotFound(f"job {message.job} not found in run {message.run}")
         return job
 
     async def _next_change(self, message: ReadLog) -> None:
@@ -153,7 +153,7 @@ class LogReader:
             source.cancel()
             raise
         if not isinstance(last, LogEnd):
-            raise TitanError("the worker did not end the log")
+            raise TitanError("the worker's log stream ended unexpectedly")
         return last
 
 
@@ -182,4 +182,4 @@ def _worker_of(job: Job, attempt: AttemptId) -> WorkerId:
     for record in job.history:
         if record.attempt == attempt:
             return record.worker
-    raise NotFound(f"attempt {attempt} is not among the last ones of job {job.id}")
+    raise NotFound(f"attempt {attempt} is not among the recent attempts of job {job.id}")

@@ -64,4 +64,4 @@ def _told(order: NoteOrder, done: Answer) -> None:
 
 
 def _is_lost(order: NoteOrder, error: BaseException) -> None:
-    log.warning("%s of %s is not in the audit: %s", order.action, order.master, error)
+    log.warning("%s of %s was not recorded in the audit log: %s", order.action, order.master, error)

@@ -40,7 +40,7 @@ def load_identity(data_dir: Path, *, address: str) -> Identity:
         data_dir.mkdir(parents=True, exist_ok=True)
         if (data_dir / _WORKER_FILE).exists():
             raise UserError(
-                f"{data_dir} belongs to a worker", hint="give the master a directory of its own"
+                f"{data_dir} belongs to a worker", hint="give the master its own data directory"
             )
         identity = msgspec.json.decode(path.read_bytes(), type=Identity)
     except FileNotFoundError:

@@ -111,7 +111,7 @@ class Members:
             if asks_itself:
                 raise Unavailable(f"{address} cannot be reached from {self._address}") from None
             raise Conflict(
-                f"no master answers at {address}: {error}",
+                f"cannot reach a master at {address}: {error}",
                 reason="nobody_there",
                 hint=f"start it first: titan node --listen {address} --data DIR --join {self._address}",
             ) from None
@@ -119,13 +119,13 @@ class Members:
     def _check_newcomer(self, welcome: Welcome, address: str) -> None:
         if self._is_foreign(welcome, address):
             raise Conflict(
-                f"the master at {address} has a cluster of its own",
+                f"the master at {address} already belongs to another cluster",
                 reason="has_a_cluster",
                 hint="start it with an empty data directory and --join",
             )
         if welcome.address not in ("", address):
             raise Conflict(
-                f"the master at {address} calls itself {welcome.address}, and so must the others",
+                f"the master at {address} advertises {welcome.address}; use that address",
                 reason="other_name",
                 hint=f"titan cluster add {welcome.address}",
             )
@@ -159,7 +159,7 @@ class Members:
         voters = self._raft.status.voters
         if message.address and message.address not in voters:
             raise Conflict(
-                f"{message.address} is no member that could lead",
+                f"{message.address} is not a voting member",
                 reason="member_unknown",
                 hint=f"the members are {', '.join(voters)}",
             )
@@ -240,7 +240,7 @@ class Joining:
         if self._refusals.get(master) != str(error):
             self._refusals[master] = str(error)
             hint = f" ({error.hint})" if error.hint else ""
-            log.info("%s has not let this master in yet: %s%s", master, error, hint)
+            log.info("%s has not admitted this master yet: %s%s", master, error, hint)
 
 
 def asked_by(newcomer: str) -> str:

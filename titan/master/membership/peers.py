@@ -98,7 +98,7 @@ class Peers:
         except (TitanError, TimeoutError):
             return MasterInfo(id="", address=address)
         if not isinstance(answer, MasterInfo):
-            raise TimedOut(f"{address} gave no status")
+            raise TimedOut(f"{address} returned no status")
         return answer
 
     async def infos(self) -> list[MasterInfo]:

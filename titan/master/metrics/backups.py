@@ -9,9 +9,14 @@ from titan.fsm.state.model import State
 from titan.master.metrics.exposition import family, line
 
 _ROWS: Final = (
-    ("done_seconds", "done_ms", 1000, "When the last backup was made, since 1970; 0: never."),
-    ("next_seconds", "next_ms", 1000, "When the next backup is due, since 1970."),
-    ("failures", "failures", 1, "How often a backup went wrong since one last went well."),
+    (
+        "done_seconds",
+        "done_ms",
+        1000,
+        "Unix time of the last successful backup; 0 if there is none.",
+    ),
+    ("next_seconds", "next_ms", 1000, "Unix time of the next scheduled backup."),
+    ("failures", "failures", 1, "Backup failures since the last successful backup."),
 )
 
 

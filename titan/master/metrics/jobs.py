@@ -128,12 +128,12 @@ class JobFigures:
 
     def text(self) -> Iterator[str]:
         """Families of figures."""
-        yield _by_pipeline("titan_runs_ended_total", "Runs that ended, by their state.", self._runs)
-        yield _by_pipeline("titan_jobs_ended_total", "Jobs that ended, by their state.", self._jobs)
+        yield _by_pipeline("titan_runs_ended_total", "Finished runs, by state.", self._runs)
+        yield _by_pipeline("titan_jobs_ended_total", "Finished jobs, by state.", self._jobs)
         yield family(
             "titan_attempts_revoked_total",
             "counter",
-            "Attempts that did not end by themselves: lost ones run again elsewhere.",
+            "Interrupted attempts, by cause. Lost attempts are rescheduled.",
             [
                 line("titan_attempts_revoked_total", count, {"cause": cause})
                 for cause, count in sorted(self._revoked.items())
@@ -142,7 +142,7 @@ class JobFigures:
         yield family(
             "titan_queue_seconds",
             "histogram",
-            "How long jobs that could run waited for a worker, by what they require of it.",
+            "Time that ready jobs waited for a worker, by requirement.",
             [
                 each
                 for requirement, waits in sorted(self._waits.items())
@@ -152,12 +152,12 @@ class JobFigures:
         for name, about, found in (
             (
                 "titan_attempt_seconds",
-                "How long attempts ran that ended by themselves.",
+                "Duration of attempts that were not interrupted.",
                 self._took,
             ),
             (
                 "titan_commit_seconds",
-                "From an entry's stamp until the leader had it.",
+                "Time from proposing a log entry to applying it on the leader.",
                 self._commits,
             ),
         ):
@@ -173,17 +173,21 @@ class JobFigures:
             line(name, round(cpu_us / 1_000_000, 3), _labels(pipeline))
             for pipeline, cpu_us in sorted(self._cpu_us.items())
         ]
-        yield family(name, "counter", "Processor time of attempts.", lines)
+        yield family(name, "counter", "CPU time used by attempts.", lines)
         name = "titan_memory_mb"
         lines = [
             each
             for pipeline, memory in sorted(self._memory.items())
             for each in memory.lines(name, _labels(pipeline))
         ]
-        yield family(name, "histogram", "The most memory that each attempt had.", lines)
+        yield family(name, "histogram", "Peak memory usage per attempt.", lines)
         for name, about, amounts in (
-            ("titan_memory_asked_mb_total", "Memory that attempts asked for.", self._asked_mb),
-            ("titan_memory_used_mb_total", "The most that the same attempts had.", self._used_mb),
+            ("titan_memory_asked_mb_total", "Memory requested by attempts.", self._asked_mb),
+            (
+                "titan_memory_used_mb_total",
+                "Peak memory used by attempts that requested memory.",
+                self._used_mb,
+            ),
         ):
             lines = [
                 line(name, count, _labels(pipeline)) for pipeline, count in sorted(amounts.items())
@@ -215,7 +219,7 @@ def _disconnected(state: State) -> Iterator[str]:
     )  # fmt: skip
     name = "titan_jobs_disconnected"
     waiting = sum(len(worker.live) for worker in away)
-    yield family(name, "gauge", "Running jobs on those workers.", [line(name, waiting, {})])
+    yield family(name, "gauge", "Running jobs on disconnected workers.", [line(name, waiting, {})])
     name = "titan_worker_lost_timestamp_seconds"
     yield family(
         name, "gauge", "When the last job of a disconnected worker stops waiting for it.",
@@ -229,7 +233,7 @@ def _now(state: State) -> Iterator[str]:
     busy = sum(worker.busy for worker in online)
     slots = {"busy": busy, "free": max(0, sum(worker.slots for worker in online) - busy)}
     yield family(
-        "titan_slots", "gauge", "Jobs that workers can run at once, and how many they do.",
+        "titan_slots", "gauge", "Worker slots, by state.",
         [line("titan_slots", count, {"state": which}) for which, count in slots.items()],
     )  # fmt: skip
     left = (
@@ -240,7 +244,7 @@ def _now(state: State) -> Iterator[str]:
         "suspended": sum(one is not None for one in left),
     }
     yield family(
-        "titan_tasks_waiting", "gauge", "Tasks that wait without a slot.",
+        "titan_tasks_waiting", "gauge", "Waiting tasks that have released their slot.",
         [line("titan_tasks_waiting", count, {"state": how}) for how, count in waiting.items()],
     )  # fmt: skip
     jobs: Counter[JobState] = Counter()
@@ -248,6 +252,6 @@ def _now(state: State) -> Iterator[str]:
         if not run.ended_ms:
             jobs.update(run.counts)
     yield family(
-        "titan_jobs", "gauge", "Jobs of runs that have not ended, by their state.",
+        "titan_jobs", "gauge", "Jobs in active runs, by state.",
         [line("titan_jobs", count, {"state": str(which)}) for which, count in sorted(jobs.items())],
     )  # fmt: skip

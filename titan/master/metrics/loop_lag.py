@@ -129,7 +129,7 @@ class LagMeter(ReplicatedMachine):
         deed, self._deed = self._deed, SlowestStep("nothing", 0.0, 0, b"")
         if lag_ms > WARN_MS:
             busy = f"; the longest {deed}" if deed.took_ms > lag_ms / 4 else ""
-            log.warning("the loop stood still for %.0f ms%s", lag_ms, busy)
+            log.warning("the event loop stalled for %.0f ms%s", lag_ms, busy)
 
     def _did(self, what: str, started: float, *, index: int = 0, payload: bytes = b"") -> float:
         took_ms = (time.perf_counter() - started) * 1000

@@ -13,9 +13,13 @@ _GAUGES: Final = (
     (
         "titan_storage_used_bytes",
         "bytes",
-        "Usage by namespace; without that label, of the cluster.",
+        "Storage usage by namespace; the cluster total has no namespace label.",
     ),
-    ("titan_storage_budget_bytes", "budget_bytes", "The usage at which new work is refused."),
+    (
+        "titan_storage_budget_bytes",
+        "budget_bytes",
+        "Storage budget: the usage at which new work is rejected.",
+    ),
 )
 
 

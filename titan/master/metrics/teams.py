@@ -22,9 +22,13 @@ def team_figures(state: State) -> Iterator[str]:
     for run in state.runs.values():
         pending[run.namespace] += run.counts.get(JobState.PENDING, 0)
     for name, about, counts in (
-        ("titan_team_share", "The weight of a team while several wait.", shares),
-        ("titan_team_pending_jobs", "Its jobs that have yet to start.", pending),
-        ("titan_team_key_waits", "Its runs and jobs that wait for a key.", waiting_for_keys(state)),
+        ("titan_team_share", "Fair-share weight of a team.", shares),
+        ("titan_team_pending_jobs", "A team's jobs that have not started.", pending),
+        (
+            "titan_team_key_waits",
+            "A team's runs and jobs waiting for a concurrency key.",
+            waiting_for_keys(state),
+        ),
     ):
         yield family(
             name, "gauge", about, [line(name, counts[one], {"team": one}) for one in shares]
@@ -34,8 +38,8 @@ def team_figures(state: State) -> Iterator[str]:
     used = {
         one: dict.fromkeys(("slots", *most.get(one, ())), 0) | now.get(one, {}) for one in shares
     }
-    yield _by_resource("titan_team_quota", "The most that it may use at once.", most)
-    yield _by_resource("titan_team_used", "What its attempts take now.", used)
+    yield _by_resource("titan_team_quota", "A team's resource quota.", most)
+    yield _by_resource("titan_team_used", "Resources in use by a team's attempts.", used)
 
 
 def _by_resource(name: str, about: str, teams: Mapping[str, Mapping[str, int]]) -> str:

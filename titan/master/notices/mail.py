@@ -41,7 +41,7 @@ class Mailer:
         refused = await self._send(pending, letter_of(mail, message)) if pending.to else {}
         self._delivered.pop(message.id, None)
         if not refused:
-            return f"{mail.host} took it for {len(mail.to)} of {len(mail.to)}"
+            return f"{mail.host} accepted it for {len(mail.to)} of {len(mail.to)} recipients"
         if len(self._delivered) >= NOTICES_MAX:
             del self._delivered[next(iter(self._delivered))]
         self._delivered[message.id] = set(mail.to) - set(refused)
@@ -58,7 +58,7 @@ class Mailer:
             async with asyncio.timeout(2 * NOTICE_TRY_TIMEOUT_S):
                 return await in_thread(lambda: _deliver(server, mail, letter), name="mail")
         except TimeoutError:
-            raise DeliveryError(f"{mail.host} did not answer in time") from None
+            raise DeliveryError(f"{mail.host} timed out") from None
         except smtplib.SMTPRecipientsRefused as error:
             # Nothing was sent. After a 421 that includes recipients who are not listed.
             return dict.fromkeys(mail.to, min(error.recipients.values())) | error.recipients
@@ -67,7 +67,7 @@ class Mailer:
         except smtplib.SMTPNotSupportedError as error:
             raise DeliveryError(f"{mail.host}: {error}", is_final=True) from None
         except smtplib.SMTPServerDisconnected:
-            why = f"hung up, or said nothing for {NOTICE_TRY_TIMEOUT_S:g} s"
+            why = f"disconnected, or did not respond for {NOTICE_TRY_TIMEOUT_S:g} s"
             raise DeliveryError(f"{mail.host}:{mail.port} {why}") from None
         except (smtplib.SMTPException, OSError) as error:
             raise DeliveryError(
@@ -142,7 +142,7 @@ def _login(server: smtplib.SMTP, mail: Mail) -> None:
 def _refused(mail: Mail, code: int, said: bytes | str) -> DeliveryError:
     text = said.decode(errors="replace") if isinstance(said, bytes) else said
     line = " ".join(text.split())
-    return DeliveryError(f"{mail.host} said {code} {line}", is_final=code not in _TEMPORARY)
+    return DeliveryError(f"{mail.host} returned {code} {line}", is_final=code not in _TEMPORARY)
 
 
 def _hang_up(server: smtplib.SMTP) -> None:

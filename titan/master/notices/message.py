@@ -126,25 +126,25 @@ _BEGINNINGS: Final[dict[str, _Words]] = {
         f"{one.name} failed at {one.job}" if one.run else f"{one.name} did not start"
     ),
     kinds.LATE: lambda one: f"{one.name} is late",
-    kinds.WAITING: lambda one: f"{one.name} waits for a person at {one.job}",
-    kinds.NO_WORKER: lambda _: "Jobs wait for a worker that is not there",
+    kinds.WAITING: lambda one: f"{one.name} is waiting for approval at {one.job}",
+    kinds.NO_WORKER: lambda _: "Jobs are waiting for a matching worker",
     kinds.MASTER_DOWN: lambda _: "A master is down",
     kinds.DISK_FULL: lambda _: "A disk is nearly full",
     kinds.CERTIFICATE: lambda _: "A certificate is about to expire",
     kinds.STORAGE: lambda _: "A storage budget is nearly used up",
-    kinds.BACKUP: lambda _: "No backup is made",
-    kinds.TEST: lambda one: f"Titan can write to {one.channel}",
+    kinds.BACKUP: lambda _: "Backups are failing",
+    kinds.TEST: lambda one: f"Test notification for {one.channel}",
 }
 _ENDS: Final[dict[str, _Words]] = {
-    kinds.FAILED: lambda one: f"{one.name} works again",
-    kinds.LATE: lambda one: f"{one.name} has ended, late",
-    kinds.WAITING: lambda one: f"{one.name} no longer waits at {one.job}",
-    kinds.NO_WORKER: lambda _: "No job waits any more for such a worker",
+    kinds.FAILED: lambda one: f"{one.name} has recovered",
+    kinds.LATE: lambda one: f"{one.name} finished late",
+    kinds.WAITING: lambda one: f"{one.name} is no longer waiting at {one.job}",
+    kinds.NO_WORKER: lambda _: "Jobs are no longer waiting for a matching worker",
     kinds.MASTER_DOWN: lambda _: "The master is back",
-    kinds.DISK_FULL: lambda _: "The disk has room again",
+    kinds.DISK_FULL: lambda _: "Disk space has recovered",
     kinds.CERTIFICATE: lambda _: "The certificate was renewed",
-    kinds.STORAGE: lambda _: "The storage budget has room again",
-    kinds.BACKUP: lambda _: "Backups are made again",
+    kinds.STORAGE: lambda _: "Storage usage is back to normal",
+    kinds.BACKUP: lambda _: "Backups have recovered",
 }
 _COMMANDS: Final[dict[str, _Words]] = {
     kinds.FAILED: lambda one: (

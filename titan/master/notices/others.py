@@ -36,7 +36,7 @@ class Others:
             async with asyncio.timeout(APPRISE_TIMEOUT_S):
                 result = await in_process(apprise_process.__name__, request, returns=Result)
         except TimeoutError:
-            raise DeliveryError(f"{scheme} did not answer in time") from None
+            raise DeliveryError(f"{scheme} timed out") from None
         except (Unavailable, OSError) as error:
             raise DeliveryError(str(error)) from None
         if not result.is_valid_address:

@@ -131,7 +131,9 @@ class Notifier(LeaderService):
         except (
             ValueError
         ) as error:  # this machine knows fewer time zones than the one that was asked
-            log.warning("%s is told at once: %s", spelt(notice.channel), error)
+            log.warning(
+                "notifications to %s are sent without delay: %s", spelt(notice.channel), error
+            )
             return notice.at_ms
 
     async def _deliver(self, batch: _Batch) -> None:
@@ -147,10 +149,15 @@ class Notifier(LeaderService):
                 return
             problem = str(error)
         except Exception as error:  # a defect must not stop the master, nor what else is to be told
-            log.exception("notice %d to %s: a defect", number, spelt(notice.channel))
+            log.exception("notification %d to %s: internal error", number, spelt(notice.channel))
             problem = f"internal error: {type(error).__name__}"
         if problem:
-            log.warning("notice %d to %s is given up: %s", number, spelt(notice.channel), problem)
+            log.warning(
+                "notification %d to %s failed permanently: %s",
+                number,
+                spelt(notice.channel),
+                problem,
+            )
         await self.commit(
             SettleNotice(number=number, answer=answer, problem=problem, others=others)
         )
@@ -177,7 +184,9 @@ class Notifier(LeaderService):
             set_ms=self._set_ms(notice),
             is_blocking=failures < NOTICE_BLOCKING_TRIES or error.after_s > 0,
         )
-        log.info("notice %d to %s waits: %s", notice.number, spelt(notice.channel), error)
+        log.info(
+            "notification %d to %s will be retried: %s", notice.number, spelt(notice.channel), error
+        )
 
     async def _send(self, batch: _Batch) -> str:
         state, notice = self.term.state, batch[0]

@@ -101,9 +101,11 @@ class LocalProvider:
         if folder.process() is not None:
             return
         if folder.path.exists():
-            raise ProviderFailed(f"it ended before it had registered: {folder.last_words()}")
+            raise ProviderFailed(f"it exited before registering: {folder.last_words()}")
         if len(self.running()) >= LAUNCHED_AT_ONCE_MAX:
-            raise ProviderFailed(f"{LAUNCHED_AT_ONCE_MAX} workers run on this machine already")
+            raise ProviderFailed(
+                f"{LAUNCHED_AT_ONCE_MAX} workers are already running on this machine"
+            )
         try:
             self._start(folder, order)
         except OSError as error:

@@ -36,7 +36,9 @@ class Strays:
     async def run(self) -> None:
         """Until cancelled."""
         for folder in await asyncio.to_thread(self._provider.running):
-            log.info("worker process of launch %s is here from an earlier life", folder.launch)
+            log.info(
+                "found the worker of launch %s, started by a previous master process", folder.launch
+            )
         while True:
             await asyncio.sleep(PERIOD_S)
             await self.look()
@@ -52,7 +54,7 @@ class Strays:
                 continue
             since = self._unknown_since.setdefault(folder.launch, time.monotonic())
             if time.monotonic() - since >= PATIENCE_S:
-                log.warning("launch %s is over; its process here ends", folder.launch)
+                log.warning("launch %s has ended; stopping its process", folder.launch)
                 await self._provider.end_folder(folder)
         await asyncio.to_thread(self._provider.prune)
 

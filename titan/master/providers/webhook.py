@@ -99,8 +99,8 @@ class WebhookProvider:
                     await asyncio.sleep(max(wait_s, pause_s * random.uniform(0.5, 1.0)))
         except TimeoutError:
             raise ProviderFailed(
-                f"the webhook of pool {order.pool} did not take {action} within "
-                f"{self._deadline_s:g} s; the last try: {last}"
+                f"the webhook of pool {order.pool} did not accept {action} within "
+                f"{self._deadline_s:g} s; last error: {last}"
             ) from None
 
     async def _once(self, order: WorkerOrder, action: str, body: bytes) -> None:

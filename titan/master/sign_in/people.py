@@ -14,13 +14,13 @@ def person_of(claims: dict[str, Any], provider: Provider) -> AdmitPerson:
     name = claims.get(provider.name_claim)
     if not isinstance(name, str) or not name:
         raise AccessDenied(
-            f"the provider does not say the {provider.name_claim} of who signs in",
-            hint="let it give that claim to this client, or: titan sign-in set --name-claim",
+            f"the identity provider did not return the {provider.name_claim} claim",
+            hint="enable that claim for this client, or use titan sign-in set --name-claim",
         )
     if provider.name_claim == "email" and _text(claims.get("email_verified")) != "true":
         raise AccessDenied(
             f"the provider has not verified the address {name}",
-            hint="verify it there, or name people by another claim: titan sign-in set --name-claim",
+            hint="verify it there, or identify users by another claim: titan sign-in set --name-claim",
         )
     subject = f"{provider.issuer} {claims['sub']}"
     return AdmitPerson(subject=subject, name=name, role=_role(claims, provider.grants))

@@ -107,8 +107,8 @@ class ProviderClient:
         )
         if found.issuer != issuer:
             raise Unavailable(
-                f"the provider calls itself {found.issuer!r}, not {issuer!r}",
-                hint="titan sign-in set --issuer, exactly as the provider writes it",
+                f"the provider's issuer is {found.issuer!r}, not {issuer!r}",
+                hint="pass the provider's exact issuer to titan sign-in set --issuer",
             )
         for url in (
             found.authorization_endpoint,
@@ -118,7 +118,7 @@ class ProviderClient:
             found.device_authorization_endpoint,
         ):
             if url and not is_private(url, issuer=issuer):
-                raise Unavailable(f"the provider names {url}, where others could listen")
+                raise Unavailable(f"the provider uses the unencrypted endpoint {url}")
         return found
 
     # --- in a browser ---------------------------------------------------------------------------
@@ -159,8 +159,8 @@ class ProviderClient:
         metadata = await self.metadata()
         if not metadata.device_authorization_endpoint:
             raise Unavailable(
-                f"{self._provider.issuer} gives no codes to terminals",
-                hint="let the client use the device flow there, or sign in with a token",
+                f"{self._provider.issuer} does not support the device flow",
+                hint="enable the device flow for this client, or sign in with a token",
             )
         url = metadata.device_authorization_endpoint
         found: DeviceCode = await self._post(
@@ -187,7 +187,7 @@ class ProviderClient:
             bearer = {"Authorization": f"Bearer {tokens.access_token}"}
             more = await self._get(metadata.userinfo_endpoint, dict[str, Any], headers=bearer)
             if more.get("sub") != claims["sub"]:
-                raise AccessDenied("the provider has answered about somebody else")
+                raise AccessDenied("the provider returned information about a different user")
             if "email" in claims and more.get("email", claims["email"]) != claims["email"]:
                 more.pop("email_verified", None)  # it is about a different address
             claims = more | claims
@@ -244,12 +244,12 @@ class ProviderClient:
                     body += await answer.content.read(PROVIDER_ANSWER_BYTES_MAX + 1)
         except TimeoutError:
             raise Unavailable(
-                f"{urlsplit(url).netloc} did not answer in {TIMEOUT_S:.0f} s"
+                f"{urlsplit(url).netloc} did not respond within {TIMEOUT_S:.0f} s"
             ) from None
         except (aiohttp.ClientError, ssl.SSLError, OSError) as error:
             raise Unavailable(
-                f"{urlsplit(url).netloc} cannot be asked who signs in: {error}",
-                hint="masters ask the provider themselves: let them reach it",
+                f"cannot reach the identity provider {urlsplit(url).netloc}: {error}",
+                hint="the masters need network access to the identity provider",
             ) from None
         if answer.status != 200:
             refusal = _refused(answer.status, body, url=url)
@@ -263,7 +263,7 @@ class ProviderClient:
         try:
             return await asyncio.to_thread(_decoded, body[:PROVIDER_ANSWER_BYTES_MAX], kind)
         except msgspec.DecodeError as error:
-            raise Unavailable(f"{url} does not answer as a provider does: {error}") from None
+            raise Unavailable(f"invalid OIDC response from {url}: {error}") from None
 
 
 def _decoded(body: bytes, kind: Any) -> Any:
@@ -282,12 +282,14 @@ def _refused(status: int, body: bytes, *, url: str) -> Exception:
         case "authorization_pending" | "slow_down":
             return NotYet(is_hasty=problem.error == "slow_down")
         case "access_denied" | "authorization_declined":
-            return AccessDenied("the provider says that this was not allowed")
+            return AccessDenied("the identity provider denied access")
         case "expired_token" | "invalid_grant":
-            return AccessDenied("that took too long, or was used before", hint="sign in again")
+            return AccessDenied(
+                "the sign-in code has expired or was already used", hint="sign in again"
+            )
         case "invalid_client" | "unauthorized_client":
             return Unavailable(
-                "the provider does not know this cluster, or not its secret",
+                "the provider rejected the client id or secret",
                 hint="titan sign-in set, with the client id and secret that the provider shows",
             )
     what = problem.error_description or problem.error or f"status {status}"
@@ -321,10 +323,10 @@ def checked(id_token: str, keys: Any, *, provider: Provider, nonce: str) -> dict
         token = jwt.decode(id_token, KeySet.import_key_set(keys), registry=registry)
         rules.validate(token.claims)
     except (JoseError, ValueError, KeyError, TypeError) as error:
-        raise AccessDenied(f"the provider's word does not count here: {error}") from None
+        raise AccessDenied(f"invalid ID token: {error}") from None
     claims: dict[str, Any] = token.claims
     if (claims.get("nonce") or "") != nonce:
-        raise AccessDenied("the provider answers another question than ours", hint="sign in again")
+        raise AccessDenied("the ID token's nonce does not match this sign-in", hint="sign in again")
     if claims.get("azp", provider.client_id) != provider.client_id:
-        raise AccessDenied("the provider's word is for another program")
+        raise AccessDenied("the ID token was issued to another client")
     return claims

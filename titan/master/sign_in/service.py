@@ -104,7 +104,7 @@ class SignIns:
             try:
                 given = msgspec.msgpack.decode(message.provider, type=Provider)
             except msgspec.DecodeError as error:
-                raise UserError(f"that is no provider: {error}") from None
+                raise UserError(f"invalid provider configuration: {error}") from None
             await self._try_out(given)
             secret = kept if message.secret is None else await self._shared(message.secret)
             provider = msgspec.structs.replace(given, secret=secret)
@@ -119,7 +119,7 @@ class SignIns:
         from titan.master.sign_in.provider import ProviderClient, is_private
 
         if not is_private(given.issuer, issuer=given.issuer):
-            raise UserError(f"{given.issuer} is no address that begins with https://")
+            raise UserError(f"the issuer {given.issuer} must be an https:// URL")
         try:
             await ProviderClient(given, secret="").metadata()
         except Unavailable as error:  # which would be tried again
@@ -155,16 +155,16 @@ class SignIns:
         """What the browser's note says. Raises `NotSignedIn`."""
         begun = self._pages.open(note, Begun)
         if time.time() >= begun.ends_s:
-            raise NotSignedIn("signing in took too long", hint="sign in again")
+            raise NotSignedIn("the sign-in has expired", hint="sign in again")
         return begun
 
     async def finish(self, begun: Begun, *, code: str, state: str, issuer: str) -> str:
         """Who came back. Raises `AccessDenied` for an answer that is not for this browser."""
         if not hmac.compare_digest(begun.state.encode(), state.encode()):
-            raise AccessDenied("this sign-in was begun by another page", hint="sign in again")
+            raise AccessDenied("this sign-in was started by another page", hint="sign in again")
         async with self._client() as client:
             if issuer and self.provider is not None and issuer != self.provider.issuer:
-                raise AccessDenied("another provider has answered than the one that was asked")
+                raise AccessDenied("the response came from an unexpected issuer")
             claims = await client.claims_of_code(
                 code, redirect=begun.redirect, nonce=begun.nonce, verifier=begun.verifier
             )
@@ -211,11 +211,11 @@ class SignIns:
         provider = self.provider
         if provider is None:
             raise Conflict(
-                "nobody signs in to this cluster by a provider",
-                hint="an admin sets one: titan sign-in set --issuer URL --client-id ID",
+                "SSO is not configured for this cluster",
+                hint="an admin can configure it: titan sign-in set --issuer URL --client-id ID",
             )
         if self._asking >= PROVIDER_QUESTIONS_MAX:
-            raise Unavailable("too many people sign in at this moment", hint="try again")
+            raise Unavailable("too many sign-ins in progress", hint="try again")
         self._asking += 1
         try:
             secret = await self._secret(provider)
@@ -228,13 +228,13 @@ class SignIns:
             return ""
         key = await self._keys.get(provider.secret)
         if key.kind != OF_CLIENT:
-            raise UserError(f"the key {key.id} is not for a provider")
+            raise UserError(f"the key {key.id} is not an SSO key")
         return key.value.decode()
 
     async def _admitted(self, claims: dict[str, object]) -> str:
         provider = self.provider
         if provider is None:  # removed meanwhile
-            raise AccessDenied("nobody signs in to this cluster by a provider any more")
+            raise AccessDenied("SSO has been disabled for this cluster")
         person = person_of(claims, provider)
         done = await self._commit(person, who=f"{person.name} (sso)")
         if done.rejected:

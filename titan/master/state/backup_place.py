@@ -111,7 +111,7 @@ class BackupPlace:
         if known != cluster_id:
             raise UserError(
                 f"{self.where} has backups of the cluster {known}, not of {cluster_id}",
-                hint="give each cluster a folder of its own",
+                hint="give each cluster its own folder",
             )
 
     def add_file(self, digest: Digest, file: Path) -> None:

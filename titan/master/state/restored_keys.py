@@ -36,8 +36,9 @@ def restore_keys(state: State, data: Path, sources: KeySources) -> str:
     text = ", ".join(missing[:_NAMED_MAX]) + (" and more" if len(missing) > _NAMED_MAX else "")
     if missing and (sources.recovery_key or sources.keyrings) and not sources.allow_missing:
         raise UserError(
-            f"the key ring does not fit this backup: it has no key for {text}",
-            hint="add a --keyring of that time, or accept the loss with --allow-missing-keys",
+            f"the key ring does not match this backup: it has no key for {text}",
+            hint="add a --keyring from the time of the backup, or accept the loss with "
+            "--allow-missing-keys",
         )
     return text
 
@@ -64,5 +65,5 @@ def _missing(state: State, keyring: Keyring) -> Iterator[str]:
     if has_own_ca and not (keyring.knows(trust.issuer) and keyring.newest(AUTHORITY)):
         yield f"the certificate authority {trust.issuer[:12]}"
     if trust.provider and trust.provider.secret and trust.provider.secret not in keyring:
-        yield "the client secret of single sign-on"
+        yield "the SSO client secret"
     yield from (f"secret {spelt(name)}" for name in unreadable_secrets(state, keyring))

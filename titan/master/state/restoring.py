@@ -84,7 +84,7 @@ def restore(
     if is_whole and not (source / IDENTITY_FILE).is_file():
         raise UserError(
             f"{source} is not the data directory of a master",
-            hint="give the --data of one, or a file of `titan cluster snapshot --output`",
+            hint="pass a master's --data directory, or a file from `titan cluster snapshot --output`",
         )
     identity = load_identity(data, address=address)
     disk, replica, scratch = OsDisk(), Replica(), data / "restoring"

@@ -49,7 +49,7 @@ def unframed(pieces: Iterable[bytes]) -> Iterator[bytes]:
             del waiting[: _LENGTH.size + len(block)]
             yield block
     if waiting:
-        raise Fatal("the snapshot is damaged: its last block is cut off")
+        raise Fatal("the snapshot is damaged: its last block is truncated")
 
 
 def _first_block(waiting: bytearray) -> bytes | None:

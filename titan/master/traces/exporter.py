@@ -138,10 +138,10 @@ class Traces:
                 raise
             refused, self.problem = len(spans), str(error)
         else:
-            self.problem = f"the receiver has refused {refused} spans" if refused else ""
+            self.problem = f"the collector rejected {refused} spans" if refused else ""
         if refused:
             self.dropped += refused
-            log.warning("%d spans are dropped: %s", refused, self.problem)
+            log.warning("dropped %d spans: %s", refused, self.problem)
 
 
 @dataclass

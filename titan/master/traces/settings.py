@@ -54,10 +54,10 @@ def read(environment: Mapping[str, str]) -> Settings | None:
     if given("PROTOCOL").lower() not in ("", _PROTOCOL):
         raise UserError(
             f"traces are sent as {_PROTOCOL}, not as {given('PROTOCOL')}",
-            hint=f"{_OTLP}TRACES_PROTOCOL={_PROTOCOL}, and the port for it, mostly 4318",
+            hint=f"set {_OTLP}TRACES_PROTOCOL={_PROTOCOL} and use its port, usually 4318",
         )
     if urlsplit(url).scheme not in ("http", "https"):
-        raise UserError(f"{url} is no address for traces", hint="write http://HOST:4318")
+        raise UserError(f"invalid OTLP endpoint {url}", hint="write http://HOST:4318")
     resource = {"service.name": "titan", **_pairs(environment.get("OTEL_RESOURCE_ATTRIBUTES", ""))}
     if name := environment.get("OTEL_SERVICE_NAME"):
         resource["service.name"] = name
@@ -93,7 +93,9 @@ def _ratio(environment: Mapping[str, str]) -> float:
     except ValueError:
         ratio = -1.0
     if not 0 <= ratio <= 1:
-        raise UserError(f"OTEL_TRACES_SAMPLER_ARG={text} is no share", hint="from 0 to 1")
+        raise UserError(
+            f"OTEL_TRACES_SAMPLER_ARG={text} is not a valid ratio", hint="use a number from 0 to 1"
+        )
     return ratio
 
 

@@ -134,9 +134,11 @@ class Feed:
         """A new follower; `leave` it when done. Raises `Unavailable` when there are too many, or when
         this master stops."""
         if self._is_closed:
-            raise Unavailable("this master stops")
+            raise Unavailable("this master is shutting down")
         if len(self._followers) >= STREAMS_PER_MASTER_MAX:
-            raise Unavailable(f"this master has {STREAMS_PER_MASTER_MAX} live streams already")
+            raise Unavailable(
+                f"this master has reached its limit of {STREAMS_PER_MASTER_MAX} live streams"
+            )
         follower = Follower(interest)
         self._followers[follower] = None
         return follower

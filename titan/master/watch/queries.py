@@ -109,11 +109,11 @@ def _topics_of_query(query: Query, namespace: str) -> tuple[Topic, ...]:
             return (("loan", str(query.attempt)),)
         case PeekSignal():
             return (("mail", f"{query.run}/"), ("mail", f"{query.run}/{query.job}"))
-    raise UserError(f"the answer to {type(query).__name__} cannot be followed")
+    raise UserError(f"the query {type(query).__name__} cannot be watched")
 
 
 def _decoded(data: bytes) -> Query:
     try:
         return decode_query(data)
     except msgspec.DecodeError as error:
-        raise UserError(f"not a question this master knows: {error}") from None
+        raise UserError(f"unknown or invalid query: {error}") from None

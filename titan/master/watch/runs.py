@@ -102,7 +102,7 @@ class RunWatches:
     async def run(self, message: WatchRun, channel: Stream) -> Message:
         """Serve a `WatchRun` channel."""
         if message.run not in seen_from(self._replica.state, message.namespace).runs:
-            raise NotFound(f"there is no run {message.run}")
+            raise NotFound(f"run {message.run} not found")
         with self._admission.enter() as watcher:
             only, known = message.only, self._replica.state.runs[message.run].jobs
             if only is None or len(only) > LIST_PAGE_MAX or any(one not in known for one in only):

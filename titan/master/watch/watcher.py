@@ -69,7 +69,7 @@ class Watcher:
                     await self.wake.wait()
             except TimeoutError:
                 if is_deaf():
-                    raise Unavailable("this master has lost touch with the leader") from None
+                    raise Unavailable("this master has lost contact with the leader") from None
         self.wake.clear()
         changed, self.changed = list(self.changed), {}
         return changed
@@ -86,7 +86,9 @@ class Admission:
     def enter(self) -> Iterator[Watcher]:
         """A place for one more. Raises `Unavailable` when there is none."""
         if self.count >= WATCHERS_PER_MASTER_MAX:
-            raise Unavailable(f"this master has {WATCHERS_PER_MASTER_MAX} watchers already")
+            raise Unavailable(
+                f"this master has reached its limit of {WATCHERS_PER_MASTER_MAX} watchers"
+            )
         self.count += 1
         try:
             yield Watcher()

@@ -20,7 +20,7 @@ from titan.errors import UserError
 from titan.spec.call_types import IMPORTING
 
 _SDK: Final = str(Path(__file__).parent.parent)
-_HINT: Final = 'put what submits under `if __name__ == "__main__":`'
+_HINT: Final = 'move the submitting code under `if __name__ == "__main__":`'
 _CONDITIONS: Final = (ast.BoolOp, ast.IfExp, ast.comprehension)
 
 

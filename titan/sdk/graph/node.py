@@ -13,7 +13,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class NotThereYet(UserError, TypeError):
-    """A node was used as if it were its value. Pass it to a task, which gets the value."""
+    """A node was used as a value. Pass it to a task, which receives the value."""
 
     code = "not_there_yet"
 
@@ -26,9 +26,9 @@ def _is_building() -> bool:
 
 
 class Node(Generic[R_co]):
-    """One call in the graph of a pipeline: a job, and the promise of its result.
+    """A task call in a pipeline's DAG: a job, and a placeholder for its result.
 
-    Passing it as an argument, also inside of a list or a dictionary, makes an edge.
+    Passing a node to another task, even inside a list or dictionary, creates a dependency.
     """
 
     __slots__ = ("id", "parents", "task")
@@ -44,7 +44,7 @@ class Node(Generic[R_co]):
     def _refuse(self, *_: object) -> NoReturn:
         raise NotThereYet(
             f"{self.id!r} has not run yet, so its result cannot be used here",
-            hint="pass it to a task; code that decides on a result belongs into a task",
+            hint="pass it to a task; code that branches on a result must run in a task",
         )
 
     def __eq__(self, other: object) -> bool:

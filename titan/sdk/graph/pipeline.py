@@ -34,7 +34,7 @@ class _Function(NamedTuple):
 
 
 class Pipeline:
-    """See the module. `project`: the folder that travels, if it is not the one of its functions."""
+    """A DAG of task calls. Create one with `pipeline`, and start it with `submit`."""
 
     def __init__(self, name: str, *, project: str | os.PathLike[str] | None = None) -> None:
         self.name = name
@@ -66,11 +66,14 @@ class Pipeline:
         return iter(self.nodes.values())
 
     def add(self, task: Task[..., R], args: Any, kwargs: Any) -> Node[R]:
-        """Make a node of a call. Raises `TypeError` for arguments that do not fit or cannot travel."""
+        """Adds a call and returns its node.
+
+        Raises `TypeError` if an argument does not match the signature or cannot be serialized.
+        """
         return self._add(task, self._function(task), args, kwargs)
 
     def add_each(self, task: Task[..., R], rows: Iterable[Any], kwargs: Any) -> list[Node[R]]:
-        """A node for each row of arguments. A function that travels by value is pickled once for all."""
+        """Adds a node for each row of arguments. A function serialized by value is pickled once."""
         function = self._function(task)
         return [self._add(task, function, args, kwargs) for args in rows]
 
@@ -141,11 +144,11 @@ class Pipeline:
 
     def _own(self, node: Any) -> Node[Any]:
         if not isinstance(node, Node):
-            raise TypeError(f"after: {node!r} is no node of this pipeline")
+            raise TypeError(f"after: {node!r} is not a node of this pipeline")
         if self.nodes.get(node.id) is not node:
             raise UserError(
                 f"{node.id!r} is a node of another pipeline",
-                hint="submit that one, and pass the result on",
+                hint="submit that pipeline first, then pass its result",
             )
         return node
 
@@ -172,11 +175,11 @@ class Pipeline:
         budget: Budget | None = None,
         no_cache: bool = False,
     ) -> RunHandle:
-        """Start a run of it; inside of a task, add its jobs to the task's own run, which takes no labels
-        and no budget.
+        """Submits the pipeline and returns the run's handle.
 
-        Repeated inside through failovers, it takes effect once.
-        `no_cache`: run jobs even if their results are cached.
+        The submission takes effect once, even across failovers. `no_cache` runs jobs even if their
+        results are cached. Inside a task, the jobs join that task's run, and `labels`, `budget` and
+        `no_cache` are not allowed.
         """
         chosen = client if client is not None else default_client(os.getpid())
         return chosen.submit_pipeline(self, labels=labels, budget=budget, no_cache=no_cache)
@@ -184,11 +187,11 @@ class Pipeline:
     # --- for the client -------------------------------------------------------------------------
 
     def specs(self) -> tuple[JobSpec, ...]:
-        """Its jobs."""
+        """Returns the pipeline's job definitions."""
         return tuple(self._specs)
 
     def rename(self, suffix: str) -> None:
-        """Give all of its jobs other names."""
+        """Renames the pipeline's jobs."""
         from titan.sdk.graph.children import renamed
 
         names = {name: name + suffix for name in self.nodes}
@@ -198,27 +201,31 @@ class Pipeline:
         self.nodes = {node.id: node for node in self.nodes.values()}
 
     def detached(self) -> list[str]:
-        """Those that outlive the task which submits them."""
+        """Returns the jobs that outlive the task that submits them."""
         return [node.id for node in self if node.task.task_options.get("detached")]
 
     def blobs(self) -> Mapping[Digest, bytes]:
-        """Arguments that travel by themselves."""
+        """Returns the arguments that are uploaded as separate blobs."""
         return self._blobs
 
     def roots(self) -> Iterable[FunctionHome]:
-        """Where its functions live."""
+        """Returns the import roots of the pipeline's functions."""
         return self._homes
 
     @property
     def project(self) -> str | os.PathLike[str] | None:
-        """The folder that travels, if it was named."""
+        """The project folder to upload, if one was specified."""
         return self._project
 
 
 def pipeline(name: str, *, project: str | os.PathLike[str] | None = None) -> Pipeline:
-    """A pipeline whose graph is what the tasks called in its `with` block make.
+    """Returns a pipeline that records the task calls in its `with` block as a DAG.
 
-    `project`: the folder that travels, if it is not the one in which the functions are found.
+        with pipeline("etl") as p:
+            load(extract())
+        p.submit().wait()
+
+    `project` is the folder to upload. It defaults to the project that contains the functions.
     """
     return Pipeline(name, project=project)
 

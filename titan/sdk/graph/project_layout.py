@@ -54,13 +54,13 @@ def layout_of(homes: tuple[Path, ...], project: Path | None) -> ProjectLayout:
     if outside and project is not None:
         raise UserError(
             f"the functions are imported from {outside[0]}, which is not the project {root}",
-            hint="start Python so that the project is what modules are imported from",
+            hint="start Python so that modules are imported from the project",
         )
     if outside or (root is None and len(homes) > 1):
         shown = ", ".join(sorted(map(str, homes)))
         raise UserError(
             f"the functions of one pipeline are imported from several folders: {shown}",
-            hint="keep them in one project, or install what they share on the workers",
+            hint="keep them in one project, or install the shared code on the workers",
         )
     if root is None:
         return ProjectLayout(homes[0])

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from titan.errors import UserError
 from titan.spec.call_code import BY_VALUE, SCRIPT_MODULE
 
-_SEND_CODE: Final = 'send the code along: @task(serializer="cloudpickle")'
+_SEND_CODE: Final = 'serialize the code: @task(serializer="cloudpickle")'
 _CLOCK_NS: Final = 1_000_000_000  # how coarse the times of files may be
 _BUNDLE: Final = "TITAN_CALL_BUNDLE"  # in a function's process: the digest of what its folder holds
 
@@ -41,8 +41,8 @@ def home_of(function: Callable[..., Any]) -> FunctionHome:
     name, module = function.__qualname__, function.__module__
     if "<" in name:
         raise UserError(
-            f"{name} is defined inside of a function, so that no worker can import it",
-            hint=f"define tasks at the top of a module, or {_SEND_CODE}",
+            f"{name} is defined inside a function, so workers cannot import it",
+            hint=f"define tasks at module level, or {_SEND_CODE}",
         )
     return _home_in(module, name)
 
@@ -76,7 +76,7 @@ def _home_in(module: str, name: str) -> FunctionHome:
     if module in ("__main__", SCRIPT_MODULE):
         if file is None or not Path(file).is_file():
             raise UserError(
-                f"{name} is not in a file, so that no worker can import it",
+                f"{name} is not in a file, so workers cannot import it",
                 hint=f"put tasks into a module and import them here, or {_SEND_CODE}",
             )
         script = Path(file).resolve()
@@ -87,7 +87,7 @@ def _home_in(module: str, name: str) -> FunctionHome:
     if file is None and module in sys.builtin_module_names:
         return FunctionHome(module, name, "", None)
     if file is None:
-        raise UserError(f"module {module} of {name} has no file, so that no worker can import it")
+        raise UserError(f"module {module} of {name} has no file, so workers cannot import it")
     path = Path(file).resolve()
     if is_installed(path):
         return FunctionHome(module, name, "", None)

@@ -40,14 +40,7 @@ F = TypeVar("F")
 
 
 class TaskOptions(TypedDict, total=False):
-    """What a task may say of its jobs; the same as in a `TitanJob`, and a few of its own.
-
-    `after`: nodes that must end before, without giving a result. `serializer="pickle"`: arguments and
-    results of any kind, decoded only by the task's own processes and by whoever asks for its result.
-    `serializer="cloudpickle"`: the function travels pickled too, so it may be of a notebook, or a closure.
-    `isolated`: a process for each call. `workspace`: an empty folder of its own for each call.
-    `detached`: a call that a task makes goes on when that task is cancelled or times out.
-    """
+    """Options for a task's jobs. See `task` and `TitanJob`."""
 
     job_id: str
     after: Sequence[Any]
@@ -95,7 +88,7 @@ _graph: contextvars.ContextVar[Graph | None] = contextvars.ContextVar("titan_gra
 
 
 class Task(Generic[P, R]):
-    """A function with what its jobs are to be like. It is called like the function, and typed like it."""
+    """A function decorated with `@task`, with its job options. It keeps the function's signature."""
 
     __wrapped__: Callable[P, R]
     __qualname__: str
@@ -103,7 +96,7 @@ class Task(Generic[P, R]):
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
         if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
             raise UserError(
-                f"{function.__qualname__}: a task is a plain function",
+                f"{function.__qualname__}: a task must be a plain function",
                 hint="call asyncio.run in it, or return a list",
             )
         functools.update_wrapper(self, function)
@@ -114,7 +107,7 @@ class Task(Generic[P, R]):
         self._signature = inspect.signature(function)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the function here; inside of a pipeline's block, add the call to its graph instead."""
+        """Calls the function locally or, inside a `pipeline` block, adds the call to the DAG."""
         graph = _graph.get()
         if graph is None:
             return self.__wrapped__(*args, **kwargs)
@@ -144,28 +137,28 @@ class Task(Generic[P, R]):
         return functools.partial(cast("Callable[..., R]", self), instance)
 
     def node(self, *args: Any, **kwargs: Any) -> Node[R]:
-        """The same as a call in a pipeline's block, for code that wants to see the node as what it is.
+        """Adds a call to the active pipeline, like a direct call, but is typed as returning a `Node`.
 
-        Its arguments are not checked statically. Raises `UserError` outside of a block.
+        The arguments are not checked statically. Raises `UserError` outside a `pipeline` block.
         """
         graph = _graph.get()
         if graph is None:
-            raise UserError("there is no pipeline here", hint='use it in `with pipeline("name"):`')
+            raise UserError("no active pipeline", hint='use it in `with pipeline("name"):`')
         return graph.add(self, args, kwargs)
 
     def options(self, **changes: Unpack[TaskOptions]) -> Task[P, R]:
-        """The same function with other options for its jobs."""
+        """Returns a copy of the task with these options overridden."""
         return Task(self.__wrapped__, cast("TaskOptions", {**self.task_options, **changes}))
 
     # --- for the graph --------------------------------------------------------------------------
 
     @property
     def job_name(self) -> str:
-        """What its jobs are named after."""
+        """The base name of the task's jobs."""
         return self.task_options.get("job_id", "") or _job_name(self.__qualname__)
 
     def spec(self, job_id: str, call: Call, parents: Iterable[str]) -> JobSpec:
-        """The declaration of one job. What all its jobs share was checked once."""
+        """Returns the job definition for one call. Shared options are not validated again."""
         import msgspec
 
         from titan.ids import JobId
@@ -179,10 +172,10 @@ class Task(Generic[P, R]):
         )
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], *, where: Any) -> Arguments:
-        """The arguments as they travel. `where` answers the reference that stands for a node.
+        """Serializes a call's arguments. `where` returns the reference for a node.
 
-        Raises `TypeError` for arguments that do not fit or cannot travel, naming the argument, and
-        `LimitExceeded`.
+        Raises `TypeError` if an argument does not match the signature or cannot be serialized, and
+        `LimitExceeded` if the arguments are too large.
         """
         from titan.spec.call_arguments import Arguments, from_objects
 
@@ -201,7 +194,7 @@ class Task(Generic[P, R]):
         return found
 
     def code(self) -> bytes:
-        """The function as it travels by value. Raises `TypeError` and `LimitExceeded`."""
+        """Serializes the function by value. Raises `TypeError` or `LimitExceeded`."""
         from titan.spec.call_code import dump_function
 
         data = dump_function(self.__wrapped__)
@@ -243,7 +236,7 @@ class Task(Generic[P, R]):
         return Parameters(self.__wrapped__, self.__qualname__)
 
     def typed_result(self, data: bytes) -> R:
-        """What a job of this task has put out. Raises `TypeError` when it is not what is annotated."""
+        """Decodes a job's output. Raises `TypeError` if it does not match the return annotation."""
         from titan.spec.call_annotations import as_type
         from titan.spec.call_types import hints_of
         from titan.spec.call_values import PICKLED, decode_result
@@ -271,9 +264,19 @@ def task(
 
 
 def task(function: Any = None, /, **options: Any) -> Any:
-    """Make a function a task: `@task`, or `@task(retries=2, requirement="GPU")`.
+    """Turns a function into a task: `@task`, or `@task(retries=2, requirement="GPU")`.
 
-    Raises `InvalidSpec` for options that cannot be and `TypeError` for unknown ones.
+    Job options have the same meaning as in `TitanJob`. These are specific to tasks:
+
+    - `after`: nodes that must finish first, without passing their results.
+    - `serializer`: `"pickle"` allows any picklable arguments and results. Only the task's processes
+      and clients that request its result unpickle them. `"cloudpickle"` also serializes the function,
+      so it can be a closure or come from a notebook.
+    - `isolated`: runs each call in a new process.
+    - `workspace`: gives each call its own empty directory.
+    - `detached`: keeps a call running if the task that submitted it is cancelled or times out.
+
+    Raises `InvalidSpec` for invalid values and `TypeError` for unknown options.
     """
     given = cast("TaskOptions", options)
     if function is not None:
@@ -292,8 +295,8 @@ def opened(
         return given.func, (*given.args, *args), {**given.keywords, **kwargs}
     name = getattr(given, "__qualname__", None) or repr(given)
     if isinstance(getattr(given, "__wrapped__", None), Task):
-        raise UserError(f"{name} is no task", hint="put @task above its other decorators")
-    raise UserError(f"{name} is no task", hint="make it a task: task(f), or @task above it")
+        raise UserError(f"{name} is not a task", hint="put @task above its other decorators")
+    raise UserError(f"{name} is not a task", hint="decorate it with @task, or use task(f)")
 
 
 def _template(name: str, options: TaskOptions) -> JobSpec:
@@ -307,7 +310,7 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
     serializer = options.get("serializer", "")
     if serializer not in ("", "pickle", "cloudpickle"):
         raise UserError(
-            f"{name}: there is no serializer {serializer!r}", hint='"pickle" or "cloudpickle"'
+            f"{name}: unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"'
         )
     return TitanJob(_job_name(name), command=["true"], **fields).to_spec()
 
@@ -317,8 +320,8 @@ def _check_size(size: int, what: str, bytes_max: int = CALL_BLOB_BYTES_MAX) -> N
         from titan.errors import LimitExceeded
 
         raise LimitExceeded(
-            f"{what}: {size} bytes; at most {bytes_max}",
-            hint="larger data belongs into files: publish them as artifacts and pass their keys",
+            f"{what}: {size} bytes; the limit is {bytes_max}",
+            hint="publish larger data as artifacts and pass their keys",
         )
 
 

@@ -131,5 +131,7 @@ def _with_last_argument(line: str) -> str:
     if script.reads_arguments or any(one[:1] == ["for"] and "in" not in one for one in commands):
         return line
     if script.end is None:
-        raise InvalidSpec("the command does not use the item", hint="write {} where it belongs")
+        raise InvalidSpec(
+            "the command does not use the item", hint="write {} where the item belongs"
+        )
     return f"{line[: script.end]} {{}}{line[script.end :]}"

@@ -32,41 +32,59 @@ _Kept = tuple[Any, ...]
 
 
 class TitanJob:
-    """One job of a run.
+    """The definition of one job in a run.
 
-    `filename`: a script or executable on this machine; it travels with the run. With `is_archive` it
-    is a zip file whose entry point is `main.py`, else `__main__.py`, else its only script (`.py` or
-    `.sh`), each looked for at the top or inside the one folder that holds everything;
-    "agent.zip/main.py" is that file of the folder that was uploaded as "agent". With `bundle`
-    (the digest that `upload_project_folder` answered) it is a path in that bundle instead.
-    `command`: an argument list, or a line for bash, instead of a file; with `shell="strict"` several lines
-    end at the first that fails. `script_content`: the script's
-    text instead of a file; Python unless its first line names a shell.
-    `args`: a string, split as a shell splits words; a list; or bytes, which are one argument.
-    `requirements`: lines, or the path of a requirements file, on this machine or, with `bundle`, in it.
-    `job_type="gate"` asks people: `hitl_message`, `approvers`, `form`, `max_wait_seconds`; a job of another
-    type with a `hitl_message` gets such a gate put after it. `job_type="pipeline"` runs the saved
-    `pipeline` of that name and `version` (0: the latest) with these `parameters`.
-    `secrets`: names of the cluster's secrets, each in the variable of its name; within a value of `env`,
-    `${{ secrets.X }}` stands for one.
-    `when`: a condition such as "outputs.a.n > 3", asked once the `trigger` holds; false skips the job.
-    `foreach`: a list, or an expression that comes to one: the job runs once per element, which
-    `current().item` is, and joins what they put out. The name of such a job above: once for each of its
-    instances, as soon as that has ended.
-    `${{ outputs.count.rows }}` in args, env, command, resources and others is filled in just before the job
-    starts; `count.output("rows")` of the job above writes it.
-    `delay`, `retry_backoff_ms` and `retry_backoff_cap_ms` are milliseconds, `timeout`, `queue_timeout` and
-    `stop_timeout` (from TERM to KILL; 0: as the worker has it) seconds.
+    Program:
 
-    `on_oom="x2"`, or `{"memory_mb": "x2", "max": 64000}`: after it ran out of memory the retry gets more.
-    `cache="7d"`: so long its result is used again while its inputs, arguments and code are the same.
-    With `{"for": "7d", "files": ["uv.lock"]}` only these project files and its own code count.
-    `lost_after`: how long to wait for a disconnected worker before rerunning, in seconds or as "10m".
-    `preemptible`: it gives its place to a job with a higher priority, and runs again later.
-    `concurrency={"key": "db", "limit": 4}`, `rate={"openai": "60/m"}`: limits across runs.
+    - `filename`: a local script or executable, uploaded with the run. With `bundle` (a digest from
+      `upload_project_folder`), a path in that bundle.
+    - `is_archive`: `filename` is a zip file. Its entry point is `main.py`, `__main__.py` or its only
+      `.py` or `.sh` script, at the top level or in its only folder. `"agent.zip/main.py"` refers to a
+      file in the folder uploaded as "agent".
+    - `command`: an argument list or a bash command. With `shell="strict"`, a multi-line command stops
+      at the first failure.
+    - `script_content`: an inline script. It is Python unless its `#!` line names a shell.
+    - `args`: a list, a string that is split with shell rules, or bytes for a single argument.
+    - `requirements`: Python requirements, or the path of a requirements file (local, or in `bundle`).
+    - `secrets`: secrets to expose as environment variables of the same names. Values in `env` can
+      also contain `${{ secrets.X }}`.
 
-    Raises `FileNotFoundError` for a file that is not there, `TypeError` for an unknown field and
-    `InvalidSpec` for values that cannot be, or that ask for what this version does not run.
+    Control flow:
+
+    - `job_type="gate"`: waits for approval, configured by `hitl_message`, `approvers`, `form` and
+      `max_wait_seconds`. On other job types, `hitl_message` adds a gate after the job.
+    - `job_type="pipeline"`: runs the saved `pipeline` at `version` (0 for the latest) with
+      `parameters`.
+    - `when`: a condition such as `"outputs.a.n > 3"`, evaluated once the `trigger` rule is met. If it
+      is false, the job is skipped.
+    - `foreach`: a list, or an expression that yields one. The job runs once per element
+      (`current().item`) and collects the outputs. Given the name of an upstream `foreach` job, it
+      runs once per instance of that job, as each one finishes.
+    - Expressions such as `${{ outputs.count.rows }}` in `args`, `env`, `command`, `resources` and
+      other fields are evaluated just before the job starts. `count.output("rows")` builds one.
+
+    Retries and timeouts:
+
+    - `retries`: defaults to 3, so a failing job runs up to four times.
+    - `delay`, `retry_backoff_ms`, `retry_backoff_cap_ms`: in milliseconds.
+    - `timeout`, `queue_timeout`: in seconds. `timeout` defaults to one day.
+    - `stop_timeout`: seconds between SIGTERM and SIGKILL; 0 uses the worker's setting.
+    - `on_oom`: increases memory for the retry after an out-of-memory failure: `"x2"` or
+      `{"memory_mb": "x2", "max": 64000}`.
+    - `lost_after`: how long to wait for a disconnected worker before rerunning the job, in seconds or
+      as `"10m"`.
+
+    Caching and scheduling:
+
+    - `cache`: how long to reuse the result while inputs, arguments and code are unchanged, such as
+      `"7d"`. With `{"for": "7d", "files": ["uv.lock"]}`, only those project files and the job's own
+      code are compared.
+    - `preemptible`: lets a higher-priority job preempt this one, which reruns later.
+    - `concurrency`, `rate`: limits across runs, such as `{"key": "db", "limit": 4}` and
+      `{"openai": "60/m"}`.
+
+    Raises `FileNotFoundError` for a missing file, `TypeError` for an unknown field, and `InvalidSpec`
+    for invalid or unsupported values.
     """
 
     def __init__(  # noqa: PLR0917 - the positions are v1's
@@ -178,8 +196,10 @@ class TitanJob:
         return f"TitanJob({self.id!r})"
 
     def output(self, *keys: str | int) -> str:
-        """What the job will have put out, or a part of it, for a field of a job below it:
-        `args=[count.output("rows")]`, `env={"DIR": f"/data/{count.output('day')}"}`."""
+        """Returns an expression for this job's output, or part of it, to use in a downstream job.
+
+        For example, `args=[count.output("rows")]` or `env={"DIR": f"/data/{count.output('day')}"}`.
+        """
         path = "".join(
             f"[{key!r}]" if _needs_brackets(key) else f".{key}" for key in (self.id, *keys)
         )
@@ -187,29 +207,29 @@ class TitanJob:
 
     @property
     def source(self) -> Path | None:
-        """The local file that has to travel, or None."""
+        """The local file to upload, or None."""
         if self.filename is None or self.bundle is not None or self.uploaded is not None:
             return None
         return Path(self.filename)
 
     @property
     def uploaded(self) -> tuple[str, str] | None:
-        """Of an archive that `upload_project_folder` has sent: its name, and the file in it to run."""
+        """The name and entry point of the job's archive, if it comes from `upload_project_folder`."""
         if not self.is_archive or self.filename is None or self.bundle is not None:
             return None
         archive, _, entry = os.fspath(self.filename).partition(".zip/")
         return (archive, entry) if archive and entry else None
 
     def in_bundle(self, digest: str, file: str) -> TitanJob:
-        """The same job with its file in a bundle that the cluster has."""
+        """Returns a copy of the job that uses a file in an uploaded bundle."""
         made = copy.copy(self)
         made.filename, made.bundle, made.is_archive = file, digest, False
         return made
 
     def to_spec(self, *, file: str | None = None, bundle: str | None = None) -> JobSpec:
-        """The declared form. `file` and `bundle`: where the job's file lies once it is packed.
+        """Returns the job's `JobSpec`. `file` and `bundle` locate its file after bundling.
 
-        Raises `InvalidSpec` with everything that is wrong with this job.
+        Raises `InvalidSpec` with all validation errors.
         """
         spec, before = self._spec
         if before is None or not _is_as_kept(before, vars(self).values()):
@@ -322,7 +342,10 @@ class TitanJob:
         if self.is_archive and "command" in ways and "filename" in ways:
             ways.remove("filename")  # the archive is where the command runs
         if (kind == "pipeline") != (self.pipeline is not None):
-            problems.add("belongs to jobs of type pipeline, and to each of them", field="pipeline")
+            problems.add(
+                "is required for jobs of type pipeline, and not allowed for other types",
+                field="pipeline",
+            )
         if kind in UNATTENDED and ways:
             problems.add(f"a job of type {kind} runs nothing itself", field=ways[0])
         if kind not in UNATTENDED and len(ways) != 1:

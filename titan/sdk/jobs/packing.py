@@ -96,18 +96,18 @@ def _pack_project(jobs: Sequence[TitanJob], project: Project) -> Packed:
 def _place_in(project: Project, job: TitanJob, bundle: Bundle | None) -> str | None:
     """Where the job's file lies in the project; None when it has none."""
     if job.is_archive or job.script_content is not None:
-        raise InvalidSpec(f"job {job.id!r}: in a project a job is a file of it, or a command")
+        raise InvalidSpec(f"job {job.id!r}: a job in a project must be a project file or a command")
     if job.source is None:
         return None
     if project.folder is None or bundle is None:
-        raise InvalidSpec(f"job {job.id!r}: {job.source} lies in no project")
+        raise InvalidSpec(f"job {job.id!r}: {job.source} is not in a project")
     name = os.path.relpath(job.source, project.folder)
     if name in bundle.names:
         return name
     if name.startswith(f"..{os.sep}"):
-        raise InvalidSpec(f"job {job.id!r}: {job.source} lies outside of {project.folder}")
+        raise InvalidSpec(f"job {job.id!r}: {job.source} is outside {project.folder}")
     raise InvalidSpec(
-        f"job {job.id!r}: {name} is left out of the bundle", hint=how_to_include(name)
+        f"job {job.id!r}: {name} is excluded from the bundle", hint=how_to_include(name)
     )
 
 
@@ -162,7 +162,7 @@ def _checked_names(archive: Path) -> list[str]:
         or archive.stat().st_size > BUNDLE_BYTES_MAX
     ):
         raise LimitExceeded(
-            f"{archive} holds {len(members)} files of {unpacked // MIB} MiB, which is too much",
+            f"{archive} is too large: {len(members)} files, {unpacked // MIB} MiB",
             hint="keep data out of the archive",
         )
     names = [member.filename for member in members if not member.is_dir()]

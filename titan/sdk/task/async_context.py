@@ -45,8 +45,11 @@ T = TypeVar("T")
 
 
 class AsyncTaskContext(TaskFacts):
-    """The task that this code runs in. Every effect of it is refused with `attempt_not_live` once its
-    attempt has been superseded, also when its worker was only paused."""
+    """The context of the running task.
+
+    Once the attempt has been superseded, its writes raise `Conflict` (`attempt_not_live`), even if
+    its worker was only paused.
+    """
 
     def __init__(self, client: AsyncClient, me: Identity | None = None) -> None:
         super().__init__(me or identity())
@@ -57,38 +60,43 @@ class AsyncTaskContext(TaskFacts):
         self._trouble: TitanError | None = None  # with a report that nobody waited for
 
     async def checkpoint(self) -> None:
-        """Publish the files in the checkpoint folder now, all of them or nothing.
+        """Atomically publishes the files in `checkpoint_dir` now.
 
-        The worker does the same every few seconds, and when the task is told to end. Raises `Conflict`
-        once the attempt is superseded.
+        The worker also does this every few seconds and when it stops the task. Raises `Conflict` if
+        the attempt has been superseded.
         """
         await self.client.publish_checkpoint(self.checkpoint_dir)
 
     async def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> str:
-        """Store a file under a key for everybody; answers its digest. Refused once superseded."""
+        """Stores a file under a key and returns its digest. Raises `Conflict` if superseded."""
         return await self.client.publish_artifact(key, file)
 
     async def set_output(self, value: Any) -> None:
-        """What the job puts out once this attempt ends well: anything JSON knows, at most 1 GiB. The
-        last one counts, and goes before what the task writes into the file `TITAN_OUTPUT`; one of more
-        than 64 KiB is written into it, and stored when the task has ended."""
+        """Sets the job's output, which becomes final if this attempt succeeds.
+
+        The output is any JSON-serializable value up to 1 GiB. The last call wins, and takes
+        precedence over the `TITAN_OUTPUT` file. A value over 64 KiB is written to that file and
+        stored when the task finishes.
+        """
         data = json_bytes(value, what="an output")
         if len(data) <= OUTPUT_BYTES_MAX:
             await self._write(SetOutput(value=data))
             return
         if len(data) > OUTPUT_BLOB_BYTES_MAX:
             raise LimitExceeded(
-                f"an output of {len(data)} bytes; at most {OUTPUT_BLOB_BYTES_MAX}",
+                f"the output is {len(data)} bytes; the limit is {OUTPUT_BLOB_BYTES_MAX}",
                 hint="publish it as an artifact",
             )
         await asyncio.to_thread(Path(os.environ["TITAN_OUTPUT"]).write_bytes, data)
         await self._write(SetOutput(value=b""))  # what was set before does not count any more
 
     async def progress(self, fraction: float, note: str = "") -> None:
-        """Show how far the task is, from 0 to 1. Call it as often as you like: at most one report a
-        second is sent, the newest, and the calls between cost next to nothing."""
+        """Reports progress from 0 to 1.
+
+        Frequent calls are cheap: only the latest value is sent, at most once per second.
+        """
         if not 0 <= fraction <= 1:
-            raise ValueError(f"progress is 0 to 1, not {fraction}")
+            raise ValueError(f"progress must be from 0 to 1, not {fraction}")
         if self._trouble is not None:
             trouble, self._trouble = self._trouble, None
             raise trouble
@@ -115,9 +123,11 @@ class AsyncTaskContext(TaskFacts):
                 return
 
     async def spend(self, unit: str, amount: int) -> int | None:
-        """Use some units of the budgets that this run is under; a negative amount gives them back.
-        Answers what is left, None when nothing limits them. Raises `Conflict` with the reason
-        `budget_exhausted`; then nothing was spent."""
+        """Charges units to the run's budgets. A negative amount refunds them.
+
+        Returns the remaining amount, or None if there is no limit. Raises `Conflict`
+        (`budget_exhausted`) without charging anything if too little remains.
+        """
         left = await self._write(Spend(unit=unit, amount=amount))
         count_units(unit, amount)
         return None if left is None else int(left)
@@ -125,11 +135,11 @@ class AsyncTaskContext(TaskFacts):
     async def step(
         self, name: str, work: Callable[P, Awaitable[T] | T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
-        """`work(*args, **kwargs)`, once: the result is committed, and later attempts of the job get it
-        without a call, on any worker. See `docs/steps.md`.
+        """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
-        Whatever `work` raises is no result: the next attempt calls it again. A function without asyncio
-        runs in a thread. Raises `Conflict` once the attempt is superseded.
+        Later attempts of the job, on any worker, get the recorded result without calling `work`.
+        Exceptions are not recorded, so the next attempt calls it again. A synchronous function runs
+        in a thread. Raises `Conflict` if the attempt has been superseded.
         """
         doing = await self.steps.begin(name, work, args, kwargs)
         if doing.is_known:
@@ -143,40 +153,44 @@ class AsyncTaskContext(TaskFacts):
         return cast("T", await self.steps.end(doing, value))
 
     async def submit(self, jobs: TitanJob | Iterable[TitanJob], *, detached: bool = False) -> None:
-        """Add jobs to the task's own run, all or none. They may depend on jobs of the run, on this one
-        too; without parents they start at once. Those that an earlier attempt has added are there.
+        """Atomically adds jobs to this task's run.
 
-        `detached`: they go on when this task is cancelled or times out.
+        They may depend on any job in the run, including this one; jobs without parents can start
+        immediately. Jobs added by an earlier attempt are not added again. With `detached`, they keep
+        running if this task is cancelled or times out.
         """
         listed = as_list(jobs)
         await self._write(await self.client._addition(self.run, listed, detached=detached))
 
     @contextlib.asynccontextmanager
     async def commit(self, *, if_lock: Fence | None = None) -> AsyncIterator[Commit]:
-        """Effects that happen together, when the block ends, or not at all. When the block raises,
-        nothing is sent."""
+        """Collects writes in a block and commits them atomically on exit, unless the block raises."""
         collected = Commit(self.run)
         yield collected
         await self.send(collected, if_lock=if_lock)
 
     async def send(self, collected: Commit, *, if_lock: Fence | None = None) -> None:
-        """Commit what was collected."""
+        """Commits the collected writes."""
         command = await collected.command(self.client, if_lock=if_lock)
         if command is not None:
             collected.settle(await self._write(command))
 
     async def submit_saved_dag(self, name: str, **how: Any) -> AsyncRunHandle:
-        """Start a run of a saved pipeline; takes what `AsyncClient.submit_saved_dag` takes. It is a run of
-        its own, which outlives this task; a job of type `pipeline` runs one as a part of its run."""
+        """Runs a saved pipeline. See `AsyncClient.submit_saved_dag`.
+
+        The new run is independent and outlives this task. For a sub-run, use a job of type
+        `pipeline`.
+        """
         return await self.client.submit_saved_dag(name, **how)
 
     async def wait_signal(
         self, name: str, timeout: float | None = None, *, ack: bool = True
     ) -> Signal:
-        """The oldest signal of this name to the job or its run that nobody has taken; waits for one.
+        """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
-        It is taken with that. With `ack=False` it stays until `ack(signal)`, or `c.ack(signal)` in a
-        commit, and a job that runs again gets it again. Raises `TimedOut` after `timeout` seconds.
+        The signal is consumed. With `ack=False`, it stays queued until `ack(signal)`, or
+        `c.ack(signal)` in a commit, so a retry receives it again. Raises `TimedOut` after `timeout`
+        seconds.
         """
         try:
             waiting = await self.client._waits.begin(Wait(signal=name), timeout)
@@ -187,7 +201,7 @@ class AsyncTaskContext(TaskFacts):
                     return signal
             return Signal(*waiting.value)
         except TimeoutError:
-            raise TimedOut(f"no signal {name!r} came within {timeout} s") from None
+            raise TimedOut(f"no signal {name!r} received within {timeout} s") from None
 
     async def _take(self, signal: Signal, waiting: Waiting, *, ack: bool) -> bool:
         """Whether nobody else was quicker."""
@@ -203,9 +217,9 @@ class AsyncTaskContext(TaskFacts):
         return True
 
     async def sleep(self, seconds: float) -> None:
-        """Let time pass without holding the task's slot. See `docs/waiting.md`."""
+        """Sleeps for `seconds` without occupying a worker slot."""
         if not seconds >= 0:
-            raise ValueError(f"a task sleeps for 0 seconds or more, not {seconds}")
+            raise ValueError(f"the sleep duration must be 0 seconds or more, not {seconds}")
         with contextlib.suppress(TimeoutError):
             waiting = await self.client._waits.begin(Wait(), seconds)
             async with waiting.lending():
@@ -218,10 +232,10 @@ class AsyncTaskContext(TaskFacts):
             async for view in views:
                 if view is not None:
                     return _signal(view)
-        raise ProtocolError("the master has stopped telling about signals")
+        raise ProtocolError("the master closed the signal watch")
 
     async def ack(self, signal: Signal) -> bool:
-        """Take a signal; answers False when somebody else did before."""
+        """Acknowledges a signal. Returns False if it was already consumed."""
         return bool(await self._write(AckSignal(seq=signal.seq)))
 
     async def _write(self, command: Any) -> Any:

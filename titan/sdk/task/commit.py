@@ -30,7 +30,7 @@ Later = Callable[["RunsApi"], Awaitable[Command]]  # an effect that needs files 
 
 
 class Answer:
-    """What an effect of a commit will answer; known once the block has ended."""
+    """The deferred result of a write in a commit, available after the block exits."""
 
     def __init__(self) -> None:
         self._known = False
@@ -38,22 +38,24 @@ class Answer:
 
     @property
     def value(self) -> Any:
-        """The answer. Raises `UserError` before the commit."""
+        """The result. Raises `UserError` before the commit."""
         if not self._known:
-            raise UserError("the answer is known once the commit's block has ended")
+            raise UserError("the result is available only after the commit block ends")
         return self._value
 
     def settle(self, value: Any) -> None:
-        """The commit is done."""
+        """Records the result after the commit."""
         self._known, self._value = True, value
 
     def __repr__(self) -> str:
-        return f"<answer {self._value!r}>" if self._known else "<answer, not yet>"
+        return f"<answer {self._value!r}>" if self._known else "<answer, pending>"
 
 
 class Commit:
-    """`with current().commit() as c:`; see the module. Effects apply in the order of the calls, each
-    sees those before it, and one that cannot be takes all of them with it."""
+    """An atomic group of writes: `with current().commit() as c:`.
+
+    Writes apply in order, and each sees the earlier ones. If one fails, none is applied.
+    """
 
     def __init__(self, run: str) -> None:
         self._run = run
@@ -61,22 +63,22 @@ class Commit:
         self._answers: list[Answer] = []
 
     def add(self, effect: Command | Later) -> Answer:
-        """One more effect; how other kinds of effects join."""
+        """Adds a write to the commit."""
         self._effects.append(effect)
         self._answers.append(Answer())
         return self._answers[-1]
 
     def set_output(self, value: Any) -> Answer:
-        """What the job puts out."""
+        """Sets the job's output."""
         return self.add(SetOutput(value=json_bytes(value, what="an output")))
 
     def store_put(self, key: str, value: Value | float, *, ttl_s: float | None = None) -> Answer:
-        """Set a key; answers its version."""
+        """Sets a key. The result is its version."""
         raw, binary = encode_value(value)
         return self.add(KvPut(key=key, value=raw, binary=binary, ttl_ms=ttl_ms_of(ttl_s)))
 
     def store_delete(self, key: str) -> Answer:
-        """Remove a key; answers whether it was there."""
+        """Deletes a key. The result is whether it existed."""
         return self.add(KvDelete(key=key))
 
     def store_cas(
@@ -87,28 +89,32 @@ class Commit:
         *,
         ttl_s: float | None = None,
     ) -> Answer:
-        """Set a key that holds `expected` (None: is missing). If it does not, the whole commit is
-        refused with `cas_failed`."""
+        """Sets a key if its value is `expected` (None: absent), or fails the commit with
+        `cas_failed`.
+        """
         raw, binary = encode_value(value)
         before = None if expected is None else encode_value(expected)[0]
         ttl_ms = ttl_ms_of(ttl_s)
         return self.add(KvCas(key=key, expected=before, value=raw, binary=binary, ttl_ms=ttl_ms))
 
     def store_incr(self, key: str, by: int = 1) -> Answer:
-        """Add to a counter; answers the new value."""
+        """Increments a counter. The result is the new value."""
         return self.add(KvIncr(key=key, by=by))
 
     def store_sadd(self, key: str, member: str) -> Answer:
-        """Add a member to a set; answers 1 if it is new, else 0."""
+        """Adds a member to a set. The result is 1 if it is new, otherwise 0."""
         return self.add(KvSetAdd(key=key, member=str(member)))
 
     def store_srem(self, key: str, member: str) -> Answer:
-        """Remove a member from a set; answers 1 if it was there, else 0."""
+        """Removes a member from a set. The result is 1 if it was present, otherwise 0."""
         return self.add(KvSetRemove(key=key, member=str(member)))
 
     def submit(self, jobs: TitanJob | Iterable[TitanJob], *, detached: bool = False) -> Answer:
-        """Add jobs to the task's own run; answers how many are new. Their files are sent before the
-        commit. `detached`: they go on when this task is cancelled or times out."""
+        """Adds jobs to this task's run. The result is the number of new jobs.
+
+        Their files are uploaded before the commit. With `detached`, they keep running if this task is
+        cancelled or times out.
+        """
         listed = as_list(jobs)
 
         async def addition(client: RunsApi) -> Command:
@@ -117,7 +123,7 @@ class Commit:
         return self.add(addition)
 
     def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> Answer:
-        """Store a file under a key; its bytes are sent before the commit."""
+        """Stores a file under a key. The file is uploaded before the commit."""
 
         async def publication(client: RunsApi) -> Command:
             return await client._publication(key, file)
@@ -125,11 +131,11 @@ class Commit:
         return self.add(publication)
 
     def spend(self, unit: str, amount: int) -> Answer:
-        """Use some units; answers what is left. If there are not enough, the whole commit is refused."""
+        """Charges budget units. The result is the remainder. Fails the commit if too little remains."""
         return self.add(Spend(unit=unit, amount=amount))
 
     def ack(self, signal: Signal) -> Answer:
-        """Take a signal that `wait_signal(ack=False)` gave: it and what it led to count once."""
+        """Acknowledges a signal from `wait_signal(ack=False)` atomically with the other writes."""
         return self.add(AckSignal(seq=signal.seq))
 
     async def command(self, client: RunsApi, *, if_lock: Fence | None) -> CommitEffects | None:
@@ -147,7 +153,7 @@ class Commit:
         size = len(encode_command(command))
         if size > COMMIT_BYTES_MAX:
             raise LimitExceeded(
-                f"the commit takes {size} bytes; at most {COMMIT_BYTES_MAX}",
+                f"the commit is {size} bytes; the limit is {COMMIT_BYTES_MAX}",
                 hint="store large values as files, or commit in several steps",
             )
         return command

@@ -38,7 +38,7 @@ def identity() -> Identity:
     """The attempt that this process is. Raises `UserError` when it is none."""
     if not attempt_id(os.environ):
         raise UserError(
-            "this code does not run inside a Titan task",
+            "this code is not running inside a Titan task",
             hint="titan.sdk.current() works in jobs that a worker started",
         )
     return Identity(
@@ -76,34 +76,37 @@ class TaskFacts:
         return f"<task {self.run}/{self.job}, attempt {self.attempt}>"
 
     def suspend_after(self, seconds: float) -> None:
-        """From here on a longer wait of this thread ends the process. The job runs again from its beginning
-        when the wait is over, and finds its steps, calls and waits done. See `docs/waiting.md`."""
+        """Suspends the task whenever a later wait in this thread lasts longer than `seconds`.
+
+        The process exits. When the wait is over, the job restarts from the beginning and reuses its
+        recorded steps, calls and waits.
+        """
         if not seconds >= 0:
-            raise ValueError(f"a task is suspended after 0 seconds or more, not {seconds}")
+            raise ValueError(f"suspend_after must be 0 seconds or more, not {seconds}")
         shared_by(self.attempt).suspend_after_s = seconds
         MAY_SUSPEND.set(self.attempt)
 
     @property
     def item(self) -> Any:
-        """The element that this instance of a foreach job is for. Raises `UserError` elsewhere."""
+        """The element for this instance of a `foreach` job. Raises `UserError` in other jobs."""
         text = os.environ.get("TITAN_ITEM")
         if text is None:
-            raise UserError("this task is no instance of a foreach job")
+            raise UserError("this task is not an instance of a foreach job")
         return json.loads(text)
 
     @property
     def item_index(self) -> int:
-        """The place of the element in its list, from 0."""
+        """The zero-based index of `item` in its list."""
         return _number(os.environ, "TITAN_ITEM_INDEX")
 
     @property
     def checkpoint_dir(self) -> Path:
-        """The folder whose files the job's next attempt finds, as they were published last."""
+        """The checkpoint directory. The next attempt starts with its last published contents."""
         return Path(os.environ["TITAN_CHECKPOINT_DIR"])
 
 
 def current() -> TaskContext:
-    """The task that this code runs in. Raises `UserError` outside of one."""
+    """Returns the context of the running task. Raises `UserError` outside a task."""
     return _context(identity(), os.getpid())
 
 

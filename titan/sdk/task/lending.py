@@ -95,7 +95,7 @@ class Lender:
                     await self._lend_once()
                     continue
             except TitanError as error:
-                _log.debug("the task waits with its slot: %s", error)
+                _log.debug("the task keeps its slot while waiting: %s", error)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, LEND_AGAIN_LAST_S)
 

@@ -15,10 +15,11 @@ T = TypeVar("T")
 
 
 def step(name: str, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """`work(*args, **kwargs)`, once: the result is committed, and later attempts of the job get it without
-    a call, on any worker. The step of an `async def` is awaited. See `docs/steps.md`.
+    """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
-    Outside of a task it only calls `work`. Raises `Conflict` once the attempt is superseded.
+    Later attempts of the job, on any worker, get the recorded result without calling `work`. If
+    `work` is an `async def`, await the step. Outside a task, this simply calls `work`. Raises
+    `Conflict` if the attempt has been superseded.
     """
     if not attempt_id(os.environ):
         return work(*args, **kwargs)

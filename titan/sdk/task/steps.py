@@ -301,7 +301,7 @@ def _pickled(value: Any, doing: Doing) -> bytes:
         value.close()
         raise UserError(
             f"step {doing.name!r} returned a coroutine",
-            hint="name the async function itself: await titan.sdk.step(name, function, *arguments)",
+            hint="pass the async function itself: await titan.sdk.step(name, function, *arguments)",
         )
     try:
         return call_pickles.dump_result(value)
@@ -321,13 +321,13 @@ def _refuse_changed(doing: Doing, *, made_by: str) -> None:
     name_before, _, source_before = made_by.partition("@")
     name, _, source = _label(doing.work).partition("@")
     if name != name_before:
-        why = f"and now {name} is to make it"
+        why = f"but now calls {name}"
     elif source and source_before and source != source_before:
         why = "whose code has changed since"
     else:
         return
     raise Conflict(
-        f"step {doing.name!r} was made by {name_before}, {why}",
+        f"step {doing.name!r} was recorded by {name_before}, {why}",
         hint="give the step another name, or start a new run",
         reason="step_changed",
     )

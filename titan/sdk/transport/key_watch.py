@@ -18,7 +18,7 @@ from titan.wire.messages import KeysMark, KeyUpdate, Message, WatchKeys
 
 @dataclass(frozen=True, slots=True)
 class KeyChange:
-    """A key as of `index`; `item` is None once it is gone."""
+    """A key's state at log position `index`. `item` is None if the key no longer exists."""
 
     key: str
     item: KvView | None

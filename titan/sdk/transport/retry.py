@@ -317,7 +317,7 @@ class Transport:
                     self._strikes = 0
                 return self._connection
         except TimeoutError:
-            raise TimedOut(f"no master answered: {', '.join(self._masters)}") from None
+            raise TimedOut(f"no master responded: {', '.join(self._masters)}") from None
 
     async def _dial_any(self) -> Connection:
         """Connect to the first master that serves. A refusal is final only if no address serves."""
@@ -418,7 +418,7 @@ class Transport:
             theirs = connection.welcome
             is_member = welcome.masters[0].address in {one.address for one in theirs.masters}
             if is_member and len(theirs.masters) > 1 and theirs.cluster_id != welcome.cluster_id:
-                raise AccessDenied(f"{address} has lost its data and founded a new cluster")
+                raise AccessDenied(f"{address} has lost its data and created a new cluster")
 
     async def _greet(self, address: str, hello: Hello) -> Connection:
         return await dial(address, hello, Refusing(), timeout_s=_DIAL_TIMEOUT_S, tls=self._tls)
@@ -442,7 +442,7 @@ class Transport:
         try:
             note_masters(credentials.folder, masters)
         except OSError as error:
-            log.info("the addresses of the masters are not kept: %s", error)
+            log.info("cannot save the master addresses: %s", error)
 
     async def _keep_up(
         self, credentials: Credentials, authorities: Sequence[str], address: str
@@ -456,7 +456,7 @@ class Transport:
         try:
             await renew(credentials, address, hosts=())
         except (TitanError, OSError) as error:
-            log.info("the certificate stays as it is: %s", error)
+            log.info("cannot renew the certificate: %s", error)
 
     def _judge(self, connection: Connection | None, error: TitanError) -> None:
         """After a failure: stay, or go to another master for the next try."""
@@ -490,8 +490,8 @@ def _may_have_happened(error: TitanError) -> bool:
 def _given_up(error: TitanError, *, uncertain: bool) -> TitanError:
     if uncertain:
         return UnknownOutcome(
-            f"the deadline passed before an answer came ({error}); it may have taken effect",
-            hint="look whether it did before doing it again",
+            f"the request timed out ({error}); it may have taken effect",
+            hint="check whether it did before retrying",
         )
     kind = type(error) if isinstance(error, Unavailable) else TimedOut
     return kind(f"gave up: {error}", hint=error.hint)

@@ -84,16 +84,16 @@ class ClientCore:
 
     @property
     def namespace(self) -> str:
-        """Where this client works."""
+        """The client's namespace."""
         return self._transport.namespace or DEFAULT_NAMESPACE
 
     @property
     def is_safe(self) -> bool:
-        """Whether the cluster knows who asks; in an open one names are claims."""
+        """Whether the cluster is secure. An insecure cluster does not verify callers' names."""
         return self._transport.is_safe
 
     async def close(self) -> None:
-        """End the connection, and what is done beside the calls."""
+        """Closes the connection and stops background tasks."""
         tasks = tuple(self._side_tasks)
         for task in tasks:
             task.cancel()
