@@ -86,7 +86,7 @@ def test_a_new_person_of_an_old_name_has_none_of_the_old_sessions(cluster: Simpl
     text = cluster.one.begin("ann", how="password")
     cluster.machine.apply(RemoveUser(name="ann"))
     cluster.machine.apply(SetUser(name="ann", role="admin"))
-    with pytest.raises(NotSignedIn, match="no longer valid"):
+    with pytest.raises(NotSignedIn, match="has ended"):
         cluster.one.of_text(text)
     assert cluster.one.of_text(cluster.one.begin("ann", how="password")).name == "ann"
 
