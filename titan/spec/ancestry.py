@@ -53,7 +53,8 @@ class Ancestry:
             if name in above or is_open:
                 continue
             if not exists(name):
-                return msg("job {} not found", quoted(name)) + did_you_mean(name, suggest)
+                hint = did_you_mean(name, suggest) if suggest else ""
+                return msg("job {} not found", quoted(name)) + hint
             if self._left <= 0:
                 return msg("{} is too far upstream: add it to depends_on", quoted(name))
             return f"does not depend on {quoted(name)}: add it to depends_on"
