@@ -42,7 +42,7 @@ def etl() -> list[dict[str, Any]]:
     jobs += [
         {"id": "check", "command": "echo 'row 17: no price' >&2; exit 3", "retries": 1,
          "retry_backoff_ms": 300, "depends_on": ["clean-asia"]},
-        {"id": "join", "command": "sleep 90", "depends_on": ["clean-eu", "clean-us"]},
+        {"id": "join", "command": "sleep 300", "depends_on": ["clean-eu", "clean-us"]},
         {"id": "train", "command": "true", "requirement": "GPU", "depends_on": ["clean-eu"]},
         {"id": "publish", "command": "true", "depends_on": ["join", "check"]},
     ]  # fmt: skip
@@ -75,7 +75,7 @@ def orders(*, version: int) -> dict[str, Any]:
         "name": "daily-orders",
         "project": False,
         "labels": {"team": "data"},
-        "parameters": {"day": {"required": True, "help": "as 2026-12-24"}, "batches": 2},
+        "parameters": {"day": {"required": True, "help": "e.g. 2026-12-24"}, "batches": 2},
         "jobs": jobs[: 3 + version],
     }
 
@@ -252,7 +252,7 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     await page.goto(f"{base}/dags/new?run={run}")
     await page.locator(".react-flow__node[data-id=check]").click()
     await page.locator(".cm-content").wait_for()
-    await page.get_by_text("it can run").wait_for()
+    await page.get_by_text("ready to run").wait_for()
     await shoot(page, folder, "constructor")
     await page.goto(f"{base}/services")
     await page.get_by_text("healthy").wait_for()

@@ -62,7 +62,7 @@ async def test_what_needs_people_is_settled_on_the_home_page(cluster: Cluster, p
     await shown(page, ".last-line", "<b>no table</b>")
     await shown(page, ".live-runs li", "train at fit")
     await shown(page, ".page-head", "1 master up")
-    await page.get_by_role("img", name="1 of 4 slots taken").wait_for()
+    await page.get_by_role("img", name="1 of 4 slots in use").wait_for()
     await page.locator(f".ribbon .state-failed[href$='{failed}']").wait_for()
     assert await findings(page) == []
 
@@ -75,7 +75,7 @@ async def test_what_needs_people_is_settled_on_the_home_page(cluster: Cluster, p
     assert await page.locator(".gate select:invalid").count() == 1, "no choice is no answer"
     await page.get_by_label("region").select_option(label="us")
     await page.get_by_role("button", name="Approve").click()
-    await shown(page, "#main", "Nothing waits for a person, and nothing has failed")
+    await shown(page, "#main", "No pending approvals, and no failures")
     await titled(page, "Home · Titan")
     for run in (failed, gated, unpaid.id):
         assert (await cluster.wait_over(run, timeout_s=20)).state == "COMPLETED"
@@ -125,8 +125,8 @@ async def test_a_new_schedule_shows_the_defaults_and_replaces_no_other(
     assert await page.get_by_label("rows").get_attribute("placeholder") == "7"
     assert await page.get_by_label("region").locator(":checked").text_content() == "us"
     await page.get_by_label("name", exact=True).fill("taken")
-    await page.get_by_role("button", name="Set the schedule").click()
-    await shown(page, ".problem", "There is a schedule taken already")
+    await page.get_by_role("button", name="Create schedule").click()
+    await shown(page, ".problem", "Schedule taken already exists")
     await page.goto(f"{base(cluster)}/dags/new?pipeline={quote(name)}")
     await page.locator(".react-flow__node[data-id=a]").wait_for()
 
@@ -148,7 +148,7 @@ async def test_a_pipeline_shows_its_past_and_runs_with_its_last_values(
     assert await page.locator(":focus").get_attribute("href") == f"/runs/{run}?job=load"
 
     await page.get_by_role("button", name="Pause").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Pause it").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Pause").click()
     await shown(page, ".notice", "Pipeline report is paused")
     await page.get_by_role("button", name="Resume").click()
     await page.locator(".notice").wait_for(state="detached")
@@ -180,16 +180,16 @@ async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
 
     await page.locator(".tag", has_text="data & 10%25").click()
     await page.get_by_text("1 run", exact=True).wait_for()
-    await page.get_by_label("Person").fill("ada")
-    await shown(page, ".run-table", "No run fits")
-    await page.get_by_label("Person").fill("Grace")
+    await page.get_by_label("User").fill("ada")
+    await shown(page, ".run-table", "No runs match")
+    await page.get_by_label("User").fill("Grace")
     await page.get_by_label("State").select_option("completed")
     await page.get_by_label("Period").select_option("7d")
     await page.get_by_role("button", name="Save filter…").click()
     await page.keyboard.type("billing\n")
     address = page.url
     await page.goto(f"{base(cluster)}/runs?to=2001-01-01")
-    await shown(page, ".run-table", "No run fits")
+    await shown(page, ".run-table", "No runs match")
     await page.get_by_role("link", name="billing").click()
     await shown(page, ".run-table", "invoices")
     assert sorted(re.split("[?&]", page.url)) == sorted(re.split("[?&]", address))

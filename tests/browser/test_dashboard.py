@@ -47,7 +47,7 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
     await page.get_by_role("button", name="Redo").click()
     await page.locator(".react-flow__node[data-id=task-2]").wait_for()
 
-    await draw(page, "task", "first")  # would close a circle
+    await draw(page, "task", "first")  # would create a cycle
     text = await page.locator(".cm-content").inner_text()
     assert text.count("depends_on") == 2, text
 
@@ -64,11 +64,11 @@ async def test_a_pipeline_is_drawn_written_deployed_and_watched(
     await page.keyboard.insert_text(
         lines + "  - id: last\n    command: 'true'\n    depends_on: [first]\n"
     )
-    await expect_text(page, ".flaws", "it can run")
+    await expect_text(page, ".flaws", "ready to run")
     await expect_text(page, "[role=status]", "draft saved")
     await page.reload()  # the draft is in the cluster
     await page.locator(".react-flow__node[data-id=last]").wait_for()
-    await expect_text(page, ".flaws", "it can run")
+    await expect_text(page, ".flaws", "ready to run")
     await page.get_by_role("button", name="Run", exact=True).click()
     await page.wait_for_url("**/runs/r-*")
     await expect_text(page, ".run-head .badge", "completed")
@@ -106,7 +106,7 @@ async def test_two_tabs_do_not_overwrite_each_others_draft(cluster: Cluster, pag
     await page.get_by_role("button", name="Task").click()
     await page.get_by_role("button", name="Task").click()
     await expect_text(page, "[role=alert]", "changed in another tab")
-    await page.get_by_role("button", name="Take theirs").click()
+    await page.get_by_role("button", name="Use theirs").click()
     await page.locator(".react-flow__node[data-id=task-3]").wait_for(state="detached")
     await page.locator(".react-flow__node[data-id=task-2]").wait_for()
 
@@ -210,7 +210,7 @@ async def test_a_gate_is_answered_with_its_form(cluster: Cluster, page: Page) ->
     assert await page.get_by_role("button", name="Approve").is_disabled(), "nobody has a name yet"
     await page.locator(".gate .who").click()
     await page.get_by_role("dialog").get_by_label("name").fill("ada")
-    await page.get_by_role("button", name="Keep it").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Save").click()
     await expect_text(page, ".rail .who", "ada")
     await page.get_by_role("button", name="Approve").click()
     await expect_text(page, ".run-head .badge", "completed")

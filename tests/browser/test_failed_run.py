@@ -77,7 +77,7 @@ async def test_a_failure_is_read_shared_compared_noted_and_run_again(
     await expect_text(page, "[aria-label=Declaration] ins", "exit 3")
     assert await findings(page) == []
     await keys_open_and_close_a_job(page)
-    await button(page, "Re-run from here").click()
+    await button(page, "Rerun from here").click()
     await page.get_by_role("option", name="attempt 2: exit 3").wait_for(state="attached")
     await page.goto(link)
     await sees_line(page, "row 1800")
@@ -104,7 +104,7 @@ async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None
     """Told by the worker while the job runs, and by the masters after its end."""
     await page.goto(f"{base(cluster)}/runs/{run}?job=extract")
     first = await time_of(page, "table read")
-    await button(page, "Change graph").click()
+    await button(page, "Edit graph").click()
     await draw(page, "extract", "report")
     await expect_text(page, ".edit-lines", "+ extract → report")
     await page.reload()
@@ -136,7 +136,7 @@ async def notes_come_and_go(cluster: Cluster, page: Page, run: str) -> None:
 async def lines_are_shared(cluster: Cluster, page: Page) -> str:
     await page.get_by_label("Line 1800").click()
     await page.get_by_label("Line 1801").click(modifiers=["Shift"])
-    await button(page, "Copy marked lines").click()
+    await button(page, "Copy selected lines").click()
     await cluster.wait_until(
         lambda: page.evaluate("navigator.clipboard.readText()"),
         lambda text: text == "row 1800\nrow 1801\n",
@@ -158,7 +158,7 @@ async def words_are_found(page: Page) -> None:
     await expect_text(page, ".log .line", "undo 600")
     await page.get_by_role("tab", name="search").click()
     await page.keyboard.type("table")
-    await expect_text(page, ".run-search output", "3 hits")
+    await expect_text(page, ".run-search output", "3 matches")
     for text in ("table read", "ERROR no such table", "Table gone"):
         await page.keyboard.press("Enter")
         await sees_line(page, text)
@@ -191,7 +191,7 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     before = await nodes.evaluate_all(PLACES)
     edge = await page.locator(".react-flow__edge[data-id='fetch>check']").element_handle()
     await draw(page, "report", "fetch")
-    await expect_text(page, ".refusal", "would close a circle: fetch → check → report → fetch")
+    await expect_text(page, ".refusal", "would create a cycle: fetch → check → report → fetch")
     await draw(page, "check", "count")
     await expect_text(page, ".cm-content", "check]")
     await page.keyboard.press("Control+a")
@@ -208,11 +208,11 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await page.keyboard.type("par")
     await page.get_by_role("option", name="params.day").click()
     await page.keyboard.type(" }}")
-    await expect_text(page, ".flaws", "it can run")
+    await expect_text(page, ".flaws", "ready to run")
     await button(page, "Run").click()
     await page.get_by_role("dialog").get_by_label("day").fill("friday")
     await page.keyboard.press("Enter")
     await page.get_by_role("button", name="a completed").click()
     await expect_text(page, ".log .line", "friday")
-    await button(page, "Re-run this job").click()
+    await button(page, "Rerun this job").click()
     await page.get_by_role("option", name="attempt 2: exit 0").wait_for(state="attached")

@@ -61,7 +61,7 @@ async def test_a_schedule_is_set_run_paused_backfilled_and_deleted_and_the_audit
     await page.goto(f"{base(cluster)}/schedules")
     await page.get_by_role("button", name="your name").click()
     await page.get_by_role("dialog").get_by_label("name").fill("ada")
-    await page.get_by_role("button", name="Keep it").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Save").click()
 
     await page.get_by_role("link", name="New schedule").click()
     await page.get_by_label("name", exact=True).fill("daily/eu")
@@ -69,11 +69,11 @@ async def test_a_schedule_is_set_run_paused_backfilled_and_deleted_and_the_audit
     await page.get_by_label("region").select_option(label="us")
     await page.get_by_label("cron", exact=True).fill("30 25 * * *")
     await shown(page, "#cron-means", "not a cron expression")
-    assert await page.get_by_role("button", name="Set the schedule").is_disabled()
+    assert await page.get_by_role("button", name="Create schedule").is_disabled()
     await page.get_by_label("cron", exact=True).fill("30 2 * * *")
     await page.get_by_label("time zone").fill("Europe/Berlin")
     await shown(page, "#cron-means", "At 02:30 every day")
-    await page.get_by_role("button", name="Set the schedule").click()
+    await page.get_by_role("button", name="Create schedule").click()
 
     await page.get_by_role("heading", name="daily/eu").wait_for()
     await shown(page, ".facts", '{"region":"us"}')
@@ -87,7 +87,7 @@ async def test_a_schedule_is_set_run_paused_backfilled_and_deleted_and_the_audit
     await page.get_by_role("button", name="Backfill").click()
     dialog = page.get_by_role("dialog")
     await dialog.get_by_label("from (UTC)").fill("2026-10-24T00:00")
-    await dialog.get_by_label("until, not included (UTC)").fill("2026-10-27T00:00")
+    await dialog.get_by_label("until, exclusive (UTC)").fill("2026-10-27T00:00")
     await shown(page, "[role=dialog] [role=status], dialog [role=status]", "3 times")
     await dialog.get_by_role("button", name="start 3 runs").click()
     await page.locator("table.rows tbody tr").nth(3).wait_for()  # one by hand and the three
@@ -113,7 +113,7 @@ async def _the_audit_tells(cluster: Cluster, page: Page) -> None:
     code, _, err = await titan("store", "set", "k", "v", "--masters", ",".join(cluster.addresses))
     assert code == 0, err
     await page.get_by_role("link", name="Events").click()
-    await page.get_by_role("tab", name="who did what").click()
+    await page.get_by_role("tab", name="audit log").click()
     await shown(page, "table.rows", "kv.put")
     rows = await page.locator("table.rows tbody tr").all_inner_texts()
     told = [row.split("\t")[1:3] for row in rows]
@@ -124,7 +124,7 @@ async def _the_audit_tells(cluster: Cluster, page: Page) -> None:
     mine = [what for who, what in told if who.startswith("ada")]
     assert mine == ["schedule.backfill", "schedule.pause", "schedule.trigger", "schedule.set"]
     assert "session-" in others[0][0], "a name is kept with the address where it was given"
-    await page.get_by_label("Filter by who").fill("deploy-bot")
+    await page.get_by_label("Filter by user").fill("deploy-bot")
     await page.locator("table.rows tbody tr").nth(1).wait_for(state="detached")
     await shown(page, "table.rows", "pipeline.save")
     code, out, err = await titan(
@@ -159,18 +159,18 @@ async def test_dead_letters_are_found_read_and_replayed(cluster: Cluster, page: 
     await page.get_by_label("Filter by run, pipeline or job").fill("IMPORT")
     await shown(page, "#main", "2 match")
     await page.get_by_label("Filter by reason").fill("nothing like it")
-    await shown(page, "#main", "No dead letter matches")
+    await shown(page, "#main", "No matching dead letters")
     await page.get_by_label("Filter by reason").fill("")
     flag.touch()
     await page.get_by_label("Select a of imports").check()
     await page.get_by_role("button", name="Replay selected (1)").click()
     await shown(page, "#main", "1 match")
-    await page.get_by_role("button", name="Replay all that match").click()
+    await page.get_by_role("button", name="Replay all matching").click()
     await page.get_by_role("dialog").get_by_role("button", name="Replay 1", exact=True).click()
-    await shown(page, "#main", "No dead letter matches")
+    await shown(page, "#main", "No matching dead letters")
     await page.get_by_label("Filter by run, pipeline or job").fill("")
     await page.get_by_role("button", name="Replay c of exports").click()
-    await shown(page, "#main", "no job has used up its retries")
+    await shown(page, "#main", "no job has exhausted its retries")
     for run in (one, two):
         assert (await cluster.wait_over(run, timeout_s=20)).state == "COMPLETED"
 
@@ -183,9 +183,9 @@ async def test_older_dead_letters_come_by_cursor(cluster: Cluster, page: Page) -
     await page.goto(f"{base(cluster)}/dead")
     await shown(page, "#main", "60 letters")
     assert await page.locator("td.pick").count() == 50
-    await page.get_by_role("button", name="Older letters").click()
+    await page.get_by_role("button", name="Older").click()
     await page.locator("td.pick").nth(59).wait_for()
-    await page.get_by_role("button", name="Older letters").wait_for(state="detached")
+    await page.get_by_role("button", name="Older").wait_for(state="detached")
     names = await page.locator("td[data-label=job]").all_inner_texts()
     assert sorted(names) == sorted(job["id"] for job in jobs)
 
@@ -221,7 +221,7 @@ async def test_a_secret_is_set_replaced_and_removed_and_never_shown(
     await page.goto(f"{base(cluster)}/secrets")
     await page.get_by_label("Name").fill("PG")
     await page.get_by_label("Value").fill("hunter2-and-more")
-    await page.get_by_label("For pipelines").fill("etl-*, night")
+    await page.get_by_label("Allowed pipelines").fill("etl-*, night")
     await page.get_by_role("button", name="Set").click()
     await shown(page, "table.rows", "etl-*, night")
     assert await page.get_by_label("Value").input_value() == ""
@@ -267,8 +267,8 @@ async def test_a_run_is_paused_with_a_reason_and_resumed(cluster: Cluster, page:
     await page.goto(f"{base(cluster)}/runs/{run.id}")
     await page.get_by_role("button", name="Pause").click()
     await page.get_by_label("Reason").fill("the disk")
-    await page.get_by_role("button", name="Pause it").click()
-    await shown(page, "#main", "the disk. What runs may end")
+    await page.get_by_role("dialog").get_by_role("button", name="Pause").click()
+    await shown(page, "#main", "the disk. Running jobs continue")
     (pause,) = await cluster.client.list_pauses()
     assert (pause.run, pause.reason) == (run.id, "the disk")
     await page.get_by_role("button", name="Resume").click()
@@ -289,12 +289,12 @@ async def test_a_channel_is_tried_and_says_what_came_back(cluster: Cluster, page
         await page.get_by_label("Address").fill(hook.url)
         await page.get_by_label("Quiet hours").fill("22:00-07:00")
         await page.get_by_role("button", name="Set").click()
-        await shown(page, "table.rows", "not 22:00-07:00")
+        await shown(page, "table.rows", "quiet 22:00-07:00")
         await page.get_by_role("button", name="Test").click()
         await shown(page, "#main", "404 Not Found: no_service")
     await page.get_by_role("button", name="Delete").click()
     await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    await shown(page, "#main", "No channels")
+    await shown(page, "#main", "No notification channels")
 
 
 async def test_a_trigger_shows_its_events_and_what_another_one_would_start(
@@ -310,15 +310,15 @@ async def test_a_trigger_shows_its_events_and_what_another_one_would_start(
     await change(cluster, "PUT", path, {"triggers": {"config": trigger}})
     await cluster.client.store_put("config/a", "eu")
     await page.goto(f"{base(cluster)}/schedules")
-    await shown(page, "#main", "a change of the key config/*")
+    await shown(page, "#main", "changes to the key config/*")
     await shown(page, "tr", "started")
     await page.get_by_role("link", name="report.config").click()
     await shown(page, "tr", "key config/a")
     await cluster.client.store_put("config/b", "us")
     await shown(page, "tr", "is false")
-    await page.get_by_label("Event, as JSON").fill('{"value": "mars"}')
-    await page.get_by_role("button", name="Try it").click()
-    await shown(page, "[role=status]", "It would start nothing: pipeline 'report': region")
+    await page.get_by_label("Event payload (JSON)").fill('{"value": "mars"}')
+    await page.get_by_role("button", name="Dry run").click()
+    await shown(page, "[role=status]", "would not start a run: pipeline 'report': region")
     await page.get_by_role("button", name="Pause").click()
     await shown(page, ".page-head", "paused")
     await page.set_viewport_size(PHONE)  # type: ignore[arg-type]
@@ -348,13 +348,13 @@ async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Pa
     await page.set_viewport_size(PHONE)  # type: ignore[arg-type]
     places = {
         "/": long, "/runs": long, f"/runs/{run}": "ask", f"/runs/{run}?job={long}": "output",
-        f"/dags/new?run={run}": "it can run", "/schedules": "*/10", "/schedules/s": "Next ten",
-        "/schedules/new": "It would fire", "/schedules/s/edit": "It would fire", "/services": "web",
+        f"/dags/new?run={run}": "ready to run", "/schedules": "*/10", "/schedules/s": "Upcoming runs",
+        "/schedules/new": "Upcoming runs", "/schedules/s/edit": "Upcoming runs", "/services": "web",
         "/agents": "Agent runs", "/dead": long, "/keys": long, "/events": "run.submitted",
         "/secrets": "x-night", "/channels": "late for 1 h",
         "/events?tab=audit": "schedule.set", "/teams": "default",
         "/cluster": "just now", "/pipelines": long,
-        f"/pipelines/{long}": "Last runs", f"/pipelines/{timing['pipeline']}": "*/10",
+        f"/pipelines/{long}": "Recent runs", f"/pipelines/{timing['pipeline']}": "*/10",
     }  # fmt: skip
     faults = []
     for place, text in places.items():
@@ -406,7 +406,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await deploy(cluster, write_pipeline(cluster.data / "p.yaml", [job], name="imports"))
     await page.goto(base(cluster))
     await page.get_by_role("link", name="imports").first.wait_for()
-    await press_until(page, "Tab", "Skip to the page")
+    await press_until(page, "Tab", "Skip to content")
     await press_until(page, "Tab", "Runs")
     await page.keyboard.press("Enter")
     await page.get_by_role("heading", name="Runs", exact=True).wait_for()
@@ -418,7 +418,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await page.locator("[role=tab][aria-selected=true]").filter(has_text="list").wait_for()
     await press_until(page, "Tab", "mortal")
     await page.keyboard.press("Enter")
-    await page.get_by_role("button", name="Re-run from here").wait_for()
+    await page.get_by_role("button", name="Rerun from here").wait_for()
 
     await page.goto(f"{base(cluster)}/schedules/daily")
     await press_until(page, "Tab", "Pause")
@@ -439,7 +439,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await press_until(page, "Shift+Tab", "Replay selected (1)")
 
     await page.goto(f"{base(cluster)}/events")
-    await press_until(page, "Tab", "what happened")
+    await press_until(page, "Tab", "activity")
     await page.keyboard.press("ArrowRight")
     await shown(page, "table.rows", "schedule.pause")
 

@@ -30,7 +30,7 @@ async def test_somebody_signs_in_at_the_page_of_a_provider(signing: Signing) -> 
         page.set_default_timeout(20_000)
         for who, told in (
             ("carl", "carl@example.org has no role"),
-            ("bob", "by the provider"),
+            ("bob", "with SSO"),
         ):
             await context.clear_cookies()
             await page.goto(f"{signing.page}/runs")
@@ -84,9 +84,9 @@ async def test_a_page_of_a_safe_cluster_asks_for_a_name_and_a_password(
         assert await new.is_enabled()
         await client.set_user("eve", role="viewer")
         await page.reload()
-        await page.get_by_text("viewer, by password").wait_for()
+        await page.get_by_text("viewer, with a password").wait_for()
         assert await new.is_disabled()
         why = await page.locator("fieldset", has=new).get_attribute("title")
-        assert why == "eve is a viewer: this is for the role submitter"
+        assert why == "Requires the submitter role; eve has the viewer role"
         await page.get_by_role("button", name="Sign out eve").click()
         await dialog.get_by_label("password").wait_for()

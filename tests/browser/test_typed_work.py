@@ -51,7 +51,7 @@ async def a_field_keeps_the_focus_when_its_job_is_renamed(cluster: Cluster, page
 
     await name.fill("task-2")  # which is taken
     await name.press("Enter")
-    await expect_text(page, ".problem", "There is a job “task-2” already")
+    await expect_text(page, ".problem", "job “task-2” already exists")
     await name.fill("renamed")
 
     await page.get_by_text("more fields").click()
@@ -157,7 +157,7 @@ async def the_last_change_of_a_draft_is_kept_when_one_leaves(cluster: Cluster, p
     await page.keyboard.press("Control+Home")
     await page.keyboard.insert_text("# the last word\n")
     await page.get_by_role("link", name="Runs", exact=True).click()
-    await page.get_by_role("link", name="Constructor").wait_for()
+    await page.get_by_role("link", name="Editor").wait_for()
 
     async def kept() -> str:
         return str(await cluster.client.store_get("titan/drafts/left"))

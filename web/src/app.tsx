@@ -18,7 +18,7 @@ import { useFrameTitle } from "./ui/title";
 const PLACES = [
   { path: "/", label: "Home", icon: "home" },
   { path: "/runs", label: "Runs", icon: "runs" },
-  { path: "/dags/new", label: "Constructor", icon: "constructor" },
+  { path: "/dags/new", label: "Editor", icon: "constructor" },
   { path: "/pipelines", label: "Pipelines", icon: "pipeline" },
   { path: "/schedules", label: "Schedules", icon: "schedules" },
   { path: "/services", label: "Services", icon: "service" },
@@ -27,7 +27,7 @@ const PLACES = [
   { path: "/keys", label: "Keys", icon: "keys" },
   { path: "/teams", label: "Teams", icon: "teams" },
   { path: "/secrets", label: "Secrets", icon: "secrets" },
-  { path: "/channels", label: "Channels", icon: "channels" },
+  { path: "/channels", label: "Notifications", icon: "channels" },
   { path: "/cluster", label: "Cluster", icon: "cluster" },
   { path: "/events", label: "Events", icon: "events" },
 ] as const;
@@ -38,7 +38,7 @@ export function App() {
   return (
     <div className={isWall ? "frame is-wall" : "frame"}>
       <a className="skip" href="#main">
-        Skip to the page
+        Skip to content
       </a>
       <SignIn />
       <Rail />
@@ -70,7 +70,7 @@ export function App() {
               <Route path="/channels" component={Channels} />
               <Route path="/events" component={Events} />
               <Route>
-                <h1>There is no such page.</h1>
+                <h1>Page not found.</h1>
               </Route>
             </Switch>
           </Suspense>
@@ -147,7 +147,7 @@ function Place({ path, label, icon, count }: { readonly path: string; readonly l
       {count > 0 && (
         <b className="waiting-count">
           {count}
-          <span className="visually-hidden"> waiting for a decision</span>
+          <span className="visually-hidden"> waiting for approval</span>
         </b>
       )}
     </Link>

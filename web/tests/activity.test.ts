@@ -59,7 +59,7 @@ test("the timeline is marked at round hours", () => {
 });
 
 test("a run that is overdue says so", () => {
-  expect([expectedEnd(300_000, 0), expectedEnd(0, 300_000)]).toEqual(["ends in about 5 min", "5 min longer than usual"]);
+  expect([expectedEnd(300_000, 0), expectedEnd(0, 300_000)]).toEqual(["about 5 min left", "5 min longer than usual"]);
 });
 
 test("the words under a chart are about all that it shows", () => {

@@ -91,25 +91,25 @@ describe("YAML and the graph", () => {
   test("what is not YAML is told with its place, and nothing is edited", () => {
     const { isReadable, flaws } = parse("name: x\njobs: [");
     expect([isReadable, flaws[0]?.line]).toEqual([false, 2]);
-    expect(() => edited("a: [", () => {})).toThrow("cannot be read");
+    expect(() => edited("a: [", () => {})).toThrow("YAML syntax errors");
     expect(parse("- just\n- a list").isReadable).toBe(false);
     expect(parse("a: &a [x,x]\nb: &b [*a,*a]\nc: *nowhere").isReadable).toBe(false);
   });
 });
 
-test("an edge that would close a circle is refused while it is drawn", () => {
+test("an edge that would create a cycle is refused while it is drawn", () => {
   const jobs = [
     { id: "a", parents: [] },
     { id: "b", parents: ["a"] },
     { id: "c", parents: ["b"] },
     { id: "d", parents: [] },
   ];
-  expect(whyNoEdge(jobs, "c", "a")).toBe("c → a would close a circle: a → b → c → a");
-  expect(whyNoEdge(jobs, "a", "a")).toBe("a cannot wait for itself");
+  expect(whyNoEdge(jobs, "c", "a")).toBe("c → a would create a cycle: a → b → c → a");
+  expect(whyNoEdge(jobs, "a", "a")).toBe("a cannot depend on itself");
   expect(whyNoEdge(jobs, "a", "c")).toBe("");
   expect(whyNoEdge(jobs, "d", "a")).toBe("");
   const deep = Array.from({ length: 50_000 }, (_, n) => ({ id: `${n}`, parents: n > 0 ? [`${n - 1}`] : [] }));
-  expect(whyNoEdge(deep, "49999", "0")).toContain("circle");
+  expect(whyNoEdge(deep, "49999", "0")).toContain("cycle");
 });
 
 describe("undo and redo", () => {

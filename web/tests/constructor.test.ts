@@ -25,12 +25,12 @@ test.each([
 });
 
 test.each([
-  ["    command: echo a: b", "needs quotes"],
+  ["    command: echo a: b", "quote a value"],
   ["\tcommand: x", "spaces"],
   ["    depends_on: [a\n  - id: b", "closing ]"],
   ['    command: "x', 'closing "'],
   ["    command x\n    retries: 1", "name: value"],
-  ["    id: b", "twice"],
+  ["    id: b", "duplicate field"],
 ])("the mistake %j is told once, in plain words", (line, words) => {
   expect(parse(`jobs:\n  - id: a\n${line}\n`).flaws.map((flaw) => flaw.message)).toEqual([expect.stringContaining(words)]);
 });

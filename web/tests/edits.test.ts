@@ -24,7 +24,7 @@ const CHAIN = run(["a", "RUNNING"], ["b", "PENDING", "a"], ["c", "PENDING", "b"]
 describe("drawing an edge", () => {
   it("is refused with the way when it closes a circle, one over drawn edges and new jobs too", () => {
     expect(whyNotDrawn(emptyDraft(1), CHAIN, { parent: "c", child: "b" })).toBe(
-      "c → b would close a circle: b → c → b",
+      "c → b would create a cycle: b → c → b",
     );
     const draft = { ...emptyDraft(1), added: [{ id: "new", command: "x", parents: ["c"] }] };
     expect(whyNotDrawn(draft, CHAIN, { parent: "new", child: "b" })).toContain("b → c → new → b");
@@ -32,9 +32,9 @@ describe("drawing an edge", () => {
   });
 
   it("is refused when the child has started or ended", () => {
-    expect(whyNotDrawn(emptyDraft(1), CHAIN, { parent: "b", child: "a" })).toContain("has started");
+    expect(whyNotDrawn(emptyDraft(1), CHAIN, { parent: "b", child: "a" })).toContain("has already started");
     const over = run(["a", "COMPLETED"], ["b", "PENDING"]);
-    expect(whyNotDrawn(emptyDraft(1), over, { parent: "b", child: "a" })).toContain("has ended");
+    expect(whyNotDrawn(emptyDraft(1), over, { parent: "b", child: "a" })).toContain("has already finished");
   });
 
   it("is open again once the edge that closed the circle is cut", () => {
@@ -83,13 +83,13 @@ describe("a draft", () => {
     expect(next.base).toBe(3);
     expect(next.drawn).toEqual([]);
     expect(next.cut).toEqual([{ parent: "b", child: "c" }]);
-    expect(lost).toEqual(["~ b: b has started already", "skip b: b has started already"]);
+    expect(lost).toEqual(["~ b: b has already started", "skip b: b has already started"]);
   });
 
-  it("loses an edge that would close a circle with what somebody else drew", () => {
+  it("loses an edge that would create a cycle with what somebody else drew", () => {
     const draft = drawn(emptyDraft(1), { parent: "x", child: "y" });
     const now = run(["x", "PENDING", "y"], ["y", "PENDING"]);
-    expect(rebased(draft, now, 2).lost[0]).toContain("circle");
+    expect(rebased(draft, now, 2).lost[0]).toContain("cycle");
   });
 });
 

@@ -48,7 +48,7 @@ describe("schedules", () => {
     expect(standing(scheduled("a")).label).toBe("active");
     expect(standing(scheduled("a", { is_paused: true, backfill_until_ms: 5 })).label).toBe("paused");
     expect(standing(scheduled("a", { backfill_until_ms: 5 })).label).toBe("backfilling");
-    expect(standing({ ...scheduled("a"), upcoming: [] }).label).toBe("never again");
+    expect(standing({ ...scheduled("a"), upcoming: [] }).label).toBe("ended");
   });
 
   test("a range is counted in words", () => {
@@ -83,7 +83,7 @@ describe("dead letters", () => {
   });
 });
 
-describe("who did what", () => {
+describe("audit log", () => {
   test("through what and who are told apart", () => {
     expect(splitWho("cli ada@laptop")).toEqual({ through: "cli", who: "ada@laptop" });
     expect(splitWho("sdk etl.py ada@laptop")).toEqual({ through: "sdk", who: "etl.py ada@laptop" });

@@ -8,7 +8,7 @@ const eve = { name: "eve", role: "submitter", is_safe: true, how: "password", ri
 describe("rights", () => {
   test("are those of the role, and everybody's in an open cluster", () => {
     expect(whyNot(eve, "submit")).toBe("");
-    expect(whyNot(eve, "operate")).toBe("eve is a submitter: this is for the role operator");
+    expect(whyNot(eve, "operate")).toBe("Requires the operator role; eve has the submitter role");
     expect(whyNot({ ...eve, is_safe: false, rights: [] }, "admin")).toBe("");
     expect(whyNot(null, "admin")).toBe("");
   });
@@ -17,7 +17,7 @@ describe("rights", () => {
     const run = (name: string, labels?: Record<string, string>) => whyNot(narrow, "submit", { kind: "submit", name, labels });
     expect(run("etl-1", { team: "data" })).toBe("");
     expect(run("etl-1")).toBe("");
-    expect(run("etl-1", { team: "web" })).toBe("eve may do this to submit:etl-*,team=data, keys:etl/* only");
+    expect(run("etl-1", { team: "web" })).toBe("eve has this permission only for submit:etl-*,team=data, keys:etl/*");
     expect(run("other", { team: "data" })).not.toBe("");
     expect(whyNot(narrow, "submit", { kind: "keys", name: "etl/a/b" })).toBe("");
     expect(whyNot(narrow, "submit", { kind: "keys", name: "x" })).not.toBe("");

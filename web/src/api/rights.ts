@@ -19,11 +19,11 @@ export function whyNot(who: Me | null, right: Right, thing?: Thing): string {
   if (who === null || !who.is_safe) return "";
   if (right === "operate cluster") {
     if (NAMESPACE === DEFAULT) return whyNot(who, "operate");
-    return who.operates_cluster === true ? "" : "this is for the role operator in the namespace default";
+    return who.operates_cluster === true ? "" : "Requires the operator role in the default namespace";
   }
-  if (!who.rights.includes(right)) return `${who.name} is a ${who.role}: this is for the role ${ROLES[right]}`;
+  if (!who.rights.includes(right)) return `Requires the ${ROLES[right]} role; ${who.name} has the ${who.role} role`;
   if (thing === undefined || who.may.every((scopes) => scopes.some((scope) => covers(scope, thing)))) return "";
-  return `${who.name} may do this to ${who.may.flat().join(", ")} only`;
+  return `${who.name} has this permission only for ${who.may.flat().join(", ")}`;
 }
 
 /** `submit:etl-*,team=data` or `keys:etl/*`, as `titan/spec/scopes.py` reads them. */

@@ -160,7 +160,7 @@ export function Canvas(props: Props) {
         onNodeClick={(event, node) => event.shiftKey || event.ctrlKey || event.metaKey || onChosen(new Set([node.id]))}
         autoPanOnConnect={false}
         autoPanOnNodeDrag={false}
-        aria-label="Graph of the pipeline"
+        aria-label="Pipeline graph"
         onDelete={({ nodes: gone, edges: cut }) =>
           onDelete(
             gone.map((node) => node.id),
@@ -190,7 +190,7 @@ export function Canvas(props: Props) {
         </p>
       )}
       {isEmpty && (
-        <p className="build-hint">Drag a task here, or click it in the palette. Draw from the right side of one job to another to connect them.</p>
+        <p className="build-hint">Drag a task here, or click it in the palette. To add a dependency, drag from the right side of one job to another.</p>
       )}
     </div>
   );

@@ -89,23 +89,23 @@ export function parse(text: string): Pipeline {
   return { isReadable: true, name: String(root["name"] ?? ""), root, jobs, flaws };
 }
 
-const NO_COLON = "a field is written `name: value`, with a space after the colon; or this line is indented wrongly";
+const NO_COLON = "expected `name: value` with a space after the colon; also check the indentation";
 const SYNTAX: Partial<Record<ErrorCode, string>> = {
-  BLOCK_AS_IMPLICIT_KEY: "a value with `: ` in it needs quotes around all of it; or the next line is indented too far",
-  BAD_INDENT: "this line is not indented like the others of its list or job",
+  BLOCK_AS_IMPLICIT_KEY: "quote a value that contains `: `, or check whether the next line is indented too far",
+  BAD_INDENT: "the indentation does not match the rest of this list or job",
   TAB_AS_INDENT: "indent with spaces, not with tabs",
-  DUPLICATE_KEY: "this field is there twice; a new job begins with `- `",
+  DUPLICATE_KEY: "duplicate field; a new job starts with `- `",
   MULTILINE_IMPLICIT_KEY: NO_COLON,
   MISSING_CHAR: NO_COLON,
-  BAD_SCALAR_START: "a value that begins with this sign needs quotes",
-  BAD_DQ_ESCAPE: "in double quotes a backslash is written twice; single quotes take it as it is",
-  UNEXPECTED_TOKEN: "this cannot stand here: check its indentation, or put the whole value in quotes",
-  MULTIPLE_DOCS: "a file holds one pipeline: remove the `---`",
+  BAD_SCALAR_START: "a value that starts with this character must be quoted",
+  BAD_DQ_ESCAPE: "invalid escape sequence: double the backslash, or use single quotes",
+  UNEXPECTED_TOKEN: "unexpected text: check the indentation, or quote the whole value",
+  MULTIPLE_DOCS: "a file can contain only one pipeline: remove the `---`",
 };
 
 function syntaxWords(code: ErrorCode, message: string): string {
   const unclosed = /(?:end with a |Missing closing )([\]}"'])/.exec(message)?.[1];
-  return unclosed === undefined ? (SYNTAX[code] ?? message) : `a closing ${unclosed} is missing before this place`;
+  return unclosed === undefined ? (SYNTAX[code] ?? message) : `missing closing ${unclosed}`;
 }
 
 function readJob(node: YAMLMap, doc: Document, counter: LineCounter): BuildJob | null {
@@ -157,7 +157,7 @@ function spelling(map: YAMLMap, field: string, aliases: Readonly<Record<string, 
 /** The text after `change`. Throws when the text is not readable. */
 export function edited(text: string, change: (editor: Editor) => void): string {
   const doc = parseDocument(hidden(normalized(text)), EXACT_NUMBERS);
-  if (doc.errors.length > 0) throw new Error("the YAML cannot be read; mend it first");
+  if (doc.errors.length > 0) throw new Error("fix the YAML syntax errors first");
   const untouched = shown(doc.toString(STYLE));
   if (!isMap(doc.contents)) doc.contents = new YAMLMap() as never;
   change(new Editor(doc));

@@ -31,7 +31,7 @@ export function Files({ all, onChange: onAll }: { readonly all: FileSet; readonl
       }
     }
     const size = [...Object.values(texts), ...Object.values(bytes)].reduce((sum, each) => sum + each.length, 0);
-    if (size > FILES_BYTES_MAX) setProblem("Together they are too large for a page: deploy the project by `titan deploy` or the SDK.");
+    if (size > FILES_BYTES_MAX) setProblem("These files are too large for the editor. Deploy the project with `titan deploy` or the SDK.");
     else onChange({ files: texts, binary: bytes });
   }
   function create() {
@@ -59,14 +59,14 @@ export function Files({ all, onChange: onAll }: { readonly all: FileSet; readonl
         <input ref={picker} type="file" multiple hidden aria-label="Files to upload" onChange={(event) => void take(event.target.files)} />
       </div>
       {problem !== "" && <p className="problem">{problem}</p>}
-      {names.length === 0 && <p className="empty">No files. Jobs that are only commands need none.</p>}
+      {names.length === 0 && <p className="empty">No files. Add any scripts or data that your jobs need.</p>}
       <ul>
         {names.map((path) => (
           <li key={path} className={path === open ? "is-open" : ""}>
             <button type="button" className="quiet" disabled={!(path in files)} onClick={() => setOpen(path === open ? "" : path)}>
               {path}
             </button>
-            <small>{path in binary ? "binary" : path in files ? `${files[path]?.length ?? 0} characters` : "not loaded; kept as it is"}</small>
+            <small>{path in binary ? "binary" : path in files ? `${files[path]?.length ?? 0} characters` : "not loaded; kept unchanged"}</small>
             <button type="button" className="quiet" aria-label={`Remove ${path}`} onClick={() => remove(path)}>
               ✕
             </button>

@@ -38,9 +38,9 @@ export function LoadDialog({ onClose }: { readonly onClose: () => void }) {
     );
   }
   return (
-    <Dialog title="Go on with" onClose={onClose}>
+    <Dialog title="Open" onClose={onClose}>
       <h3>Drafts</h3>
-      {drafts?.length === 0 && <Empty>No drafts are kept.</Empty>}
+      {drafts?.length === 0 && <Empty>No drafts.</Empty>}
       <ul className="choices">
         {drafts?.map((draft) => (
           <li key={draft.name}>
@@ -60,7 +60,7 @@ export function LoadDialog({ onClose }: { readonly onClose: () => void }) {
         ))}
       </ul>
       <h3>Saved pipelines</h3>
-      {saved?.length === 0 && <Empty>None are saved.</Empty>}
+      {saved?.length === 0 && <Empty>No saved pipelines.</Empty>}
       <ul className="choices">
         {saved?.map((each) => (
           <li key={each.name}>

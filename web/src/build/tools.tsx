@@ -14,7 +14,7 @@ const DRAFT_WORDS: Readonly<Record<DraftState, string>> = {
   saving: "saving…",
   saved: "draft saved",
   conflict: "changed elsewhere",
-  "too large": "too large to be kept as a draft",
+  "too large": "too large to save as a draft",
   failed: "not saved",
 };
 
@@ -28,7 +28,7 @@ export function Palette({ types, onAdd }: { readonly types: readonly string[]; r
           draggable
           onDragStart={(event) => event.dataTransfer.setData(DRAGGED, type)}
           onClick={() => onAdd(type)}
-          title={`Add: ${NAMES[type] ?? type}. Drag it, or click; with one job chosen it comes after that`}
+          title={`${NAMES[type] ?? type}: drag onto the canvas, or click to add after the selected job`}
         >
           <Icon name={iconOf(type)} /> {NAMES[type] ?? type}
         </button>
@@ -41,11 +41,11 @@ export function Help() {
   return (
     <dl className="build-help">
       <dt>Add</dt>
-      <dd>Click or drag a task. It comes after the chosen job.</dd>
+      <dd>Click or drag a task. It is added after the selected job.</dd>
       <dt>Connect</dt>
-      <dd>Draw from the right side of a job to the one that waits for it.</dd>
+      <dd>Drag from the right side of a job to the job that depends on it.</dd>
       <dt>Write</dt>
-      <dd>The YAML is the same pipeline. Ctrl+Space offers fields and names.</dd>
+      <dd>The YAML and the graph stay in sync. Press Ctrl+Space for completions.</dd>
     </dl>
   );
 }
@@ -71,10 +71,10 @@ interface Props {
 }
 
 const WAYS: readonly (readonly [Way & IconName, string])[] = [
-  ["left", "Same left edge"],
-  ["top", "Same height"],
-  ["row", "An even row"],
-  ["column", "An even column"],
+  ["left", "Align left"],
+  ["top", "Align top"],
+  ["row", "Distribute in a row"],
+  ["column", "Distribute in a column"],
 ];
 
 export function Toolbar(props: Props) {
@@ -103,15 +103,15 @@ export function Toolbar(props: Props) {
             <Icon name={way} />
           </button>
         ))}
-        <button type="button" onClick={props.onTidy} title="Lay everything out anew">
-          Tidy
+        <button type="button" onClick={props.onTidy} title="Arrange all jobs automatically">
+          Auto layout
         </button>
       </div>
       <button type="button" onClick={props.onLoad}>
         Open…
       </button>
       <Allowed to="submit" thing={{ kind: "submit", name: props.name, labels: props.labels }}>
-        <button type="button" disabled={props.isBusy || props.flaws !== 0} onClick={props.onSave} title="Keep it under its name, as a new version">
+        <button type="button" disabled={props.isBusy || props.flaws !== 0} onClick={props.onSave} title="Save as a new version of the pipeline">
           Save
         </button>
         <button
@@ -119,7 +119,7 @@ export function Toolbar(props: Props) {
           className="primary"
           disabled={props.isBusy || props.flaws === null || props.flaws > 0}
           onClick={props.onRun}
-          title={props.flaws ? "Mend the problems first" : "Start a run of it"}
+          title={props.flaws ? "Fix the problems first" : "Run this pipeline"}
         >
           Run
         </button>

@@ -11,7 +11,7 @@ export function Detail({ letter }: { readonly letter: DeadView }) {
   return (
     <div className="letter-detail">
       <p>
-        {letter.attempts === 1 ? "Its only attempt" : `The last of ${letter.attempts} attempts`} ended <RelativeTime ms={letter.died_ms} />
+        {letter.attempts === 1 ? "The only attempt" : `The last of ${letter.attempts} attempts`} ended <RelativeTime ms={letter.died_ms} />
         {letter.worker !== "" && (
           <>
             {" "}
@@ -24,14 +24,14 @@ export function Detail({ letter }: { readonly letter: DeadView }) {
             with exit code <code>{letter.exit_code}</code>
           </>
         )}
-        . <Link href={`/runs/${letter.run}?job=${encodeURIComponent(letter.job)}`}>To the job</Link>
+        . <Link href={`/runs/${letter.run}?job=${encodeURIComponent(letter.job)}`}>View job</Link>
       </p>
       {problem !== "" ? (
         <p className="problem">{problem}</p>
       ) : lines === null ? (
         <p className="empty">Loading…</p>
       ) : lines.length === 0 ? (
-        <p className="empty">It has written nothing.</p>
+        <p className="empty">The log is empty.</p>
       ) : (
         <pre className="tail">{lines.join("\n")}</pre>
       )}

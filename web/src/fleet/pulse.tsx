@@ -22,15 +22,15 @@ export function Pulse() {
   const commits = beats.map((beat) => beat.commit_p95_ms);
   const leads = commits.some((value) => value !== null);
   return (
-    <Panel title="Throughput and latency" actions={<small>the last {(slots * beatMs) / 60_000} minutes</small>}>
+    <Panel title="Throughput and latency" actions={<small>last {(slots * beatMs) / 60_000} minutes</small>}>
       {beats.length === 0 ? (
-        <Empty>The first figures come {beatMs / 1000} seconds after a master has started.</Empty>
+        <Empty>Metrics appear {beatMs / 1000} seconds after a master starts.</Empty>
       ) : (
         <div className="sparks">
-          <Spark title="jobs ended" values={jobs} also={failed.map((rate) => rate || null)} slots={slots} words={(rate) => `${figure(rate)} /s`} note={failures(beats.slice(-slots).map((beat) => beat.failed))} />
-          <Spark title="runs ended" values={runs} slots={slots} words={(rate) => `${figure(rate)} /s`} />
-          <Spark title="wait for a worker" values={waits} slots={slots} words={duration} note="95 % of first attempts" />
-          {leads && <Spark title="commit" values={commits} slots={slots} words={duration} note="95 % of the log's entries" />}
+          <Spark title="jobs finished" values={jobs} also={failed.map((rate) => rate || null)} slots={slots} words={(rate) => `${figure(rate)} /s`} note={failures(beats.slice(-slots).map((beat) => beat.failed))} />
+          <Spark title="runs finished" values={runs} slots={slots} words={(rate) => `${figure(rate)} /s`} />
+          <Spark title="queue time" values={waits} slots={slots} words={duration} note="p95 of first attempts" />
+          {leads && <Spark title="commit" values={commits} slots={slots} words={duration} note="p95 of log entries" />}
         </div>
       )}
     </Panel>
@@ -56,7 +56,7 @@ function Spark({ title, values, also, slots, words, note }: Props) {
       <figcaption>
         {title} <strong>{now === null ? "–" : words(now)}</strong>
       </figcaption>
-      <svg viewBox={`0 -2 ${slots} ${HEIGHT + 4}`} preserveAspectRatio="none" role="img" aria-label={`${title}: ${now === null ? "nothing measured" : words(now)}, at most ${most}`}>
+      <svg viewBox={`0 -2 ${slots} ${HEIGHT + 4}`} preserveAspectRatio="none" role="img" aria-label={`${title}: ${now === null ? "no data" : words(now)}, peak ${most}`}>
         <path className="spark-ground" d={`M0 ${HEIGHT}H${slots}`} />
         <path className="spark-line" d={line} />
         {also !== undefined && <path className="spark-also" d={sparkLine(also, slots, HEIGHT, top)} />}

@@ -8,7 +8,7 @@ export function Queues({ fleet }: { readonly fleet: Fleet | null }) {
   if (fleet === null) {
     return (
       <Panel title="Queues">
-        <Empty>Unknown: no leader answers.</Empty>
+        <Empty>Unavailable: cannot reach the leader.</Empty>
       </Panel>
     );
   }
@@ -17,14 +17,14 @@ export function Queues({ fleet }: { readonly fleet: Fleet | null }) {
   return (
     <Panel title="Queues">
       <ul className="depths">
-        <Count about="ready" count={queues.ready} title="could start now, had they a worker" />
-        <Count about="held" count={queues.held} title="their parents have not ended, or their time has not come" />
-        <Count about="for people" count={queues.waiting} title="gates that wait for somebody" />
-        <Count about="over budget" count={queues.unpaid} title="no budget has paid for them" />
-        <Count about="on workers" count={queues.placed} title="placed; most of them run" />
+        <Count about="ready" count={queues.ready} title="waiting for a worker" />
+        <Count about="held" count={queues.held} title="waiting for dependencies or a start time" />
+        <Count about="approvals" count={queues.waiting} title="gates waiting for approval" />
+        <Count about="over budget" count={queues.unpaid} title="waiting for a budget increase" />
+        <Count about="on workers" count={queues.placed} title="assigned to a worker or running" />
       </ul>
       {queues.requirements.length === 0 ? (
-        <Empty>No job waits for a worker.</Empty>
+        <Empty>No jobs are waiting for a worker.</Empty>
       ) : (
         <ul className="queues">
           {queues.requirements.map((depth) => {

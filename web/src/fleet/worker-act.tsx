@@ -18,10 +18,10 @@ export function ordersOf(state: string): readonly Order[] {
 }
 
 const ABOUT: Readonly<Record<Order, string>> = {
-  cordon: "It takes no more work and stays. What runs on it goes on.",
-  uncordon: "It takes work again.",
-  drain: "It takes no more work, ends what it runs, and leaves.",
-  "shut down": "It takes no more work and leaves when what it runs has ended. What still runs after the time is killed and runs elsewhere; that spends no retry.",
+  cordon: "The worker stays connected but accepts no new jobs. Running jobs continue.",
+  uncordon: "The worker accepts new jobs again.",
+  drain: "The worker accepts no new jobs, finishes its running jobs, and exits.",
+  "shut down": "The worker accepts no new jobs and exits when its running jobs finish. Jobs still running after the timeout are killed and rescheduled without using a retry.",
 };
 
 /** The body of the request; `seconds` is the time that a drain may take, "" for any. */
@@ -56,12 +56,12 @@ export function WorkerAct({ worker, order, onClose }: Props) {
       <p>{ABOUT[order]}</p>
       {worker.running > 0 && order !== "uncordon" && (
         <p>
-          {worker.running} {worker.running === 1 ? "job is" : "jobs are"} on it now.
+          {worker.running} {worker.running === 1 ? "job is" : "jobs are"} running on it.
         </p>
       )}
       {takesTime && (
         <label>
-          seconds until what still runs is killed
+          timeout in seconds
           <input type="number" min={0} step="any" value={seconds} placeholder="no limit" onChange={(event) => setSeconds(event.target.value)} />
         </label>
       )}

@@ -37,7 +37,7 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
     >
       {workers.size === 0 && (
         <Empty>
-          No worker has joined. Start one: <code>titan worker --masters {leader ?? "HOST:PORT"}</code>
+          No workers. Start one with <code>titan worker --masters {leader ?? "HOST:PORT"}</code>
         </Empty>
       )}
       <div className="cards worker-cards">
@@ -78,14 +78,14 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         </span>
       </h3>
       <dl className="vitals">
-        <Gauge about="slots" share={worker.slots > 0 ? Math.min(1, worker.running / worker.slots) : 0} words={`${worker.running} of ${worker.slots} taken`} />
+        <Gauge about="slots" share={worker.slots > 0 ? Math.min(1, worker.running / worker.slots) : 0} words={`${worker.running} of ${worker.slots} in use`} />
         <Gauge about="load" share={busy?.share ?? null} words={busy?.words ?? "unknown"} />
         <Gauge about="memory" share={room?.share ?? null} words={room?.words ?? "unknown"} />
         <dt>disk</dt>
         <dd>{isKnown ? `${size(health.disk_free_mb)} free` : "unknown"}</dd>
         {isKnown && health.resting && (
           <>
-            <dt>resting</dt>
+            <dt>backoff</dt>
             <dd>{health.resting}</dd>
           </>
         )}
@@ -119,7 +119,7 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         </ul>
       )}
       <ul className="now">
-        {worker.jobs.length === 0 && <li className="idle">{worker.state === "lost" ? "gone" : "idle"}</li>}
+        {worker.jobs.length === 0 && <li className="idle">{worker.state === "lost" ? "offline" : "idle"}</li>}
         {worker.jobs.slice(0, JOBS_SHOWN).map((job) => (
           <li key={job}>
             <Link href={`/runs/${job.split("/")[0]}`}>{job.split("/").slice(1).join("/")}</Link>

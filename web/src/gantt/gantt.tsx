@@ -94,7 +94,7 @@ export function Gantt({ jobs, submittedMs, chosen, filter, onChoose }: Props) {
         ref={box}
         tabIndex={0}
         role="application"
-        aria-label="Jobs by time; arrow keys choose one"
+        aria-label="Job timeline; use the arrow keys to select a job"
         onKeyDown={move}
         onMouseMove={tell}
         onMouseLeave={() => setWords("")}
@@ -104,7 +104,7 @@ export function Gantt({ jobs, submittedMs, chosen, filter, onChoose }: Props) {
         <div style={{ height: Math.max(1, rows.length * ROW + HEAD) }} />
       </div>
       <p className="gantt-words" aria-live="polite">
-        {words === "" ? `${countOf(rows.length, "job")}. Thin lines are waits before a start.` : words}
+        {words === "" ? `${countOf(rows.length, "job")}. Thin lines show time spent waiting.` : words}
       </p>
     </div>
   );

@@ -47,7 +47,7 @@ function made(job: JobView): Row {
   const bars: Bar[] = attemptsOf(job).map(({ number, fromMs, toMs, state, end }) => ({ fromMs, toMs, state, words: `attempt ${number}: ${end}` }));
   if (bars.length === 0 && job.started_ms > 0) {
     const isGate = job.state === "WAITING" || job.decisions.length > 0;
-    bars.push({ fromMs: job.started_ms, toMs: job.ended_ms, state: isGate ? "WAITING" : job.state, words: isGate ? "waiting for a decision" : job.state.toLowerCase() });
+    bars.push({ fromMs: job.started_ms, toMs: job.ended_ms, state: isGate ? "WAITING" : job.state, words: isGate ? "waiting for approval" : job.state.toLowerCase() });
   }
   return { job: job.id, state: job.state, bars, startMs: bars[0]?.fromMs ?? Infinity };
 }

@@ -57,20 +57,20 @@ export function parentsOf(draft: Draft, jobs: Jobs, id: string): readonly string
 /** Why a job cannot be changed any more; "" when it can. */
 export function whyBegun(jobs: Jobs, id: string): string {
   const job = jobs.get(id);
-  if (job === undefined) return `there is no job ${id}`;
+  if (job === undefined) return `job ${id} not found`;
   if (job.state === "PENDING") return "";
-  return isOver(job.state) ? `${id} has ended already` : `${id} has started already`;
+  return isOver(job.state) ? `${id} has already finished` : `${id} has already started`;
 }
 
 /** Why an edge cannot be drawn; "" when it can. */
 export function whyNotDrawn(draft: Draft, jobs: Jobs, arrow: Arrow): string {
   const { parent, child } = arrow;
-  if (parent === child) return `${child} cannot wait for itself`;
+  if (parent === child) return `${child} cannot depend on itself`;
   const begun = draft.added.some((each) => each.id === child) ? "" : whyBegun(jobs, child);
   if (begun !== "") return `${parent} → ${child}: ${begun}`;
-  if (parentsOf(draft, jobs, child).includes(parent)) return `${child} waits for ${parent} already`;
+  if (parentsOf(draft, jobs, child).includes(parent)) return `${child} already depends on ${parent}`;
   const way = wayUp(draft, jobs, parent, child);
-  return way === null ? "" : `${parent} → ${child} would close a circle: ${[...way, child].join(" → ")}`;
+  return way === null ? "" : `${parent} → ${child} would create a cycle: ${[...way, child].join(" → ")}`;
 }
 
 /** From `top` down to `id`, when `top` is above it; else null. Breadth first, so that it is a shortest one. */
@@ -160,15 +160,15 @@ export function linesOf(draft: Draft): readonly string[] {
     ...draft.drawn.map(({ parent, child }) => `+ ${parent} → ${child}`),
     ...draft.cut.map(({ parent, child }) => `− ${parent} → ${child}`),
     ...[...draft.wishes].flatMap(([job, wish]) => wishLines(job, wish)),
-    ...[...draft.fates].map(([job, fate]) => (fate === "skip" ? `⇥ skip ${job}` : `⊘ cancel ${job} and what follows it`)),
+    ...[...draft.fates].map(([job, fate]) => (fate === "skip" ? `⇥ skip ${job}` : `⊘ cancel ${job} and its downstream jobs`)),
   ];
 }
 
 function wishLines(job: string, { requirement, priority, resources }: Wish): readonly string[] {
   const lines: string[] = [];
-  if (requirement !== undefined) lines.push(`~ ${job}: needs ${requirement.join(", ") || "nothing"}`);
+  if (requirement !== undefined) lines.push(`~ ${job}: requires ${requirement.join(", ") || "nothing"}`);
   if (priority !== undefined) lines.push(`~ ${job}: priority ${priority}`);
-  if (resources !== undefined) lines.push(`~ ${job}: takes ${wordsOfResources(resources) || "the usual"}`);
+  if (resources !== undefined) lines.push(`~ ${job}: resources ${wordsOfResources(resources) || "default"}`);
   return lines;
 }
 
@@ -204,7 +204,7 @@ export function rebased(draft: Draft, jobs: Jobs, revision: number): Rebased {
   let next: Draft = { ...draft, base: revision, drawn: [] };
   next = {
     ...next,
-    added: draft.added.filter((each) => keeps(`+ ${each.id}`, jobs.has(each.id) ? "the run has such a job now" : "")),
+    added: draft.added.filter((each) => keeps(`+ ${each.id}`, jobs.has(each.id) ? "a job with this ID now exists" : "")),
     cut: draft.cut.filter((each) => {
       if (jobs.get(each.child)?.parents.includes(each.parent) === false) return false; // gone without us
       return keeps(`− ${each.parent} → ${each.child}`, whyBegun(jobs, each.child));

@@ -94,7 +94,7 @@ function FlowCanvas({ nodes, edges, isCrowd, isEditing, lines, shape, way, chose
         const job = target instanceof HTMLElement ? target.dataset["id"] : undefined;
         if (job !== undefined && (key === "Enter" || key === " ")) acts.current.onChoose(job);
       }}
-      aria-label="Graph of the run"
+      aria-label="Run graph"
       ariaLabelConfig={HELP}
       onPaneClick={(event) => acts.current.onChoose(jobUnder(event))}
       onPaneMouseMove={(event) => {

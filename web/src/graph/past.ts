@@ -49,7 +49,7 @@ export function differences(old: Graph, now: Graph): readonly string[] {
   return lines;
 }
 
-const named = (name: string) => (name === "depends_on" ? "waits for" : name);
+const named = (name: string) => (name === "depends_on" ? "depends on" : name);
 
 function words(value: unknown): string {
   if (Array.isArray(value)) return value.join(", ") || "nothing";

@@ -26,7 +26,7 @@ export function limitsOf(budget: BudgetView, nowMs: number): Limit[] {
   return [
     ...own("jobs", "jobs", budget.jobs, budget.jobs_max, 1),
     ...own("wall_s", "seconds", nowMs - budget.began_ms, budget.wall_ms_max, 1000),
-    ...own("cpu_s", "processor seconds", budget.cpu_us / 1000, budget.cpu_ms_max, 1000),
+    ...own("cpu_s", "CPU seconds", budget.cpu_us / 1000, budget.cpu_ms_max, 1000),
     ...Object.entries(budget.units_max).map(([field, max]) => ({ field, isUnit: true, noun: field, used: budget.units[field] ?? 0, max })),
   ];
 }
@@ -42,7 +42,7 @@ export function WaitingBudget({ budget }: { readonly budget: BudgetView }) {
           <StateSign state="WAITING" /> {name}
         </Link>
         <small>
-          budget used up: {budget.exhausted} · {countOf(budget.waiting, "job")} waiting
+          budget exhausted: {budget.exhausted} · {countOf(budget.waiting, "job")} waiting
         </small>
       </header>
       <Allowed to="operate">

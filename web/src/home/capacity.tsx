@@ -20,10 +20,10 @@ export function Slots() {
   const isKnown = useWorld(store, (world) => world.index > 0);
   const sum = (of: (worker: WorkerView) => number) => workers.reduce((all, each) => all + (each.state === "lost" || each.disconnected_ms ? 0 : of(each)), 0);
   return (
-    <Panel title="Workers" actions={<small>{`${sum(taken)} of ${countOf(sum((each) => each.slots), "slot")} taken`}</small>}>
+    <Panel title="Workers" actions={<small>{`${sum(taken)} of ${countOf(sum((each) => each.slots), "slot")} in use`}</small>}>
       {isKnown && workers.length === 0 && (
         <Empty>
-          No worker has joined. Start one by <code>titan worker</code>.
+          No workers. Start one with <code>titan worker</code>.
         </Empty>
       )}
       <ul className="slots">
@@ -43,7 +43,7 @@ function Strip({ worker }: { readonly worker: WorkerView }) {
   return (
     <li>
       <Link href={workerPath(name)}>{name}</Link>
-      <span className="strip" role="img" aria-label={`${taken(worker)} of ${countOf(worker.slots, "slot")} taken`}>
+      <span className="strip" role="img" aria-label={`${taken(worker)} of ${countOf(worker.slots, "slot")} in use`}>
         {Array.from({ length: cells }, (_, at) => (
           <i key={at} className={at < filled ? "is-taken" : undefined} title={worker.jobs[at]?.replace(/^[^/]*\//, "")} />
         ))}

@@ -33,8 +33,8 @@ export function NeedsYou({ activity }: { readonly activity: Activity | null }) {
   const shown = kinds.flatMap((kind) => (isWhole ? kind : kind.slice(0, SHOWN)));
   const more = (decisions?.total ?? 0) + (activity?.failures_total ?? 0) - shown.length;
   return (
-    <Panel title="Needs you" actions={<Link href={runsPath({ state: "failed" })}>all failed runs</Link>}>
-      {shown.length === 0 && <Empty>{decisions === null || activity === null ? "Loading…" : "Nothing waits for a person, and nothing has failed since yesterday."}</Empty>}
+    <Panel title="Needs attention" actions={<Link href={runsPath({ state: "failed" })}>all failed runs</Link>}>
+      {shown.length === 0 && <Empty>{decisions === null || activity === null ? "Loading…" : "No pending approvals, and no failures since yesterday."}</Empty>}
       <div className="needs">{shown}</div>
       {more > 0 && (
         <p className="more">
@@ -65,7 +65,7 @@ function Failure({ failure: { run, count, has_recovered } }: { readonly failure:
           </Link>
           <At run={run} />
           <small>
-            {run.ended_ms > 0 ? <RelativeTime ms={run.ended_ms} /> : "not over yet"} · <Link href={pipelinePath(run.name)}>{countOf(count, "failure")} since yesterday</Link>
+            {run.ended_ms > 0 ? <RelativeTime ms={run.ended_ms} /> : "still running"} · <Link href={pipelinePath(run.name)}>{countOf(count, "failure")} since yesterday</Link>
             {has_recovered && " · a later run has completed"}
           </small>
         </header>
@@ -73,7 +73,7 @@ function Failure({ failure: { run, count, has_recovered } }: { readonly failure:
         {act.problem !== "" && <p className="problem">{act.problem}</p>}
       </div>
       <Allowed to="submit" thing={{ kind: "submit", name: run.name, labels: run.labels }}>
-        <button type="button" disabled={act.isBusy} title="Run its failed jobs again, and all that comes after them" onClick={() => void act.run(replay)}>
+        <button type="button" disabled={act.isBusy} title="Rerun the failed jobs and their downstream jobs" onClick={() => void act.run(replay)}>
           Replay
         </button>
       </Allowed>

@@ -23,7 +23,7 @@ const SPANS = [
   { name: "4m", backMs: 4 * MINUTE_MS, tickMs: MINUTE_MS, words: "last 4 min, next 1 min" },
   { name: "1h", backMs: HOUR_MS, tickMs: 10 * MINUTE_MS, words: "last hour, next 15 min" },
   ONE_DAY,
-  { name: "8d", backMs: 8 * DAY_MS, tickMs: DAY_MS, words: "last 8 days, next 2" },
+  { name: "8d", backMs: 8 * DAY_MS, tickMs: DAY_MS, words: "last 8 days, next 2 days" },
 ];
 
 /** Round times of the reader's clock between two moments. */
@@ -44,7 +44,7 @@ export function Ribbon() {
   const { answer } = useLatest<Timeline>(`/api/v1/activity/timeline?back_ms=${backMs}`, { turn: originMs, restMs: REST_MS });
   const share = (ms: number) => NOW + (NOW * (ms - nowMs)) / backMs;
   const chooser = (
-    <select aria-label="Time shown" className="panel-search" value={name} onChange={(event) => choose(event.target.value)}>
+    <select aria-label="Time range" className="panel-search" value={name} onChange={(event) => choose(event.target.value)}>
       {SPANS.map((each) => (
         <option key={each.name} value={each.name}>
           {each.words}
@@ -56,10 +56,10 @@ export function Ribbon() {
     <Panel title="Timeline" actions={chooser}>
       {answer?.rows.length === 0 ? (
         <Empty>
-          Nothing ran in this time, and nothing is scheduled. <Link href="/dags/new">Build a pipeline</Link>, or start one by <code>titan run FILE</code>.
+          No past or scheduled runs in this time range. <Link href="/dags/new">Build a pipeline</Link>, or start one with <code>titan run FILE</code>.
         </Empty>
       ) : (
-        <div className="ribbon" role="group" aria-label="Runs over time; arrow keys move" tabIndex={0} onKeyDown={moveFocus} style={{ "--now": `${NOW}%`, "--origin": `${share(originMs)}%` } as CSSProperties}>
+        <div className="ribbon" role="group" aria-label="Run timeline; use the arrow keys to navigate" tabIndex={0} onKeyDown={moveFocus} style={{ "--now": `${NOW}%`, "--origin": `${share(originMs)}%` } as CSSProperties}>
           <div className="ribbon-axis" aria-hidden="true">
             {ticks(nowMs - backMs, nowMs + backMs / 5, tickMs).map((ms) => (
               <i key={ms} style={{ left: `${share(ms)}%` }}>

@@ -23,8 +23,8 @@ export function Running({ activity }: { readonly activity: Activity | null }) {
 }
 
 export function expectedEnd(endMs: number, nowMs: number): string {
-  if (Math.abs(endMs - nowMs) < ABOUT_NOW_MS) return "ends about now";
-  return endMs > nowMs ? `ends in about ${roughly(endMs - nowMs)}` : `${roughly(nowMs - endMs)} longer than usual`;
+  if (Math.abs(endMs - nowMs) < ABOUT_NOW_MS) return "finishing soon";
+  return endMs > nowMs ? `about ${roughly(endMs - nowMs)} left` : `${roughly(nowMs - endMs)} longer than usual`;
 }
 
 function Row({ live: { run, expected_end_ms } }: { readonly live: LiveRun }) {
@@ -39,10 +39,10 @@ function Row({ live: { run, expected_end_ms } }: { readonly live: LiveRun }) {
       </span>
       <Progress counts={run.jobs} />
       {expected_end_ms > 0 ? (
-        <small title={`Expected ${dateTime(expected_end_ms)}, going by earlier runs`}>{end}</small>
+        <small title={`Estimated to finish ${dateTime(expected_end_ms)}, based on previous runs`}>{end}</small>
       ) : (
         <small>
-          began <RelativeTime ms={run.created_ms} />
+          started <RelativeTime ms={run.created_ms} />
         </small>
       )}
     </li>

@@ -9,7 +9,7 @@ export function CopyButton({ label, text }: { readonly label: string; readonly t
     return () => clearTimeout(timer);
   }, [answer]);
   return (
-    <button type="button" className="quiet" aria-live="polite" onClick={() => copy(text()).then(() => setAnswer("Copied"), () => setAnswer("Not copied"))}>
+    <button type="button" className="quiet" aria-live="polite" onClick={() => copy(text()).then(() => setAnswer("Copied"), () => setAnswer("Copy failed"))}>
       {answer || label}
     </button>
   );
@@ -22,5 +22,5 @@ async function copy(text: string): Promise<void> {
   document.addEventListener("copy", fill);
   const isDone = document.execCommand("copy");
   document.removeEventListener("copy", fill);
-  if (!isDone) throw new Error("the browser refuses to copy");
+  if (!isDone) throw new Error("the browser denied clipboard access");
 }

@@ -84,7 +84,7 @@ export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: P
         )}
         <span className="group">
           <Toggle label="Wrap" isOn={wraps} onChange={setWraps} />
-          <Toggle label="Times" isOn={hasTimes} onChange={setTimes} />
+          <Toggle label="Timestamps" isOn={hasTimes} onChange={setTimes} />
           <Toggle label={isComplete ? "End" : "Follow"} isOn={follows} onChange={(isOn) => setGoal(isOn ? "end" : "here")} />
         </span>
       </div>
@@ -98,11 +98,11 @@ export function LogView({ source, hasFailed, search, marked, linkTo, onMark }: P
       <div className="log-foot">
         <span className="log-state">
           {log.last} {log.last === 1 ? "line" : "lines"}
-          {isComplete ? ", complete" : readOn !== null ? " so far; Follow reads on" : problem === "" && ", following"}
+          {isComplete ? ", complete" : readOn !== null ? " so far; click Follow for more" : problem === "" && ", following"}
           {log.first > 1 && `; the first ${log.first - 1} are in the download only`}
         </span>
         {linked !== null && <CopyButton label={`Copy link to line ${linked[0]}`} text={() => linkTo(linked)} />}
-        <CopyButton label={marked === null ? "Copy all" : "Copy marked lines"} text={() => log.excerpt(...(marked ?? [log.first, log.last]))} />
+        <CopyButton label={marked === null ? "Copy all" : "Copy selected lines"} text={() => log.excerpt(...(marked ?? [log.first, log.last]))} />
         <a href={inNamespace(client.masters.base + logPath(source))} download={`${source.run}-${source.job}.log`}>
           Download
         </a>

@@ -40,7 +40,7 @@ export function RunSearch({ run, text, job, line, onText, onOpen }: Props) {
       <SearchBox label="Search all logs of this run" text={text} at={at} count={all.length} isBusy={isBusy} onText={onText} onStep={step} />
       {problem !== "" && <p className="problem">{problem}</p>}
       <div className="hits">
-        {text === "" && <Empty>Type a word to find it in the newest log of every job. Enter steps from hit to hit.</Empty>}
+        {text === "" && <Empty>Search the latest log of every job. Press Enter for the next match.</Empty>}
         {jobs.map((each) => (
           <section key={each.job}>
             <h2>
@@ -77,7 +77,7 @@ function useHits(run: string, text: string): Found {
       const page = await client.get<Page<JobHits>>(`/api/v1/runs/${encodeURIComponent(run)}/log/search?${new URLSearchParams({ text, after })}`);
       jobs = [...jobs, ...page.items];
       if (page.next == null || !isWanted) return tell(false);
-      if (jobs.reduce((rows, each) => rows + each.hits.length + 1, 0) > HITS_MAX) return tell(false, "Too many hits: later jobs were not searched.");
+      if (jobs.reduce((rows, each) => rows + each.hits.length + 1, 0) > HITS_MAX) return tell(false, "Too many matches: the remaining jobs were not searched.");
       tell(true);
       return search(page.next);
     }

@@ -13,7 +13,7 @@ interface Props {
 const CHARS_MAX = 240; // that masters search for
 
 export function SearchBox({ label, text, at, count, isBusy = false, onText, onStep }: Props) {
-  const found = at >= 0 ? `${at + 1} of ${count}` : `${count || "no"} ${count === 1 ? "hit" : "hits"}`;
+  const found = at >= 0 ? `${at + 1} of ${count}` : `${count || "no"} ${count === 1 ? "match" : "matches"}`;
   return (
     <div className="search-box">
       <input
@@ -28,10 +28,10 @@ export function SearchBox({ label, text, at, count, isBusy = false, onText, onSt
       <output>{text === "" ? "" : isBusy ? "searching…" : found}</output>
       {text !== "" && (
         <span className="group">
-          <button type="button" disabled={count === 0} onClick={() => onStep(-1)} aria-label="Previous hit" title="Previous hit (Shift+Enter)">
+          <button type="button" disabled={count === 0} onClick={() => onStep(-1)} aria-label="Previous match" title="Previous match (Shift+Enter)">
             ↑
           </button>
-          <button type="button" disabled={count === 0} onClick={() => onStep(1)} aria-label="Next hit" title="Next hit (Enter)">
+          <button type="button" disabled={count === 0} onClick={() => onStep(1)} aria-label="Next match" title="Next match (Enter)">
             ↓
           </button>
         </span>

@@ -48,7 +48,7 @@ export function AddJob({ run, parent, jobs, editing, onClose }: Props) {
           <textarea required rows={3} value={command} onChange={(event) => setCommand(event.target.value)} spellCheck={false} />
         </label>
         <label>
-          parents
+          depends on
           <input value={parents} onChange={(event) => setParents(event.target.value)} list="jobs-of-run" spellCheck={false} />
           <datalist id="jobs-of-run">
             {[...jobs.keys()].slice(0, 200).map((each) => (

@@ -48,7 +48,7 @@ export function Agents() {
       </form>
       {agents !== null && found.length === 0 && (
         <Empty>
-          No agent runs. Runs that are submitted with <code>agent_run_id</code> are shown here as stages of one timeline.
+          No agent runs. Runs submitted with <code>agent_run_id</code> are shown here as stages of one timeline.
         </Empty>
       )}
       {found.slice(0, SHOWN).map((agent) => (
@@ -68,7 +68,7 @@ function AgentRun({ agent }: { readonly agent: AgentRunView }) {
       title={id}
       actions={
         <small>
-          {countOf(agent.runs, "stage")}, {countOf(total(agent.jobs), "job")}, began <RelativeTime ms={agent.created_ms} />
+          {countOf(agent.runs, "stage")}, {countOf(total(agent.jobs), "job")}, started <RelativeTime ms={agent.created_ms} />
         </small>
       }
     >

@@ -37,7 +37,7 @@ export function Artifacts({ job }: { readonly job: JobView }) {
   }, [client, path, after]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (files === null) return <Empty>…</Empty>;
-  if (files.length === 0) return <Empty>It has left no files{isOver(job.state) ? "" : " so far"}.</Empty>;
+  if (files.length === 0) return <Empty>No artifacts{isOver(job.state) ? "" : " yet"}.</Empty>;
   const pathOf = (file: FileView) => `${path}/file?path=${encodeURIComponent(file.path)}`;
   return (
     <section className="artifacts" aria-label={`Files of ${job.id}`}>
@@ -58,7 +58,7 @@ export function Artifacts({ job }: { readonly job: JobView }) {
                   type="button"
                   className="quiet file"
                   disabled={file.size > PREVIEW_BYTES_MAX}
-                  title={file.size > PREVIEW_BYTES_MAX ? "Too large to be shown here" : "Look at it"}
+                  title={file.size > PREVIEW_BYTES_MAX ? "Too large to preview" : "Preview"}
                   onClick={() => setOpened(file === opened ? null : file)}
                 >
                   {file.path}
@@ -103,7 +103,7 @@ function Preview({ name, path }: { readonly name: string; readonly path: string 
   }, [client, path]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (content === null) return <Empty>…</Empty>;
-  if (content.kind === "binary") return <Empty>{name} is neither text nor a picture.</Empty>;
+  if (content.kind === "binary") return <Empty>{name} cannot be previewed: it is not text or an image.</Empty>;
   if (content.kind === "image") return <img className="preview" src={content.url} alt={name} />;
   const { text } = content;
   return (
@@ -111,7 +111,7 @@ function Preview({ name, path }: { readonly name: string; readonly path: string 
       <pre className="value" aria-label={name}>
         {text.slice(0, TEXT_CHARS_SHOWN)}
       </pre>
-      {text.length > TEXT_CHARS_SHOWN && <Empty>The rest is in the download.</Empty>}
+      {text.length > TEXT_CHARS_SHOWN && <Empty>Download the file to see the rest.</Empty>}
     </>
   );
 }

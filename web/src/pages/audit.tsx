@@ -33,10 +33,10 @@ export function Audit({ follow }: { readonly follow: Store }) {
   return (
     <>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
-        <input type="search" placeholder="who" aria-label="Filter by who" value={filter.who} onChange={(event) => setFilter({ ...filter, who: event.target.value })} />
+        <input type="search" placeholder="user" aria-label="Filter by user" value={filter.who} onChange={(event) => setFilter({ ...filter, who: event.target.value })} />
         <input type="search" placeholder="object" aria-label="Filter by object" value={filter.object} onChange={(event) => setFilter({ ...filter, object: event.target.value })} />
-        <select aria-label="Kind of object" value={filter.kind} onChange={(event) => setFilter({ ...filter, kind: event.target.value })}>
-          <option value="">everything</option>
+        <select aria-label="Object type" value={filter.kind} onChange={(event) => setFilter({ ...filter, kind: event.target.value })}>
+          <option value="">all types</option>
           {KINDS.map((each) => (
             <option key={each} value={each}>
               {each}s
@@ -60,15 +60,15 @@ export function Audit({ follow }: { readonly follow: Store }) {
       </form>
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {shown.length === 0 ? (
-        <Empty>{first === null ? "Loading…" : "Nobody has ordered anything that matches."}</Empty>
+        <Empty>{first === null ? "Loading…" : "No matching audit entries."}</Empty>
       ) : (
         <table className="rows cards-when-narrow">
           <thead>
             <tr>
-              <th>when</th>
-              <th>who</th>
-              <th>did</th>
-              <th>to</th>
+              <th>time</th>
+              <th>user</th>
+              <th>action</th>
+              <th>object</th>
               <th>detail</th>
             </tr>
           </thead>
@@ -84,7 +84,7 @@ export function Audit({ follow }: { readonly follow: Store }) {
           Older
         </button>
       )}
-      {useMe() === null && <p className="empty">Names are claims here: this cluster asks nobody to sign in.</p>}
+      {useMe() === null && <p className="empty">Authentication is disabled on this cluster, so names are not verified.</p>}
     </>
   );
 }
@@ -94,16 +94,16 @@ function Row({ order }: { readonly order: OrderView }) {
   const href = objectLink(order);
   return (
     <tr>
-      <td data-label="when">
+      <td data-label="time">
         <RelativeTime ms={order.at_ms} />
       </td>
-      <td data-label="who">
+      <td data-label="user">
         {who} {through !== "" && <span className="tag">{through}</span>}
       </td>
-      <td data-label="did" className="word">
+      <td data-label="action" className="word">
         <code>{order.action}</code>
       </td>
-      <td data-label="to">
+      <td data-label="object">
         <small>{order.kind}</small> {href === "" ? <code>{order.object}</code> : <Link href={href}>{order.object}</Link>}
       </td>
       <td data-label="detail">{order.detail || "–"}</td>

@@ -34,9 +34,9 @@ export function Channels() {
     return [
       { name: "name", label: "Name", hint: "ops", isNeeded: true },
       { name: "address", label: "Address", hint: known?.address ?? "https://…, slack://…, mailto:…", isNeeded: known === undefined },
-      { name: "quiet", label: "Quiet hours, as 22:00-07:00", hint: known?.quiet || "quiet hours" },
-      { name: "digest", label: "One message for many: 15m, or daily at 08:00", hint: known?.digest || "digest: 15m, 08:00" },
-      { name: "timezone", label: "Time zone of these", hint: known?.timezone || HERE },
+      { name: "quiet", label: "Quiet hours, e.g. 22:00-07:00", hint: known?.quiet || "quiet hours" },
+      { name: "digest", label: "Digest: an interval such as 15m, or a daily time such as 08:00", hint: known?.digest || "digest: 15m, 08:00" },
+      { name: "timezone", label: "Time zone", hint: known?.timezone || HERE },
     ];
   };
   async function save(name: string, typed: Readonly<Record<string, string>>) {
@@ -46,20 +46,20 @@ export function Channels() {
   }
   return (
     <>
-      <h1>Channels</h1>
+      <h1>Notification channels</h1>
       <SetForm fieldsOf={fieldsOf} isBusy={act.isBusy} save={save} />
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {channels.length === 0 ? (
-        <Empty>No channels. One is told when runs fail, gates wait, or no worker is there.</Empty>
+        <Empty>No notification channels. Add one to get alerts for failed runs, pending approvals and missing workers.</Empty>
       ) : (
         <table className="rows cards-when-narrow">
           <thead>
             <tr>
               <th>name</th>
               <th>address</th>
-              <th>on</th>
-              <th>when</th>
-              <th>last told</th>
+              <th>events</th>
+              <th>delivery</th>
+              <th>last sent</th>
               <th>last error</th>
               <td />
             </tr>
@@ -71,9 +71,9 @@ export function Channels() {
                   <code>{one.name}</code>
                 </td>
                 <td data-label="address">{one.address}</td>
-                <td data-label="on">{rulesOf(one.on)}</td>
-                <td data-label="when">{paceOf(one)}</td>
-                <td data-label="last told">{one.told_ms === 0 ? "never" : <RelativeTime ms={one.told_ms} />}</td>
+                <td data-label="events">{rulesOf(one.on)}</td>
+                <td data-label="delivery" className="whole-words">{paceOf(one)}</td>
+                <td data-label="last sent">{one.told_ms === 0 ? "never" : <RelativeTime ms={one.told_ms} />}</td>
                 <td data-label="last error">
                   <LastError of={one} />
                 </td>
@@ -95,7 +95,7 @@ export function Channels() {
       {notices.length > 0 && <Notices notices={notices} />}
       {leaving !== "" && (
         <Confirm title={`Delete ${leaving}?`} verb="Delete" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
-          Nobody is told there any more. Pipelines that name it are refused when they are submitted.
+          Notifications to this channel stop. Pipelines that refer to it are rejected on submission.
         </Confirm>
       )}
     </>
@@ -109,10 +109,10 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
       <table className="rows cards-when-narrow">
         <thead>
           <tr>
-            <th>about</th>
-            <th>to</th>
-            <th>when</th>
-            <th>answer</th>
+            <th>subject</th>
+            <th>channel</th>
+            <th>time</th>
+            <th>status</th>
           </tr>
         </thead>
         <tbody>
@@ -120,12 +120,12 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
             <tr key={one.number}>
               <td>
                 {one.kind}
-                {one.over && " (over)"} {one.run === "" ? one.name : <Link href={`/runs/${one.run}`}>{one.name || one.run}</Link>} {one.what}
+                {one.over && " (resolved)"} {one.run === "" ? one.name : <Link href={`/runs/${one.run}`}>{one.name || one.run}</Link>} {one.what}
               </td>
-              <td data-label="to">{one.channel}</td>
-              <td data-label="when"><RelativeTime ms={one.at_ms} /></td>
-              <td data-label="answer" className={one.problem === "" ? undefined : "last-error is-current"}>
-                {one.settled_ms !== 0 ? one.problem || one.answer : one.problem === "" ? "on its way" : `retrying: ${one.problem}`}
+              <td data-label="channel">{one.channel}</td>
+              <td data-label="time"><RelativeTime ms={one.at_ms} /></td>
+              <td data-label="status" className={one.problem === "" ? undefined : "last-error is-current"}>
+                {one.settled_ms !== 0 ? one.problem || one.answer : one.problem === "" ? "sending" : `retrying: ${one.problem}`}
               </td>
             </tr>
           ))}
@@ -137,14 +137,14 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
 
 function rulesOf(on: Readonly<Record<string, number>>): string {
   const rules = Object.entries(on).map(([kind, after]) => (after === 0 ? kind : `${kind} for ${duration(after)}`));
-  return rules.join(", ") || "what pipelines say";
+  return rules.join(", ") || "set by pipelines";
 }
 
 function paceOf(one: ChannelView): string {
-  const parts = [one.digest && `${one.digest.includes(":") ? "at" : "each"} ${one.digest}`, one.quiet && `not ${one.quiet}`];
+  const parts = [one.digest && `${one.digest.includes(":") ? "at" : "each"} ${one.digest}`, one.quiet && `quiet ${one.quiet}`];
   const words = parts.filter((part) => part !== "").join(", ");
-  if (words === "") return "at once";
-  return `${words} (${one.timezone || "UTC"})${one.urgent.length > 0 ? `, but ${one.urgent.join(", ")} at once` : ""}`;
+  if (words === "") return "immediately";
+  return `${words} (${one.timezone || "UTC"})${one.urgent.length > 0 ? `, but ${one.urgent.join(", ")} immediately` : ""}`;
 }
 
 function pathOf(name: string): string {

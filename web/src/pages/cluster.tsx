@@ -24,7 +24,7 @@ export function Cluster() {
       <Panel title="Masters">
         <div className="cards">
           {cluster?.masters.map((master) => <MasterCard key={master.address} master={master} />) ?? (
-            <Empty>No answer yet.</Empty>
+            <Empty>No response yet.</Empty>
           )}
         </div>
       </Panel>
@@ -49,7 +49,7 @@ function MasterCard({ master }: { readonly master: MasterView }) {
         <code>{master.address}</code> <small>{role}</small>
       </h3>
       <p className="master-marks">
-        term <code>{master.term}</code> · applied <code>{master.applied_index}</code> · behind <code>{master.lag}</code>
+        term <code>{master.term}</code> · applied <code>{master.applied_index}</code> · lag <code>{master.lag}</code>
       </p>
     </article>
   );

@@ -47,7 +47,7 @@ export function DeadLetters() {
         <input type="search" placeholder="run, pipeline or job" aria-label="Filter by run, pipeline or job" value={filter.text} onChange={(event) => setFilter({ ...filter, text: event.target.value })} />
         <input type="search" placeholder="reason" aria-label="Filter by reason" value={filter.reason} onChange={(event) => setFilter({ ...filter, reason: event.target.value })} />
         <select
-          aria-label="Died since"
+          aria-label="Failed since"
           onChange={(event) => {
             const spanMs = Number(event.target.value);
             setFilter({ ...filter, sinceMs: spanMs === 0 ? 0 : Date.now() - spanMs });
@@ -69,7 +69,7 @@ export function DeadLetters() {
               checked={picked.length === letters.length}
               onChange={(event) => setChosen(new Set(event.target.checked ? letters.map(letterId) : []))}
             />{" "}
-            all that are shown
+            select all shown
           </label>
         )}
         <Allowed to="submit">
@@ -77,7 +77,7 @@ export function DeadLetters() {
             Replay selected{picked.length > 0 && ` (${picked.length})`}
           </button>
           <button type="button" disabled={act.isBusy || !count} onClick={() => setAsking(true)}>
-            {isFiltered ? "Replay all that match…" : "Replay all…"}
+            {isFiltered ? "Replay all matching…" : "Replay all…"}
           </button>
         </Allowed>
       </div>
@@ -85,7 +85,7 @@ export function DeadLetters() {
       {letters === null ? (
         <Empty>Loading…</Empty>
       ) : letters.length === 0 ? (
-        <Empty>{isFiltered ? "No dead letter matches." : "No dead letters: no job has used up its retries."}</Empty>
+        <Empty>{isFiltered ? "No matching dead letters." : "No dead letters: no job has exhausted its retries."}</Empty>
       ) : (
         <table className="rows cards-when-narrow">
           <thead>
@@ -93,10 +93,10 @@ export function DeadLetters() {
               <td />
               <th>job</th>
               <th>run</th>
-              <th>why</th>
+              <th>reason</th>
               <th className="number spare">exit</th>
               <th className="number spare">attempts</th>
-              <th>died</th>
+              <th>failed</th>
               <td />
             </tr>
           </thead>
@@ -121,7 +121,7 @@ export function DeadLetters() {
       )}
       {hasMore && (
         <button type="button" onClick={() => void act.run(more)} disabled={act.isBusy}>
-          Older letters
+          Older
         </button>
       )}
       {isAsking && <ReplayAll filter={filter} count={count ?? 0} onClose={() => setAsking(false)} onDone={reload} />}
@@ -141,8 +141,8 @@ function ReplayAll({ filter, count, onClose, onDone }: { readonly filter: DeadFi
   return (
     <Confirm title="Replay dead letters" verb={`Replay ${count}`} isDanger={false} onClose={onClose} onDone={onDone} act={all}>
       <p>
-        {count === 1 ? "1 job runs" : `${count} jobs run`} again in {count === 1 ? "its run" : "their runs"}, with what ended because of {count === 1 ? "it" : "them"}
-        {filterQuery(filter) === "" ? "." : ", as far as the filter lets them through by then."}
+        {count === 1 ? "1 job runs" : `${count} jobs run`} again in {count === 1 ? "its run" : "their runs"}, along with the downstream jobs affected by {count === 1 ? "it" : "them"}
+        {filterQuery(filter) === "" ? "." : ". The filter is applied again when you confirm."}
       </p>
     </Confirm>
   );
@@ -170,16 +170,16 @@ function Letter({ letter, isChosen, isOpen, isBusy, onChoose, onOpen, onReplay }
         </td>
         <td data-label="run">
           <Link href={`/runs/${letter.run}`}>{letter.name}</Link>
-          {letter.pipeline !== "" && letter.pipeline !== letter.name && <small> of {letter.pipeline}</small>}
+          {letter.pipeline !== "" && letter.pipeline !== letter.name && <small> in {letter.pipeline}</small>}
         </td>
-        <td data-label="why">{letter.reason}</td>
+        <td data-label="reason">{letter.reason}</td>
         <td data-label="exit" className="number spare">
           {letter.exit_code ?? "–"}
         </td>
         <td data-label="attempts" className="number spare">
           {letter.attempts}
         </td>
-        <td data-label="died">
+        <td data-label="failed">
           <RelativeTime ms={letter.died_ms} />
         </td>
         <td>

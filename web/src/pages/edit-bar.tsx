@@ -12,14 +12,13 @@ export function EditBar({ editing, draft }: { readonly editing: Editing; readonl
   const size = sizeOf(draft);
   const undo = undosOf(draft);
   return (
-    <section className="edit-bar" aria-label="Changes of this run">
+    <section className="edit-bar" aria-label="Pending changes">
       <p>
-        <strong>Changing revision {draft.base}.</strong> Draw from the far side of a job to one that has not started,
-        click an edge to cut it, choose a job to change what it asks for.
+        <strong>Editing revision {draft.base}.</strong> Drag from a job to one that has not started to add a dependency. Click an edge to remove it. Select a job to edit it.
       </p>
       {news.length > 0 && (
         <div className="edit-news" role="status">
-          <p>The run has changed meanwhile; your changes are now about revision {draft.base}. Look again, then apply.</p>
+          <p>The run was modified. Your changes now apply to revision {draft.base}. Review them before you apply.</p>
           <ul>
             {news.map((line, at) => (
               <li key={at}>{line}</li>
@@ -48,9 +47,9 @@ export function EditBar({ editing, draft }: { readonly editing: Editing; readonl
       )}
       <form className="actions" onSubmit={(event) => (event.preventDefault(), void editing.apply(by, note))}>
         <Who className="who" prefix="as " />
-        <input value={note} onChange={(event) => setNote(event.target.value)} placeholder="why" aria-label="Why" className="grows" />
+        <input value={note} onChange={(event) => setNote(event.target.value)} placeholder="reason" aria-label="Reason" className="grows" />
         <button type="button" onClick={() => undo !== null && change(undo)} disabled={undo === null}>
-          Take back the last
+          Undo last change
         </button>
         <button type="button" onClick={editing.discard}>
           Discard

@@ -14,20 +14,20 @@ import { Audit } from "./audit";
 
 const SHOWN_MAX = 300;
 
-const TABS = ["what happened", "who did what"] as const;
+const TABS = ["activity", "audit log"] as const;
 type Tab = (typeof TABS)[number];
 
 export function Events() {
   const store = useFollowed("facts=true");
   const [, go] = useLocation();
-  const tab: Tab = new URLSearchParams(useSearch()).get("tab") === "audit" ? "who did what" : "what happened";
+  const tab: Tab = new URLSearchParams(useSearch()).get("tab") === "audit" ? "audit log" : "activity";
   return (
     <>
       <h1>Events</h1>
       <div className="page-tabs">
-        <Tabs label="Events" names={TABS} chosen={tab} onChoose={(name) => go(name === "who did what" ? "/events?tab=audit" : "/events", { replace: true })} />
+        <Tabs label="Events" names={TABS} chosen={tab} onChoose={(name) => go(name === "audit log" ? "/events?tab=audit" : "/events", { replace: true })} />
       </div>
-      {tab === "who did what" ? <Audit follow={store} /> : <Facts store={store} />}
+      {tab === "audit log" ? <Audit follow={store} /> : <Facts store={store} />}
     </>
   );
 }
@@ -45,42 +45,42 @@ function Facts({ store }: { readonly store: Store }) {
     <>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="run, job, worker or key" aria-label="Filter events" value={text} onChange={(event) => setText(event.target.value)} />
-        <select aria-label="Kind" value={kind} onChange={(event) => setKind(event.target.value)}>
-          <option value="">every kind</option>
+        <select aria-label="Event type" value={kind} onChange={(event) => setKind(event.target.value)}>
+          <option value="">all types</option>
           {kinds.map((each) => (
             <option key={each}>{each}</option>
           ))}
         </select>
         <button type="button" aria-pressed={held !== null} onClick={() => setHeld(held === null ? live : null)}>
-          {held === null ? "Hold" : "Go on"}
+          {held === null ? "Pause" : "Resume"}
         </button>
         <span>{shown.length} shown</span>
       </form>
       {shown.length === 0 ? (
-        <Empty>Nothing has happened yet that this master remembers.</Empty>
+        <Empty>No recent events on this master.</Empty>
       ) : (
         <table className="rows events cards-when-narrow">
           <thead>
             <tr>
-              <th>when</th>
+              <th>time</th>
               <th className="number">index</th>
-              <th>what</th>
-              <th>about</th>
+              <th>event</th>
+              <th>details</th>
             </tr>
           </thead>
           <tbody>
             {shown.map((fact) => (
               <tr key={fact.id}>
-                <td data-label="when">
+                <td data-label="time">
                   <RelativeTime ms={fact.at_ms} />
                 </td>
                 <td className="number" data-label="index">
                   {fact.index}
                 </td>
-                <td data-label="what">
+                <td data-label="event">
                   <code>{fact.kind}</code>
                 </td>
-                <td data-label="about">
+                <td data-label="details">
                   <About fact={fact} />
                 </td>
               </tr>

@@ -35,7 +35,7 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
   const by = useName();
   const role = useRole();
   const isProved = useMe() !== null;
-  const missing = isProved ? undefined : by === "" ? "Give your name first" : gate.roles.length > 0 && role === "" && !gate.users.includes(by) ? "Say your role first" : undefined;
+  const missing = isProved ? undefined : by === "" ? "Enter your name first" : gate.roles.length > 0 && role === "" && !gate.users.includes(by) ? "Enter your role first" : undefined;
   const [comment, setComment] = useState("");
   const [changes, setChanges] = useState<Values>({});
   const [reviewed, setReviewed] = useState([subjectOf(gate)]);
@@ -57,10 +57,10 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
   return (
     <section className="gate" aria-label={namesRun ? `Gate ${gate.id} of ${gate.run_name} ${gate.run.slice(-6)}` : `Gate ${gate.id}`}>
       <header>
-        <strong>‖ {gate.message || `${gate.id} waits for a person`}</strong>
+        <strong>‖ {gate.message || `${gate.id} is waiting for approval`}</strong>
         {namesRun && (
           <small>
-            <Link href={runPath(gate.run, gate.id)}>{gate.run_name}</Link> asked <RelativeTime ms={gate.opened_ms} />
+            <Link href={runPath(gate.run, gate.id)}>{gate.run_name}</Link> requested <RelativeTime ms={gate.opened_ms} />
           </small>
         )}
         <span>for {mayDecide(gate)}</span>
@@ -78,7 +78,7 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
       <Decisions gate={gate} />
       {isOutdated && !act.isBusy && (
         <p className="problem" role="alert">
-          The answers or the question changed while this page was open.{" "}
+          The form values or the message changed while this page was open.{" "}
           <button type="button" onClick={() => (setReviewed([subjectOf(gate)]), setChanges({}), act.clear())}>
             Continue with the current values
           </button>
@@ -107,8 +107,8 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
           </button>
         </div>
       </form>
-      {gate.checks_seen && voided.length > 0 && <p role="status">Approving these changed answers voids the approval of {voided.map((each) => each.by).join(", ")}.</p>}
-      {!isProved && !namesRun && <p className="empty">Names and roles are claims here: this cluster asks nobody to sign in.</p>}
+      {gate.checks_seen && voided.length > 0 && <p role="status">Approving these changed values voids the approval of {voided.map((each) => each.by).join(", ")}.</p>}
+      {!isProved && !namesRun && <p className="empty">Authentication is disabled on this cluster, so names and roles are not verified.</p>}
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
     </section>
   );
@@ -127,7 +127,7 @@ function Decisions({ gate }: { readonly gate: GateView }) {
             <code key={name}>{`${name}=${toJson(value)}`}</code>
           ))}
           {each.comment !== "" && ` “${each.comment}”`}
-          {each.superseded && " (voided: the answers changed)"}
+          {each.superseded && " (voided: the values changed)"}
         </li>
       ))}
     </ul>
@@ -137,5 +137,5 @@ function Decisions({ gate }: { readonly gate: GateView }) {
 /** Who may decide, in words. */
 export function mayDecide({ users, roles }: Pick<GateView, "users" | "roles">): string {
   const named = [...users, ...roles.map((role) => `the role “${role}”`)];
-  return named.length === 0 ? "anybody" : named.join(" or ");
+  return named.length === 0 ? "anyone" : named.join(" or ");
 }

@@ -47,7 +47,7 @@ function useTargets(places: readonly Target[], text: string): Record<string, rea
     "Saved filters": fitting(savedFilters().map(({ name, filter }) => ({ path: `/runs?${filter}`, label: name })), text),
     Schedules: fitting(schedules?.map(({ schedule, words }) => ({ path: schedulePath(schedule.name), label: schedule.name, note: words })), text),
     Workers: fitting([...workers.values()].map(({ name, id, state }) => ({ path: workerPath(name || id), label: name || id, note: state })), text),
-    Jobs: fitting(jobs?.map((job) => ({ path: runPath(job.run, job.id), label: job.id, state: job.state, note: job.run === open?.run ? "of this run" : pipelines?.find((each) => each.runs.some(({ id }) => id === job.run))?.name })), text),
+    Jobs: fitting(jobs?.map((job) => ({ path: runPath(job.run, job.id), label: job.id, state: job.state, note: job.run === open?.run ? "in this run" : pipelines?.find((each) => each.runs.some(({ id }) => id === job.run))?.name })), text),
     Runs: asked !== text ? [] : (runs ?? []).map((run) => ({ path: runPath(run.id), label: `${run.name} ${run.id.slice(-6)}`, state: run.state, note: <RelativeTime ms={run.created_ms} /> })),
   };
 }
@@ -62,7 +62,7 @@ export function GoTo({ places, onClose }: { readonly places: readonly Target[]; 
     <Dialog title="Go to" onClose={onClose}>
       <Command className="go-to" label="Go to" shouldFilter={false} vimBindings={false} loop value={paths.includes(chosen) ? chosen : (paths[0] ?? "")} onValueChange={setChosen}>
         <Command.Input value={text} onValueChange={setText} placeholder="pipeline, run, label=value, job, worker or page" />
-        {groups.length === 0 && <p className="empty">Nothing found.</p>}
+        {groups.length === 0 && <p className="empty">No results.</p>}
         <Command.List>
           {groups.map(([kind, targets]) => (
             <Command.Group key={kind} heading={kind}>

@@ -35,7 +35,7 @@ export function History({ run, thing, revision, onLook }: Props) {
   }, [client, path, revision]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (found === null) return <Empty>…</Empty>;
-  if (found.length === 0) return <Empty>Nobody has changed this run's graph. Added jobs, changed edges and replays are listed here, with who asked for them.</Empty>;
+  if (found.length === 0) return <Empty>This run's graph has not been edited. Added jobs, dependency changes and replays appear here.</Empty>;
   const first = found.at(-1);
   const by = name();
   const undo = (each: number) =>
@@ -47,9 +47,9 @@ export function History({ run, thing, revision, onLook }: Props) {
         <thead>
           <tr>
             <th className="number">revision</th>
-            <th>when</th>
-            <th>who</th>
-            <th>what</th>
+            <th>time</th>
+            <th>user</th>
+            <th>change</th>
             <td />
           </tr>
         </thead>
@@ -69,7 +69,7 @@ export function History({ run, thing, revision, onLook }: Props) {
               </td>
               <td className="row-actions">
                 <button type="button" onClick={() => onLook(each.revision)}>
-                  Look
+                  View
                 </button>
                 <Allowed to="submit" thing={thing}>
                   <button type="button" disabled={act.isBusy} onClick={() => void undo(each.revision)}>
@@ -83,7 +83,7 @@ export function History({ run, thing, revision, onLook }: Props) {
       </table>
       {first !== undefined && first.revision > 1 && (
         <button type="button" className="quiet" onClick={() => onLook(first.revision - 1)}>
-          Look at the graph before all of them
+          View the original graph
         </button>
       )}
     </div>

@@ -24,10 +24,10 @@ export function JobEdits({ id, run, jobs, draft, editing }: Props) {
   const fate = draft.fates.get(id);
   const { change } = editing;
   return (
-    <section className="job-edits" aria-label={`Changes of ${id}`}>
+    <section className="job-edits" aria-label={`Changes to ${id}`}>
       {job === undefined ? (
         <button type="button" className="danger" onClick={() => change((old) => withoutAdded(old, id))}>
-          Do not add it
+          Remove
         </button>
       ) : (
         <div className="actions">
@@ -35,7 +35,7 @@ export function JobEdits({ id, run, jobs, draft, editing }: Props) {
             type="button"
             aria-pressed={fate === "skip"}
             disabled={begun !== ""}
-            title={begun || "It will not run; its children decide by their triggers"}
+            title={begun || "Skip this job; downstream jobs follow their trigger rules"}
             onClick={() => change((old) => fated(old, id, fate === "skip" ? null : "skip"))}
           >
             Skip
@@ -45,15 +45,15 @@ export function JobEdits({ id, run, jobs, draft, editing }: Props) {
             className="danger"
             aria-pressed={fate === "cancel"}
             disabled={isOver(job.state)}
-            title="With its descendants"
+            title="Cancel this job and its downstream jobs"
             onClick={() => change((old) => fated(old, id, fate === "cancel" ? null : "cancel"))}
           >
-            Cancel with the rest
+            Cancel with downstream
           </button>
         </div>
       )}
       {job !== undefined && begun !== "" ? (
-        <p className="reason">{begun}: its edges and fields stay as they are.</p>
+        <p className="reason">{begun}: its dependencies and fields cannot be changed.</p>
       ) : (
         <>
           <Parents id={id} jobs={jobs} draft={draft} editing={editing} />
@@ -76,18 +76,18 @@ function Parents({ id, jobs, draft, editing }: Omit<Props, "run">) {
         setMore("");
       }}
     >
-      <span className="field-name">waits for</span>
+      <span className="field-name">depends on</span>
       <ul className="chips">
         {parents.map((parent) => (
           <li key={parent}>
             {parent}
-            <button type="button" className="quiet" aria-label={`Cut ${parent} → ${id}`} onClick={() => editing.toggle({ parent, child: id })}>
+            <button type="button" className="quiet" aria-label={`Remove ${parent} → ${id}`} onClick={() => editing.toggle({ parent, child: id })}>
               ✕
             </button>
           </li>
         ))}
         <li>
-          <input required value={more} onChange={(event) => setMore(event.target.value)} placeholder="another job" aria-label="Another parent" list="parents-of-run" spellCheck={false} />
+          <input required value={more} onChange={(event) => setMore(event.target.value)} placeholder="another job" aria-label="Add dependency" list="parents-of-run" spellCheck={false} />
           <datalist id="parents-of-run">
             {[...jobs.keys()].slice(0, 200).map((each) => (
               <option key={each} value={each} />
@@ -135,14 +135,14 @@ function Wishes({ id, run, draft, editing }: Omit<Props, "jobs">) {
       <Words
         name="priority"
         value={String(wish.priority ?? is.priority)}
-        onSet={(text) => (/^-?\d+$/.test(text.trim()) ? (set({ priority: Number(text) }), "") : "a whole number")}
+        onSet={(text) => (/^-?\d+$/.test(text.trim()) ? (set({ priority: Number(text) }), "") : "must be an integer")}
       />
       <Words
         name="resources"
         value={wordsOfResources(wish.resources ?? is.resources)}
         onSet={(text) => {
           const resources = resourcesIn(text);
-          if (resources === null) return "as in slots=2, gpus=1";
+          if (resources === null) return "use the format slots=2, gpus=1";
           set({ resources });
           return "";
         }}

@@ -62,7 +62,7 @@ export function JobPanel({ job, thing, address, onClose, children }: Props) {
       <Summary job={job} />
       {children}
       <div className="job-tabs">
-        <Tabs label="About the job" names={TABS} chosen={tab} onChoose={(next) => move({ tab: next })} />
+        <Tabs label="Job details" names={TABS} chosen={tab} onChoose={(next) => move({ tab: next })} />
         {tab === "log" && attempts.length > 1 && (
           <select aria-label="Attempt" value={address.attempt || job.attempts} onChange={(event) => openAttempt(Number(event.target.value))}>
             {attempts.map((each) => (
@@ -99,13 +99,13 @@ function Summary({ job }: { readonly job: JobView }) {
     <>
       {job.reason !== "" && <p className={hasFailed(job) ? "reason is-failure" : "reason"}>{job.reason}</p>}
       {command !== "" && (
-        <pre className="command" tabIndex={0} title="What it runs, with its values once they are known">
+        <pre className="command" tabIndex={0} title="The command, with expressions resolved once their values are known">
           {command}
         </pre>
       )}
       {job.memory_mb > 0 && usedMb > 0 && (
         <p className="reason">
-          asked for {megabytes(job.memory_mb)}, used {megabytes(usedMb)}
+          requested {megabytes(job.memory_mb)}, used {megabytes(usedMb)}
         </p>
       )}
       {job.state === "PENDING" && <WhyNot key={job.reason} job={job} />}
@@ -120,9 +120,9 @@ function Summary({ job }: { readonly job: JobView }) {
 
 function JobLog({ job, address }: Pick<Props, "job" | "address">) {
   const attempts = attemptsOf(job);
-  if (attempts.length === 0) return <Empty>{isOver(job.state) ? "No worker has run it, so it has no log." : "Its log appears here once a worker runs it."}</Empty>;
+  if (attempts.length === 0) return <Empty>{isOver(job.state) ? "No log: this job did not run on a worker." : "The log appears when the job starts."}</Empty>;
   const shown = address.attempt === 0 ? attempts.at(-1) : attempts.find((each) => each.number === address.attempt);
-  if (shown === undefined) return <Empty>Attempt {address.attempt} is not among those that are kept; the tab “attempts” lists them.</Empty>;
+  if (shown === undefined) return <Empty>Attempt {address.attempt} is not available. See the “attempts” tab for the retained attempts.</Empty>;
   const attempt = shown.number; // a link to a line names it: the job may run again
   return (
     <LogView

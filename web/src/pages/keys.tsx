@@ -27,7 +27,7 @@ export function Keys() {
     <div className="keys-page">
       <h1>Keys</h1>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
-        <input type="search" placeholder="prefix" aria-label="Keys that begin with" value={prefix} onChange={(event) => setPrefix(event.target.value)} />
+        <input type="search" placeholder="prefix" aria-label="Filter by prefix" value={prefix} onChange={(event) => setPrefix(event.target.value)} />
         <Allowed to="submit">
           <button type="button" onClick={() => setChosen("")}>
             New key
@@ -40,7 +40,7 @@ export function Keys() {
       </form>
       <div className={chosen === null ? "split is-whole" : "split"}>
         <div className="panel keys-list">
-          {listed.length === 0 && <Empty>No keys{prefix !== "" && ` that begin with “${prefix}”`}.</Empty>}
+          {listed.length === 0 && <Empty>No keys{prefix !== "" && ` with the prefix “${prefix}”`}.</Empty>}
           <table className="rows">
             <tbody>
               {listed.slice(0, SHOWN_MAX).map((each) => (
@@ -97,7 +97,7 @@ function OneKey({ name, view, onChoose }: Props) {
   async function save() {
     const done = await act.run(async () => {
       const answer = await client.change<{ value: boolean }>("PUT", path, { value, keep_ttl: true, expected: typed === null ? before : typed.replaces });
-      if (!answer.value) throw new Error("somebody else has changed it meanwhile");
+      if (!answer.value) throw new Error("the key was changed by someone else");
       return true;
     });
     if (done !== true) return;
@@ -116,7 +116,7 @@ function OneKey({ name, view, onChoose }: Props) {
       {view !== undefined && (
         <p className="reason">
           version {view.version}
-          {view.expires_ms > 0 && `, until ${dateTime(view.expires_ms)}`}
+          {view.expires_ms > 0 && `, expires ${dateTime(view.expires_ms)}`}
         </p>
       )}
       <Allowed to="submit" thing={name === "" ? undefined : { kind: "keys", name }}>
@@ -151,9 +151,9 @@ function OneKey({ name, view, onChoose }: Props) {
             </label>
             {isOvertaken && (
               <p className="problem" role="alert">
-                {before === null ? "The key was removed meanwhile." : `It is ${short(before)} by now.`}{" "}
+                {before === null ? "The key was deleted while you were editing." : `The value changed to ${short(before)} while you were editing.`}{" "}
                 <button type="button" onClick={() => setTyped(null)}>
-                  Take theirs
+                  Use theirs
                 </button>{" "}
                 <button type="button" onClick={() => setTyped({ text: value, replaces: before })}>
                   Keep mine

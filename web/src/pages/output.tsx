@@ -28,13 +28,13 @@ export function Output({ job }: { readonly job: JobView }) {
   }, [client, path]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (found === null) return <Empty>…</Empty>;
-  if (found.kind === "none") return <Empty>It has put out nothing{isOver(job.state) ? "" : " so far"}.</Empty>;
+  if (found.kind === "none") return <Empty>No output{isOver(job.state) ? "" : " yet"}.</Empty>;
   return (
     <section className="value-view" aria-label={`Output of ${job.id}`}>
       <p className="value-tools">
         <span>
-          {found.kind === "bytes" ? "bytes that are no text" : found.kind}, {sizeWords(found.size)}
-          {found.is_cut && "; its beginning"}
+          {found.kind === "bytes" ? "binary data" : found.kind}, {sizeWords(found.size)}
+          {found.is_cut && "; truncated"}
         </span>
         <a href={inNamespace(`${client.masters.base}${path}/raw`)} download={`${job.id}-output`}>
           Download
@@ -42,7 +42,7 @@ export function Output({ job }: { readonly job: JobView }) {
       </p>
       {!found.is_cut && found.kind !== "bytes" && (
         <p className="empty">
-          Jobs below take it by <code>{`\${{ ${member("outputs", job.id)} }}`}</code>
+          Use it in downstream jobs with <code>{`\${{ ${member("outputs", job.id)} }}`}</code>
         </p>
       )}
       {found.kind !== "bytes" && <pre className="value" tabIndex={0}>{found.text}</pre>}

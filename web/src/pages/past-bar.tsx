@@ -37,9 +37,9 @@ export function PastBar({ run, revision, now, onFound, onLeave }: Props) {
   return (
     <section className="edit-bar" aria-label={`Revision ${revision}`}>
       <p>
-        <strong>The graph as of revision {revision}.</strong> States are those of now.{" "}
+        <strong>The graph as of revision {revision}.</strong> Job states are current.{" "}
         <button type="button" onClick={onLeave}>
-          Back to now
+          Back to latest
         </button>
       </p>
       {problem !== "" && <p className="problem">{problem}</p>}

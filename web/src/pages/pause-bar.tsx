@@ -37,7 +37,7 @@ function PauseBar({ pause }: { readonly pause: PauseView }) {
   return (
     <p className="notice">
       {what} is paused{pause.by !== "" && ` by ${pause.by}`}, <RelativeTime ms={pause.since_ms} />
-      {pause.reason !== "" && `: ${pause.reason}`}. What runs may end, nothing new starts.{" "}
+      {pause.reason !== "" && `: ${pause.reason}`}. Running jobs continue, but no new jobs start.{" "}
       <Allowed to={isRun ? "submit" : where === NAMESPACE ? "operate" : "operate cluster"}>
         <button type="button" disabled={act.isBusy} onClick={() => void act.run(() => client.change("POST", `/api/v1/${path}/resume${where === NAMESPACE ? "" : `?namespace=${where}`}`))}>
           Resume
@@ -56,19 +56,19 @@ export function PauseButton({ run, pipeline = "" }: { readonly run?: string; rea
   const [reason, setReason] = useState("");
   return (
     <>
-      <button type="button" onClick={() => setIsAsking(true)} title="Nothing new starts; what runs may end">
+      <button type="button" onClick={() => setIsAsking(true)} title="Stop starting new jobs; running jobs continue">
         Pause
       </button>
       {isAsking && (
         <Confirm
           title={run === undefined ? `Pause all runs of ${pipeline}?` : "Pause this run?"}
-          verb="Pause it"
+          verb="Pause"
           isDanger={false}
           act={() => client.change("POST", `/api/v1/${run === undefined ? `pipelines/${encodeURIComponent(pipeline)}` : `runs/${run}`}/pause`, { reason, by })}
           onClose={() => setIsAsking(false)}
         >
-          <p>What runs may end, nothing new starts until somebody resumes it.</p>
-          <input placeholder="why" aria-label="Reason" value={reason} onChange={(event) => setReason(event.target.value)} />
+          <p>Running jobs continue. No new jobs start until you resume.</p>
+          <input placeholder="reason" aria-label="Reason" value={reason} onChange={(event) => setReason(event.target.value)} />
         </Confirm>
       )}
     </>

@@ -37,7 +37,7 @@ export function PipelinePage({ name }: { readonly name: string }) {
   const { answer: history, problem } = useLatest<PipelineHistory>(`${path}/history?limit=${LAST.includes(limit) ? limit : LAST[0]}`);
   useTitle(name, history?.runs.at(-1)?.state);
   if (history === null || (saved === null && !missing)) return <Empty>{problem || "Loading…"}</Empty>;
-  if (missing && history.total === 0) return <Empty>There is no pipeline {name}, and no run of that name.</Empty>;
+  if (missing && history.total === 0) return <Empty>Pipeline {name} not found.</Empty>;
   const chooser = (
     <select aria-label="Runs shown" className="panel-search" value={limit} onChange={(event) => setLimit(event.target.value)}>
       {LAST.map((each) => (
@@ -64,7 +64,7 @@ export function PipelinePage({ name }: { readonly name: string }) {
       <PauseBars pipeline={name} />
       {saved?.source && (
         <p className="notice">
-          {saved.source.path} of {saved.source.repo} at commit <code>{saved.source.commit.slice(0, 12)}</code>
+          {saved.source.path} in {saved.source.repo} at commit <code>{saved.source.commit.slice(0, 12)}</code>
         </p>
       )}
       <Figures name={name} history={history} saved={saved} />
@@ -79,11 +79,11 @@ export function PipelinePage({ name }: { readonly name: string }) {
         </Suspense>
       ) : (
         <>
-          <Panel title="Last runs" actions={chooser}>
-            {history.total === 0 ? <Empty>It has not run yet. Run… starts it.</Empty> : <Grid history={history} />}
-            {history.is_cut && <Empty>These are {history.jobs.length} of its jobs, those that failed first.</Empty>}
+          <Panel title="Recent runs" actions={chooser}>
+            {history.total === 0 ? <Empty>No runs yet. Click Run… to start one.</Empty> : <Grid history={history} />}
+            {history.is_cut && <Empty>Showing {history.jobs.length} jobs, failed jobs first.</Empty>}
           </Panel>
-          {saved ? <Schedules pipeline={name} /> : <Empty>Save it, by Edit or titan deploy FILE, to run it from here, to schedule it and to keep its versions.</Empty>}
+          {saved ? <Schedules pipeline={name} /> : <Empty>To run, schedule and version this pipeline, save it with Edit or titan deploy FILE.</Empty>}
           <Triggers pipeline={name} />
         </>
       )}
@@ -101,7 +101,7 @@ function Figures({ name, history, saved }: { readonly name: string; readonly his
       </Link>
     ),
     failed: last && <Link href={runsPath({ name, state: "failed" })}>{`${failed} of the last ${history.runs.length}`}</Link>,
-    "usually takes": history.usual_ms > 0 && duration(history.usual_ms),
+    "typical duration": history.usual_ms > 0 && duration(history.usual_ms),
     kept: <Link href={runsPath({ name })}>{countOf(history.total, "run")}</Link>,
     version: saved?.version ?? "not saved",
   };
@@ -144,7 +144,7 @@ function Actions({ saved, history }: { readonly saved: PipelineView; readonly hi
       {asked === "run" && <RunForm latest={saved} last={history.parameters} onClose={() => setAsked(null)} />}
       {asked === "delete" && (
         <Confirm title={`Delete ${name}`} verb="Delete" onClose={() => setAsked(null)} act={() => client.change("DELETE", `/api/v1${pipelinePath(name)}`)} onDone={() => go("/pipelines")}>
-          All its versions are forgotten. Runs that were made of it go on.
+          All versions are deleted. Active runs continue.
         </Confirm>
       )}
     </div>
@@ -156,7 +156,7 @@ function Schedules({ pipeline }: { readonly pipeline: string }) {
   const own = [...all.values()].filter(({ schedule }) => schedule.pipeline === pipeline);
   return (
     <Panel title="Schedules" actions={<Link href={`/schedules/new?pipeline=${encodeURIComponent(pipeline)}`}>new schedule</Link>}>
-      {own.length === 0 ? <Empty>No schedule starts it.</Empty> : <ScheduleTable schedules={own} />}
+      {own.length === 0 ? <Empty>No schedules.</Empty> : <ScheduleTable schedules={own} />}
     </Panel>
   );
 }

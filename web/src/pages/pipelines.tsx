@@ -33,7 +33,7 @@ export function Pipelines() {
         </Link>
       </form>
       {found.length === 0 ? (
-        <Empty>{pipelines === null ? "Loading…" : "No pipelines. Save one in the constructor, or by titan deploy FILE."}</Empty>
+        <Empty>{pipelines === null ? "Loading…" : "No pipelines. Save one in the editor or with titan deploy FILE."}</Empty>
       ) : (
         <table className="rows cards-when-narrow">
           <thead>
@@ -41,7 +41,7 @@ export function Pipelines() {
               <th>pipeline</th>
               <th>last run</th>
               <th>trend</th>
-              <th className="number">usually</th>
+              <th className="number">typical duration</th>
               <th className="spare">parameters</th>
               <th>saved</th>
             </tr>
@@ -77,7 +77,7 @@ function Row({ pipeline: { name, runs, usual_ms, saved } }: { readonly pipeline:
       <td data-label="trend">
         <Trend runs={runs} />
       </td>
-      <td className="number" data-label="usually">
+      <td className="number" data-label="typical duration">
         {usual_ms > 0 ? duration(usual_ms) : "–"}
       </td>
       <td data-label="parameters" className="spare">

@@ -50,8 +50,8 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
                 Add job
               </button>
               {!isEditing && (
-                <button type="button" onClick={onEdit} title="Collect changes of this live run and apply them together">
-                  Change graph
+                <button type="button" onClick={onEdit} title="Edit this active run and apply the changes together">
+                  Edit graph
                 </button>
               )}
               {view.pause == null && <PauseButton run={view.id} />}
@@ -63,11 +63,11 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
           <button type="button" onClick={() => setDialog("note")}>
             Note…
           </button>
-          <button type="button" onClick={() => void runAgain()} disabled={act.isBusy} title="Start a new run of what was submitted, without jobs that were added or changed later">
+          <button type="button" onClick={() => void runAgain()} disabled={act.isBusy} title="Start a new run from the original submission, without later graph edits">
             Run again
           </button>
         </Allowed>
-        <Link className="button" href={`/dags/new?run=${view.id}`} title="Edit a copy in the constructor">
+        <Link className="button" href={`/dags/new?run=${view.id}`} title="Open a copy in the editor">
           Edit
         </Link>
       </div>
@@ -75,8 +75,8 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {dialog === "note" && <AddNote run={view.id} onClose={() => setDialog(null)} />}
       {dialog === "cancel" && (
-        <Confirm title={`Cancel ${view.name}?`} verb="Cancel run" refusal="Keep it" act={() => client.change("POST", `/api/v1/runs/${view.id}/cancel`)} onClose={() => setDialog(null)}>
-          Jobs that run are ended, and no others start. What has completed stays.
+        <Confirm title={`Cancel ${view.name}?`} verb="Cancel run" refusal="Go back" act={() => client.change("POST", `/api/v1/runs/${view.id}/cancel`)} onClose={() => setDialog(null)}>
+          Running jobs are stopped and no new jobs start. Completed jobs keep their results.
         </Confirm>
       )}
     </header>

@@ -55,7 +55,7 @@ export function RunPage({ run }: { readonly run: string }) {
   const listLevel = useCallback((found: ReadonlySet<string>) => (setLevel(found), show("list")), []);
 
   if (view === undefined || thing === undefined) {
-    return <Empty>{index === 0 ? "Loading…" : `There is no run ${run}.`}</Empty>;
+    return <Empty>{index === 0 ? "Loading…" : `Run ${run} not found.`}</Empty>;
   }
   function look(revision: number | null) {
     setLooked(revision === null ? null : { revision, vertices: null });
@@ -89,8 +89,8 @@ export function RunPage({ run }: { readonly run: string }) {
         <Tabs label="View" names={VIEWS} chosen={shown} onChoose={show} />
         <Pills counts={view.jobs} chosen={filter} onChoose={(state) => move({ state, view: shown === "graph" || shown === "gantt" ? shown : "list" })} />
         {shown === "list" && level !== null && (
-          <button type="button" className="pill" onClick={() => setLevel(null)} title="List all jobs again">
-            {level.size} jobs of a level ✕
+          <button type="button" className="pill" onClick={() => setLevel(null)} title="Show all jobs">
+            {level.size} filtered by level ✕
           </button>
         )}
       </div>
@@ -136,7 +136,7 @@ export function RunPage({ run }: { readonly run: string }) {
         {isNew && (
           <section className="job-panel" aria-label={`Job ${chosen}`}>
             <h2>{chosen}</h2>
-            <p className="reason">It is added when the changes are applied.</p>
+            <p className="reason">This job is added when you apply the changes.</p>
             {edits}
           </section>
         )}

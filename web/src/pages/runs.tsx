@@ -26,14 +26,14 @@ export function Runs() {
       <form className="filters" role="search" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="name, id, agent run or label=value" aria-label="Filter by name, id, agent run or label" {...field("filter")} />
         <select aria-label="State" {...field("state")} value={params.get("state")?.toLowerCase() ?? ""}>
-          <option value="">every state</option>
+          <option value="">all states</option>
           {STATES.map((each) => (
             <option key={each}>{each}</option>
           ))}
         </select>
-        <input placeholder="person" aria-label="Person" size={10} {...field("person")} />
+        <input placeholder="user" aria-label="User" size={10} {...field("person")} />
         <select aria-label="Period" {...field("within", { from: "", to: "" })}>
-          <option value="">{params.has("from") || params.has("to") ? "these days" : "any time"}</option>
+          <option value="">{params.has("from") || params.has("to") ? "custom range" : "any time"}</option>
           {[...PERIODS].map(([name, { words }]) => (
             <option key={name} value={name}>
               {words}
@@ -41,7 +41,7 @@ export function Runs() {
           ))}
         </select>
         <span className="days">
-          <input type="date" aria-label="First day" {...field("from", { within: "" })} /> to <input type="date" aria-label="Last day" {...field("to", { within: "" })} />
+          <input type="date" aria-label="Start date" {...field("from", { within: "" })} /> to <input type="date" aria-label="End date" {...field("to", { within: "" })} />
         </span>
       </form>
       <RunTable filter={filter} />

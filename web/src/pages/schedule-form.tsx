@@ -23,7 +23,7 @@ const ZONES: readonly string[] = ["UTC", ...Intl.supportedValuesOf("timeZone").f
 export function EditSchedule({ name }: { readonly name: string }) {
   const { answer, missing } = useAnswer<Scheduled>(`/api/v1${schedulePath(name)}`);
   const [first] = useFirst(answer);
-  if (missing) return <Empty>There is no schedule {name}.</Empty>;
+  if (missing) return <Empty>Schedule {name} not found.</Empty>;
   return first === null ? <Empty>Loading…</Empty> : <ScheduleForm name={name} known={first} />;
 }
 
@@ -77,7 +77,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
       await client.change("PUT", `/api/v1${schedulePath(name)}`, body);
       go(schedulePath(name));
     } catch (error) {
-      const stale = before === null ? `There is a schedule ${name} already. Choose another name, or edit that one.` : "The schedule has changed since you opened this form. Reload the page to edit its current settings.";
+      const stale = before === null ? `Schedule ${name} already exists. Choose another name, or edit the existing schedule.` : "The schedule has changed since you opened this form. Reload the page to edit its current settings.";
       setProblem(error instanceof ApiError && error.status === 409 ? stale : wrong(error));
     } finally {
       setBusy(false);
@@ -98,7 +98,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
           <label>
             pipeline
             <select required value={timing.pipeline} onChange={(event) => (set({ pipeline: event.target.value, version: 0 }), setParameters({ values: {}, form: {} }))}>
-              <option value="">{pipelines === null ? "loading…" : pipelines.length === 0 ? "none is saved yet" : "choose one"}</option>
+              <option value="">{pipelines === null ? "loading…" : pipelines.length === 0 ? "no saved pipelines" : "choose one"}</option>
               {timing.pipeline !== "" && pipeline === undefined && <option>{timing.pipeline}</option>}
               {pipelines?.map((each) => <option key={each.name}>{each.name}</option>)}
             </select>
@@ -106,7 +106,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
           <label>
             version
             <select value={timing.version} onChange={(event) => set({ version: Number(event.target.value) })}>
-              <option value={0}>the latest at each firing</option>
+              <option value={0}>always the latest</option>
               {pipeline?.versions.map((each) => (
                 <option key={each} value={each}>
                   {each}
@@ -130,15 +130,15 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
               <option key={zone} value={zone} />
             ))}
           </datalist>
-          <Choice label="when the run before has not ended" words={OVERLAPS} value={timing.overlap} onChange={(overlap) => set({ overlap: overlap as Timing["overlap"] })} />
-          <Choice label="times that were missed" words={CATCHUPS} value={timing.catchup} onChange={(catchup) => set({ catchup: catchup as Timing["catchup"] })} />
+          <Choice label="overlap (previous run still active)" words={OVERLAPS} value={timing.overlap} onChange={(overlap) => set({ overlap: overlap as Timing["overlap"] })} />
+          <Choice label="catchup (missed runs)" words={CATCHUPS} value={timing.catchup} onChange={(catchup) => set({ catchup: catchup as Timing["catchup"] })} />
           <label>
             jitter, seconds
             <input type="number" min={0} step="any" value={timing.jitter} onChange={(event) => set({ jitter: Number(event.target.value) })} />
           </label>
           {before === null && (
             <label className="check">
-              <input type="checkbox" checked={timing.paused} onChange={(event) => set({ paused: event.target.checked })} /> it begins paused
+              <input type="checkbox" checked={timing.paused} onChange={(event) => set({ paused: event.target.checked })} /> start paused
             </label>
           )}
           {timing.pipeline !== "" && <Parameters pipeline={timing.pipeline} version={timing.version} values={parameters.values} onChange={(values, form) => setParameters({ values, form })} />}
@@ -146,7 +146,7 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
           <div className="actions">
             <Allowed to="submit">
               <button type="submit" className="primary" disabled={isBusy || meaning.problem !== ""}>
-                {before === null ? "Set the schedule" : "Save"}
+                {before === null ? "Create schedule" : "Save"}
               </button>
             </Allowed>
             <button type="button" onClick={() => go(before === null ? "/schedules" : schedulePath(known))}>
@@ -154,9 +154,9 @@ function ScheduleForm({ name: known, known: before }: { readonly name: string; r
             </button>
           </div>
         </form>
-        <Panel title="It would fire">
+        <Panel title="Upcoming runs">
           {meaning.explained === null ? (
-            <Empty>{meaning.problem === "" ? "…" : "Never, as it stands."}</Empty>
+            <Empty>{meaning.problem === "" ? "…" : "None with these settings."}</Empty>
           ) : (
             <Upcoming firings={meaning.explained.firings} isPaused={false} jitterMs={timing.jitter * 1000} />
           )}

@@ -29,7 +29,7 @@ export function SchedulePage({ name }: { readonly name: string }) {
   const path = `/api/v1${schedulePath(name)}`;
   const { answer, missing } = useAnswer<Scheduled>(path, useFollowed("schedules=true"));
   useTitle(`Schedule ${name}`);
-  if (missing) return <Empty>There is no schedule {name}.</Empty>;
+  if (missing) return <Empty>Schedule {name} not found.</Empty>;
   if (answer === null) return <Empty>Loading…</Empty>;
   const { schedule } = answer;
   const { state, label } = standing(answer);
@@ -67,10 +67,10 @@ export function SchedulePage({ name }: { readonly name: string }) {
         </p>
       )}
       <Rules scheduled={answer} />
-      <Panel title="Next ten firings">
+      <Panel title="Upcoming runs">
         <Upcoming firings={answer.upcoming} isPaused={schedule.is_paused} jitterMs={schedule.spec.jitter_ms ?? 0} />
       </Panel>
-      <Panel title="Recent firings">
+      <Panel title="History">
         <Firings firings={schedule.firings ?? []} />
       </Panel>
       {asked === "backfill" && <Backfill scheduled={answer} onClose={() => setAsked("")} />}
@@ -82,7 +82,7 @@ export function SchedulePage({ name }: { readonly name: string }) {
           act={() => client.change("DELETE", path)}
           onDone={() => go("/schedules")}
         >
-          It fires no more, and its history is forgotten. Runs that it started go on.
+          The schedule and its history are deleted. Active runs continue.
         </Confirm>
       )}
     </>
@@ -100,7 +100,7 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
         <dt>pipeline</dt>
         <dd>
           <Link href={pipelinePath(schedule.pipeline)}>{schedule.pipeline}</Link>{" "}
-          {schedule.version > 0 ? `version ${schedule.version}` : "the latest version at each firing"}
+          {schedule.version > 0 ? `version ${schedule.version}` : "always the latest version"}
         </dd>
         <dt>when</dt>
         <dd>
@@ -108,7 +108,7 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
         </dd>
         <dt>overlap</dt>
         <dd>
-          {spec.overlap ?? "allow"}: when the run before has not ended, {OVERLAPS[spec.overlap ?? "allow"]}
+          {spec.overlap ?? "allow"}: if the previous run is still active, {OVERLAPS[spec.overlap ?? "allow"]}
         </dd>
         <dt>catchup</dt>
         <dd>
@@ -150,7 +150,7 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
           <>
             <dt>backfill</dt>
             <dd>
-              done until {dateTime(schedule.backfill_done_ms)} of {dateTime(schedule.backfill_until_ms)}
+              reached {dateTime(schedule.backfill_done_ms)} of {dateTime(schedule.backfill_until_ms)}
             </dd>
           </>
         )}
@@ -166,11 +166,11 @@ function Rules({ scheduled }: { readonly scheduled: Scheduled }) {
 }
 
 export function Upcoming({ firings, isPaused, jitterMs }: { readonly firings: readonly Nominal[]; readonly isPaused: boolean; readonly jitterMs: number }) {
-  if (firings.length === 0) return <Empty>It never fires again.</Empty>;
+  if (firings.length === 0) return <Empty>No upcoming runs.</Empty>;
   return (
     <>
-      {isPaused && <p className="notice">It is paused: these are the times that pass meanwhile.</p>}
-      {jitterMs > 0 && <p className="empty">Each up to {duration(jitterMs)} later, by an amount that its time decides.</p>}
+      {isPaused && <p className="notice">The schedule is paused. No runs start at these times unless you resume it.</p>}
+      {jitterMs > 0 && <p className="empty">Jitter starts each run up to {duration(jitterMs)} later.</p>}
       <ol className="upcoming">
         {firings.map((each) => (
           <li key={each.at_ms}>
@@ -184,17 +184,17 @@ export function Upcoming({ firings, isPaused, jitterMs }: { readonly firings: re
 }
 
 function Firings({ firings }: { readonly firings: readonly Firing[] }) {
-  if (firings.length === 0) return <Empty>It has not fired yet.</Empty>;
+  if (firings.length === 0) return <Empty>No runs yet.</Empty>;
   return (
     <table className="rows cards-when-narrow">
       <thead>
         <tr>
-          <th>nominal time</th>
+          <th>scheduled time</th>
           <th>outcome</th>
           <th>kind</th>
           <th>run</th>
-          <th>decided</th>
-          <th>why</th>
+          <th>processed</th>
+          <th>reason</th>
         </tr>
       </thead>
       <tbody>
@@ -206,12 +206,12 @@ function Firings({ firings }: { readonly firings: readonly Firing[] }) {
             </td>
             <td data-label="kind" className="word">{each.kind}</td>
             <td data-label="run">{each.run === "" ? "–" : <Link href={`/runs/${each.run}`}>{each.run}</Link>}</td>
-            <td data-label="decided">
+            <td data-label="processed">
               <RelativeTime ms={each.at_ms} />
             </td>
-            <td data-label="why">
+            <td data-label="reason">
               {each.why || "–"}
-              {each.missed > 0 && ` (${each.missed} times before it were missed)`}
+              {each.missed > 0 && ` (${each.missed} earlier missed)`}
             </td>
           </tr>
         ))}

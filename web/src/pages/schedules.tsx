@@ -34,7 +34,7 @@ export function Schedules() {
         </Allowed>
       </form>
       {shown.length === 0 ? (
-        <Empty>{isHere ? "No schedules. A schedule starts a saved pipeline by the clock." : "Loading…"}</Empty>
+        <Empty>{isHere ? "No schedules. Add one to run a saved pipeline on a cron schedule." : "Loading…"}</Empty>
       ) : (
         <ScheduleTable schedules={shown} />
       )}
@@ -74,7 +74,7 @@ function Triggers({ store, wanted }: { readonly store: Store; readonly wanted: s
     <>
       <h2>Triggers</h2>
       {shown.length === 0 ? (
-        <Empty>No triggers. A trigger starts a saved pipeline when something happens: write them into its file.</Empty>
+        <Empty>No triggers. Declare them in a pipeline file to start runs from webhooks and other events.</Empty>
       ) : (
         <TriggerTable triggers={shown} />
       )}

@@ -22,7 +22,7 @@ export function Secrets() {
   const fieldsOf = (name: string): [Field, ...Field[]] => [
     { name: "name", label: "Name", hint: "PG_PASSWORD", isNeeded: true },
     { name: "value", label: "Value", hint: "value", isNeeded: true, isSecret: true },
-    { name: "patterns", label: "For pipelines, as etl-*", hint: `for ${known(name)?.allowed.join(", ") || "all pipelines"}` },
+    { name: "patterns", label: "Allowed pipelines, e.g. etl-*", hint: `for ${known(name)?.allowed.join(", ") || "all pipelines"}` },
   ];
   async function save(name: string, typed: Readonly<Record<string, string>>) {
     const patterns = (typed["patterns"] ?? "").split(/[\s,]+/).filter((one) => one !== "");
@@ -38,15 +38,15 @@ export function Secrets() {
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
       {secrets.length === 0 ? (
         <Empty>
-          No secrets. A job that says <code>secrets: [PG_PASSWORD]</code> has one as the variable of its name.
+          No secrets. A job with <code>secrets: [PG_PASSWORD]</code> receives that secret as an environment variable.
         </Empty>
       ) : (
         <table className="rows cards-when-narrow">
           <thead>
             <tr>
               <th>name</th>
-              <th>for</th>
-              <th>set</th>
+              <th>pipelines</th>
+              <th>updated</th>
               <th>by</th>
               <th>last used</th>
               <td />
@@ -58,8 +58,8 @@ export function Secrets() {
                 <td>
                   <code>{one.name}</code>
                 </td>
-                <td data-label="for">{one.allowed.join(", ") || "all"}</td>
-                <td data-label="set"><RelativeTime ms={one.set_ms} /></td>
+                <td data-label="pipelines">{one.allowed.join(", ") || "all"}</td>
+                <td data-label="updated"><RelativeTime ms={one.set_ms} /></td>
                 <td data-label="by">{one.set_by}</td>
                 <td data-label="last used">{one.used_ms === 0 ? "never" : <><RelativeTime ms={one.used_ms} /> by {one.used_by}</>}</td>
                 <td>
@@ -76,7 +76,7 @@ export function Secrets() {
       )}
       {leaving !== "" && (
         <Confirm title={`Delete ${leaving}?`} verb="Delete" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")} onDone={() => setTurn((last) => last + 1)}>
-          Jobs that name it fail before they start. Nobody can read its value, so keep it elsewhere if you need it.
+          Jobs that use this secret will fail to start. Its value cannot be recovered.
         </Confirm>
       )}
     </>

@@ -29,7 +29,7 @@ export function Services() {
       )}
       {services.length === 0 ? (
         <Empty>
-          No services. A job of <code>type: service</code> is kept alive until it is stopped.
+          No services. A job with <code>type: service</code> is kept alive until it is stopped.
         </Empty>
       ) : (
         <table className="rows cards-when-narrow">

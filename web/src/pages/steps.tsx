@@ -50,15 +50,15 @@ export function Steps({ job }: { readonly job: JobView }) {
   const tree = useMemo(() => asTree(steps ?? []), [steps]);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (steps === null) return <Empty>…</Empty>;
-  if (steps.length === 0) return <Empty>No steps yet. Code in a job makes one with titan.sdk.step(…).</Empty>;
+  if (steps.length === 0) return <Empty>No steps yet. Record steps in your job with titan.sdk.step(…).</Empty>;
   const longestMs = Math.max(1, ...steps.map((step) => step.duration_ms));
   return (
     <table className="rows step-tree" aria-label={`Steps of ${job.id}`}>
       <thead>
         <tr>
           <th>step</th>
-          <th className="number">took</th>
-          <th className="number">spent</th>
+          <th className="number">duration</th>
+          <th className="number">usage</th>
         </tr>
       </thead>
       <tbody>
@@ -66,7 +66,7 @@ export function Steps({ job }: { readonly job: JobView }) {
       </tbody>
       <tfoot>
         <tr>
-          <td>together</td>
+          <td>total</td>
           <td className="number">{duration(tree.reduce((sum, node) => sum + node.step.duration_ms, 0))}</td>
           <td className="number">{inWords(spentBy(tree))}</td>
         </tr>

@@ -9,9 +9,9 @@ import { SetForm, type Field } from "../ui/set-form";
 import { sizeWords } from "../ui/size";
 
 const FIELDS: readonly [Field, ...Field[]] = [
-  { name: "name", label: "Budget of", hint: "namespace, or *", isNeeded: true },
-  { name: "memory", label: "Memory budget", hint: "memory, as 2GB" },
-  { name: "disk", label: "Disk budget", hint: "disk, as 100GB" },
+  { name: "name", label: "Budget namespace", hint: "namespace, or *", isNeeded: true },
+  { name: "memory", label: "Memory budget", hint: "memory, e.g. 2GiB" },
+  { name: "disk", label: "Disk budget", hint: "disk, e.g. 100GiB" },
 ];
 
 export function StoragePanel() {
@@ -30,7 +30,7 @@ export function StoragePanel() {
             <th>namespace</th>
             <th>memory</th>
             <th>disk</th>
-            <th>most memory</th>
+            <th>largest in memory</th>
           </tr>
         </thead>
         <tbody>
@@ -43,7 +43,7 @@ export function StoragePanel() {
               <td data-label="disk">
                 <Used bytes={view.disk_bytes} budget={view.disk_budget_bytes} />
               </td>
-              <td data-label="most memory">
+              <td data-label="largest in memory">
                 {Object.entries(view.largest)
                   .map(([what, bytes]) => `${what} (${sizeWords(bytes)})`)
                   .join(", ") || "-"}

@@ -15,8 +15,8 @@ import { StoragePanel } from "./storage-panel";
 
 const fieldsOf = (team: TeamView | undefined): readonly [Field, ...Field[]] => [
   { name: "name", label: "Team", hint: "namespace", isNeeded: true },
-  { name: "share", label: "Share", hint: "share, as 2" },
-  { name: "quota", label: "Quota", hint: "quota, as gpus=8,slots=64", current: Object.entries(team?.quota ?? {}).map((pair) => pair.join("=")).join(",") },
+  { name: "share", label: "Share", hint: "share, e.g. 2" },
+  { name: "quota", label: "Quota", hint: "quota, e.g. gpus=8,slots=64", current: Object.entries(team?.quota ?? {}).map((pair) => pair.join("=")).join(",") },
 ];
 
 const pathOf = (name: string) => `/api/v1/teams/${encodeURIComponent(name)}`;
@@ -37,14 +37,14 @@ export function Teams() {
       <h1>Teams</h1>
       <SetForm fieldsOf={(name) => fieldsOf(teams?.find((team) => team.name === name))} isBusy={act.isBusy} save={save} right="operate cluster" />
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
-      {teams === undefined ? <Empty>Asking the leader…</Empty> : <Shares teams={teams} onReset={setLeaving} />}
+      {teams === undefined ? <Empty>Loading…</Empty> : <Shares teams={teams} onReset={setLeaving} />}
       {limits !== null && <Keys keys={limits.keys} />}
       {limits !== null && <Rates rates={limits.rates} />}
-      {limits !== null && limits.more > 0 && <p>{limits.more} more keys and rates are in use.</p>}
+      {limits !== null && limits.more > 0 && <p>{limits.more} more concurrency keys and rate limits are in use.</p>}
       <StoragePanel />
       {leaving !== "" && (
         <Confirm title={`Reset ${leaving}?`} verb="Reset" act={() => client.change("DELETE", pathOf(leaving))} onClose={() => setLeaving("")}>
-          It gets a share of 1 and no quota. Its runs stay.
+          The team returns to a share of 1 and no quota. Its runs are kept.
         </Confirm>
       )}
     </div>
@@ -63,7 +63,7 @@ function Shares({ teams, onReset }: { readonly teams: readonly TeamView[]; reado
             <td>{team.name}</td>
             <td data-label="share">
               {team.share}
-              {isActive(team) && ` (${percent(team.share, shares)} among those at work)`}
+              {isActive(team) && ` (${percent(team.share, shares)} among active teams)`}
             </td>
             <td data-label="busy slots">{busy === 0 ? "none" : <Gauge used={slotsOf(team)} most={busy} unit={`(${percent(slotsOf(team), busy)})`} />}</td>
             <td data-label="quota">
@@ -90,7 +90,7 @@ function Shares({ teams, onReset }: { readonly teams: readonly TeamView[]; reado
 }
 
 function waitingOf(team: TeamView): string {
-  const counts = { workers: team.for_workers, "its quota": team.for_quota, rates: team.for_rates, keys: team.for_keys };
+  const counts = { workers: team.for_workers, "quota": team.for_quota, rates: team.for_rates, keys: team.for_keys };
   return Object.entries(counts)
     .filter(([, count]) => count > 0)
     .map(([what, count]) => `${count} for ${what}`)
@@ -99,10 +99,10 @@ function waitingOf(team: TeamView): string {
 
 function Keys({ keys }: Pick<LimitsView, "keys">) {
   return (
-    <Panel title="Concurrency keys of this namespace">
+    <Panel title="Concurrency keys in this namespace">
       {keys.length === 0 ? (
         <Empty>
-          None is held. A pipeline or a job that says <code>concurrency: 1</code> runs once at a time.
+          None in use. A pipeline or job with <code>concurrency: 1</code> runs one at a time.
         </Empty>
       ) : (
         <table className="rows cards-when-narrow">
@@ -119,7 +119,7 @@ function Keys({ keys }: Pick<LimitsView, "keys">) {
                 <td data-label="by">
                   <Claimants first={one.holders} count={one.held} />
                 </td>
-                <td data-label="waiting">{one.waiting === 0 ? "nobody" : <Claimants first={one.next} count={one.waiting} />}</td>
+                <td data-label="waiting">{one.waiting === 0 ? "none" : <Claimants first={one.next} count={one.waiting} />}</td>
               </tr>
             ))}
           </tbody>
@@ -131,10 +131,10 @@ function Keys({ keys }: Pick<LimitsView, "keys">) {
 
 function Rates({ rates }: Pick<LimitsView, "rates">) {
   return (
-    <Panel title="Rates of this namespace">
+    <Panel title="Rate limits in this namespace">
       {rates.length === 0 ? (
         <Empty>
-          None is in use. Jobs that say <code>{"rate: {openai: 60/m}"}</code> start at most 60 times a minute.
+          None in use. Jobs with <code>{"rate: {openai: 60/m}"}</code> start at most 60 times a minute.
         </Empty>
       ) : (
         <table className="rows cards-when-narrow">
@@ -146,7 +146,7 @@ function Rates({ rates }: Pick<LimitsView, "rates">) {
                   <code>{one.name}</code>
                 </td>
                 <td data-label="spent">
-                  <Gauge used={one.spent} most={one.limit} unit={`in ${duration(one.period_ms)}`} />
+                  <Gauge used={one.spent} most={one.limit} unit={`per ${duration(one.period_ms)}`} />
                 </td>
               </tr>
             ))}

@@ -25,7 +25,7 @@ export function TriggerPage({ name }: { readonly name: string }) {
   const path = `/api/v1/triggers/${encodeURIComponent(name)}`;
   const { answer: trigger, missing } = useAnswer<TriggerView>(path, useFollowed("schedules=true"));
   useTitle(`Trigger ${name}`);
-  if (missing) return <Empty>There is no trigger {name}.</Empty>;
+  if (missing) return <Empty>Trigger {name} not found.</Empty>;
   if (trigger === null) return <Empty>Loading…</Empty>;
   const { state, label } = fares(trigger);
   return (
@@ -51,12 +51,12 @@ export function TriggerPage({ name }: { readonly name: string }) {
       <Panel title="Recent events">
         <Events events={[...(trigger.events ?? []), ...(trigger.rejected ?? [])].sort((a, b) => a.at_ms - b.at_ms)} />
       </Panel>
-      <Panel title="What would an event start?">
+      <Panel title="Test an event">
         <Try path={path} />
       </Panel>
       {isAsked && (
         <Confirm title={`Delete ${trigger.name}`} verb="Delete" onClose={() => setAsked(false)} act={() => client.change("DELETE", path)} onDone={() => go("/schedules")}>
-          Events start nothing any more, and its history is forgotten. Runs that it started go on.
+          The trigger and its history are deleted. Active runs continue.
         </Confirm>
       )}
     </>
@@ -73,13 +73,13 @@ function Facts({ trigger }: { readonly trigger: TriggerView }) {
         <dd>
           <Link href={`/dags/new?pipeline=${encodeURIComponent(trigger.pipeline)}`}>{trigger.pipeline}</Link>
         </dd>
-        <dt>starts on</dt>
+        <dt>source</dt>
         <dd>{waitsFor(trigger)}</dd>
         {trigger.path !== "" && (
           <>
             <dt>address</dt>
             <dd>
-              <code>{`${location.origin}${ROOT}${trigger.path}`}</code>, signed by the secret {spec.secret}
+              <code>{`${location.origin}${ROOT}${trigger.path}`}</code>, signed with the secret {spec.secret}
             </dd>
           </>
         )}
@@ -123,16 +123,16 @@ function Facts({ trigger }: { readonly trigger: TriggerView }) {
 }
 
 function Events({ events }: { readonly events: readonly EventView[] }) {
-  if (events.length === 0) return <Empty>No event has come yet.</Empty>;
+  if (events.length === 0) return <Empty>No events yet.</Empty>;
   return (
     <table className="rows cards-when-narrow">
       <thead>
         <tr>
           <th>event</th>
-          <th>when</th>
+          <th>time</th>
           <th>outcome</th>
           <th>run</th>
-          <th>why</th>
+          <th>reason</th>
         </tr>
       </thead>
       <tbody>
@@ -140,16 +140,16 @@ function Events({ events }: { readonly events: readonly EventView[] }) {
           <tr key={each.id || each.why}>
             <td title={each.id}>
               {each.what || each.id}
-              {each.repeats > 0 && <small> came {each.repeats + 1} times</small>}
+              {each.repeats > 0 && <small> received {each.repeats + 1} times</small>}
             </td>
-            <td data-label="when">
+            <td data-label="time">
               <RelativeTime ms={each.at_ms} />
             </td>
             <td data-label="outcome">
               <StateBadge state={OUTCOMES[each.outcome] ?? ""} label={each.outcome} />
             </td>
             <td data-label="run">{each.run === "" ? "–" : <Link href={`/runs/${each.run}`}>{each.run}</Link>}</td>
-            <td data-label="why">{each.why || "–"}</td>
+            <td data-label="reason">{each.why || "–"}</td>
           </tr>
         ))}
       </tbody>
@@ -174,16 +174,16 @@ function Try({ path }: { readonly path: string }) {
   return (
     <form className="stack" onSubmit={(submitted) => (submitted.preventDefault(), void ask())}>
       <label>
-        Event, as JSON
+        Event payload (JSON)
         <textarea rows={5} value={event} spellCheck={false} onChange={(changed) => setEvent(changed.target.value)} />
       </label>
       <label>
-        Kind, as its sender calls it
+        Event type
         <input value={kind} placeholder="push" onChange={(changed) => setKind(changed.target.value)} />
       </label>
       <div className="actions">
         <button type="submit" disabled={act.isBusy}>
-          Try it
+          Dry run
         </button>
       </div>
       {act.problem !== "" && <p className="problem">{act.problem}</p>}
@@ -191,10 +191,10 @@ function Try({ path }: { readonly path: string }) {
         <p className="notice" role="status">
           {trial.outcome === "started" ? (
             <>
-              It would start {trial.pipeline} with <code>{toJson(trial.parameters)}</code>. Nothing was started.
+              This event would start {trial.pipeline} with <code>{toJson(trial.parameters)}</code>. Nothing was started.
             </>
           ) : (
-            <>It would start nothing: {trial.why}</>
+            <>This event would not start a run: {trial.why}</>
           )}
         </p>
       )}

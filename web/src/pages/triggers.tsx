@@ -25,7 +25,7 @@ export function TriggerTable({ triggers }: { readonly triggers: readonly Trigger
       <thead>
         <tr>
           <th>trigger</th>
-          <th>starts on</th>
+          <th>source</th>
           <th>last event</th>
           <th>state</th>
           <th>last error</th>
@@ -48,7 +48,7 @@ function Row({ trigger }: { readonly trigger: TriggerView }) {
       <td>
         <Link href={`/triggers/${encodeURIComponent(trigger.name)}`}>{trigger.name}</Link>
       </td>
-      <td data-label="starts on">{waitsFor(trigger)}</td>
+      <td data-label="source">{waitsFor(trigger)}</td>
       <td data-label="last event">{last === null ? "–" : <Last at_ms={last.at_ms} outcome={last.outcome} run={last.run} />}</td>
       <td data-label="state">
         <StateBadge state={state} label={label} />

@@ -14,7 +14,7 @@ export function WhyNot({ job }: { readonly job: JobView }) {
     return (
       <p className="reason">
         <button type="button" className="quiet" disabled={act.isBusy} onClick={() => void act.run(async () => setWhy(await client.get<Why>(path)))}>
-          Why does it wait?
+          Why is it waiting?
         </button>
         {act.problem}
       </p>
@@ -25,7 +25,7 @@ export function WhyNot({ job }: { readonly job: JobView }) {
       <p>{why.text}</p>
       {why.change.text !== "" && (
         <p>
-          <strong>What would start it:</strong> {why.change.text}
+          <strong>To start it:</strong> {why.change.text}
         </p>
       )}
     </div>

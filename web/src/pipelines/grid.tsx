@@ -38,13 +38,13 @@ export function Trend({ runs }: { readonly runs: readonly PastRun[] }) {
 export function Grid({ history: { runs, jobs, usual_ms } }: { readonly history: PipelineHistory }) {
   const topMs = Math.max(usual_ms, longest(runs));
   return (
-    <div className="run-grid" role="group" aria-label="Jobs in the last runs; arrow keys move" tabIndex={0} onKeyDown={moveFocus}>
+    <div className="run-grid" role="group" aria-label="Jobs in recent runs; use the arrow keys to navigate" tabIndex={0} onKeyDown={moveFocus}>
       <table style={{ "--usual": `${(100 * usual_ms) / topMs}%` } as CSSProperties}>
         <thead>
           <tr data-row>
             <th scope="col">
               <small>longest {duration(topMs)}</small>
-              {usual_ms > 0 && <small>┄ usually {duration(usual_ms)}</small>}
+              {usual_ms > 0 && <small>┄ typical {duration(usual_ms)}</small>}
             </th>
             {runs.map((run, at) => (
               <th key={run.id} scope="col">
@@ -59,7 +59,7 @@ export function Grid({ history: { runs, jobs, usual_ms } }: { readonly history: 
             <tr key={job.id} data-row>
               <th scope="row">
                 <div>
-                  <span title={job.id}>{job.id}</span> {job.usual_ms > 0 && <small title="What it usually takes">{duration(job.usual_ms)}</small>}
+                  <span title={job.id}>{job.id}</span> {job.usual_ms > 0 && <small title="Typical duration">{duration(job.usual_ms)}</small>}
                 </div>
               </th>
               {runs.map((run, at) => {

@@ -32,14 +32,14 @@ export function RunForm({ latest, last, onClose }: { readonly latest: PipelineVi
   return (
     <Dialog title={`Run ${latest.name}`} onClose={onClose}>
       <form className="stack" onSubmit={(event) => void start(event)}>
-        {Object.keys(inputs).length === 0 ? <Empty>It has no parameters.</Empty> : Object.keys(last).length > 0 && <Empty>The form begins with the values of the last run.</Empty>}
+        {Object.keys(inputs).length === 0 ? <Empty>This pipeline has no parameters.</Empty> : Object.keys(last).length > 0 && <Empty>Prefilled with the values of the last run.</Empty>}
         <InputFields form={inputs} values={values} onChange={setGiven} />
         <label>
           version
           <select value={version} onChange={(event) => setVersion(Number(event.target.value))}>
             {[...latest.versions].reverse().map((each) => (
               <option key={each} value={each}>
-                {each === latest.version ? `${each}, the latest` : each}
+                {each === latest.version ? `${each} (latest)` : each}
               </option>
             ))}
           </select>

@@ -62,13 +62,13 @@ export function Versions({ latest: { name, version, versions } }: { readonly lat
     </span>
   );
   return (
-    <Panel title="What changed">
+    <Panel title="Changes">
       <div className="filters">
         {chooser("from", from, before)}
         {chooser("to", to, after)}
       </div>
       {problem !== undefined && <p className="problem">{problem}</p>}
-      {versions.length === 1 ? <Empty>There is one version. Saving a change makes the next.</Empty> : before.source && after.source && <SourceChanges before={before.source} after={after.source} />}
+      {versions.length === 1 ? <Empty>This is the only version. Saving a change creates a new one.</Empty> : before.source && after.source && <SourceChanges before={before.source} after={after.source} />}
     </Panel>
   );
 }
@@ -114,7 +114,7 @@ export function Changes({ file, before, after }: { readonly file: string; readon
       ))}
       {binary.length > 0 && <Empty>Binary files that differ: {binary.map((each) => each.name).join(", ")}</Empty>}
       {unread.size > 0 && <Empty>Too large to compare: {[...unread].slice(0, NAMES_SHOWN).join(", ")}{unread.size > NAMES_SHOWN && ` and ${unread.size - NAMES_SHOWN} more`}</Empty>}
-      {texts.length + binary.length + unread.size === 0 && <Empty>Declaration and files are the same.</Empty>}
+      {texts.length + binary.length + unread.size === 0 && <Empty>The definition and files are identical.</Empty>}
     </div>
   );
 }

@@ -9,16 +9,16 @@ import type { Attempt } from "./attempts";
 export const megabytes = (mb: number) => `${mb.toLocaleString("en")} MB`;
 
 export function AttemptTable({ attempts, onOpen }: { readonly attempts: readonly Attempt[]; readonly onOpen: (number: number) => void }) {
-  if (attempts.length === 0) return <Empty>It has not been tried yet.</Empty>;
+  if (attempts.length === 0) return <Empty>No attempts yet.</Empty>;
   return (
     <table className="rows attempts cards-when-narrow">
       <thead>
         <tr>
-          <th>log of</th>
+          <th>log</th>
           <th>worker</th>
-          <th>began</th>
-          <th className="number">took</th>
-          <th>end</th>
+          <th>started</th>
+          <th className="number">duration</th>
+          <th>result</th>
         </tr>
       </thead>
       <tbody>
@@ -32,17 +32,17 @@ export function AttemptTable({ attempts, onOpen }: { readonly attempts: readonly
             <td data-label="worker">
               <WorkerName id={each.worker} />
             </td>
-            <td data-label="began" className="word">
+            <td data-label="started" className="word">
               <RelativeTime ms={each.fromMs} />
             </td>
-            <td data-label="took" className="number">
+            <td data-label="duration" className="number">
               {each.toMs === 0 ? "…" : duration(each.toMs - each.fromMs)}
             </td>
-            <td data-label="end">
+            <td data-label="result">
               <StateBadge state={each.state} label={each.end} />
               <small>{each.detail}</small>
               {each.memoryMb > 0 && (
-                <small title="Processor time and peak memory">
+                <small title="CPU time and peak memory">
                   {duration(each.cpuMs)} CPU, {megabytes(each.memoryMb)}
                 </small>
               )}

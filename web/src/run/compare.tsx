@@ -34,7 +34,7 @@ export default function Compare({ run, store, base, onBase, onChoose }: Props) {
         <label>
           Compared with{" "}
           <select value={base} onChange={(event) => onBase(event.target.value)}>
-            <option value="">the last good run</option>
+            <option value="">the last successful run</option>
             {base !== "" && !others.some((other) => other.id === base) && <option>{base}</option>}
             {others.map((other) => (
               <option key={other.id} value={other.id}>
@@ -49,7 +49,7 @@ export default function Compare({ run, store, base, onBase, onChoose }: Props) {
           </Link>
         )}
       </header>
-      {missing && <Empty>{base === "" ? `No earlier run of ${run.name} has completed.` : `There is no run ${base}.`}</Empty>}
+      {missing && <Empty>{base === "" ? `No earlier run of ${run.name} has completed.` : `Run ${base} not found.`}</Empty>}
       {answer !== null && (
         <div className="compare-columns">
           <Changes run={run.id} found={answer} />
@@ -78,7 +78,7 @@ function Changes({ run, found }: { readonly run: string; readonly found: Compari
       putOut.map((job) => {
         const [before, after] = [outputOf(job.before), outputOf(job.after)];
         return (
-          <Named key={job.id} name={job.id} remark={before === after ? "differs in what is not shown here" : ""}>
+          <Named key={job.id} name={job.id} remark={before === after ? "differs in content not shown here" : ""}>
             <Diff before={before} after={after} />
           </Named>
         );
@@ -122,7 +122,7 @@ function Fields({ of }: { readonly of: readonly Difference[] }) {
 function outputOf(outcome: JobOutcome | null): string {
   const output = outcome?.output;
   if (!output || output.kind === "none") return "";
-  return output.is_cut || output.kind === "bytes" ? `${output.text}\n… ${sizeWords(output.size)} in all\n` : `${output.text}\n`;
+  return output.is_cut || output.kind === "bytes" ? `${output.text}\n… ${sizeWords(output.size)} in total\n` : `${output.text}\n`;
 }
 
 function Files({ base, run }: { readonly base: string; readonly run: string }) {
@@ -140,14 +140,14 @@ function Files({ base, run }: { readonly base: string; readonly run: string }) {
   return (
     <>
       {changed.map((name) => (
-        <Named key={name} name={name} remark={!before.has(name) ? "added" : !after.has(name) ? "removed" : name in old.binary || name in now.binary ? "changed; not text" : ""}>
+        <Named key={name} name={name} remark={!before.has(name) ? "added" : !after.has(name) ? "removed" : name in old.binary || name in now.binary ? "binary content changed" : ""}>
           <Diff before={before.get(name) ?? ""} after={after.get(name) ?? ""} />
         </Named>
       ))}
       {leftOut.size > 0 ? (
-        <Empty>Too large to be compared here: {[...leftOut].slice(0, 10).join(", ")}{leftOut.size > 10 && ", …"}</Empty>
+        <Empty>Too large to compare: {[...leftOut].slice(0, 10).join(", ")}{leftOut.size > 10 && ", …"}</Empty>
       ) : (
-        changed.length === 0 && <Empty>Apart from the pipeline's own file, their contents are the same.</Empty>
+        changed.length === 0 && <Empty>All files except the pipeline file are identical.</Empty>
       )}
     </>
   );
@@ -175,7 +175,7 @@ function Jobs({ found, onChoose }: { readonly found: Comparison; readonly onChoo
         <thead>
           <tr>
             <th>job</th>
-            <th>that run</th>
+            <th>baseline</th>
             <th>this run</th>
           </tr>
         </thead>

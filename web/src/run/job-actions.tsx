@@ -21,8 +21,8 @@ export function JobActions({ job, act, onAgain }: { readonly job: JobView; reado
           Cancel job
         </button>
         {isAsking && (
-          <Confirm title={`Cancel ${job.id}?`} verb="Cancel job" refusal="Keep it" act={() => post(`${own}/cancel`)} onClose={() => setAsking(false)}>
-            The jobs that wait for it are cancelled with it.
+          <Confirm title={`Cancel ${job.id}?`} verb="Cancel job" refusal="Go back" act={() => post(`${own}/cancel`)} onClose={() => setAsking(false)}>
+            Its downstream jobs are also cancelled.
           </Confirm>
         )}
       </>
@@ -32,8 +32,8 @@ export function JobActions({ job, act, onAgain }: { readonly job: JobView; reado
   return (
     <>
       {job.state === "COMPLETED" && (
-        <button type="button" disabled={act.isBusy} onClick={() => again(`${own}/retry`)} title="Run this job again; what has completed after it stays">
-          Re-run this job
+        <button type="button" disabled={act.isBusy} onClick={() => again(`${own}/retry`)} title="Rerun only this job; completed downstream jobs keep their results">
+          Rerun this job
         </button>
       )}
       <button
@@ -41,9 +41,9 @@ export function JobActions({ job, act, onAgain }: { readonly job: JobView; reado
         className={hasFailed(job) ? "primary" : undefined}
         disabled={act.isBusy}
         onClick={() => again("changes", { edits: [{ edit: "rerun", job: job.id }], by: name() })}
-        title="Run this job again, and all that comes after it"
+        title="Rerun this job and all downstream jobs"
       >
-        Re-run from here
+        Rerun from here
       </button>
     </>
   );

@@ -38,7 +38,7 @@ export function SavedFilters({ filter }: { readonly filter: string }) {
         </span>
       ))}
       {filter !== "" && saved.every((each) => each.filter !== filter) && (
-        <button type="button" className="quiet" disabled={isFull} title={isFull ? `${SAVED_MAX} are saved: delete one first` : undefined} onClick={() => setAsking(true)}>
+        <button type="button" className="quiet" disabled={isFull} title={isFull ? `You can save at most ${SAVED_MAX} filters. Delete one first.` : undefined} onClick={() => setAsking(true)}>
           Save filter…
         </button>
       )}

@@ -18,7 +18,7 @@ import { Labels } from "./labels";
 
 const STEP = 40; // rows by which what is held moves
 const HELD = 4 * STEP;
-const COLUMNS = ["state", "run", "person", "jobs", "created", "took"];
+const COLUMNS = ["state", "run", "user", "jobs", "created", "duration"];
 const NARROW = "(max-width: 760px)";
 
 function onResize(listener: () => void): () => void {
@@ -74,7 +74,7 @@ export function RunTable({ filter }: { readonly filter: string }) {
             })}
           </tbody>
         </table>
-        {answer?.total === 0 && <Empty>{filter === "" ? "No runs yet. Start one in the constructor, or by titan run FILE." : "No run fits this filter."}</Empty>}
+        {answer?.total === 0 && <Empty>{filter === "" ? "No runs yet. Start one in the editor or with titan run FILE." : "No runs match this filter."}</Empty>}
       </div>
       <small className="run-count">{answer === null ? "…" : countOf(count, "run")}</small>
     </>
@@ -94,14 +94,14 @@ const Cells = memo(function Cells({ run }: { readonly run: RunSummary }) {
         </small>{" "}
         <Labels labels={run.labels} /> <At run={run} />
       </td>
-      <td className="is-person">{run.owner}</td>
+      <td className="is-user">{run.owner}</td>
       <td className="is-jobs">
         <Progress counts={run.jobs} /> {total(run.jobs)}
       </td>
       <td className="is-created">
         <RelativeTime ms={run.created_ms} />
       </td>
-      <td className="is-took">{run.ended_ms > 0 ? duration(run.took_ms) : "…"}</td>
+      <td className="is-duration">{run.ended_ms > 0 ? duration(run.took_ms) : "…"}</td>
     </>
   );
 });

@@ -28,19 +28,19 @@ export function Backfill({ scheduled, onClose }: { readonly scheduled: Scheduled
       onClose={onClose}
       act={() => client.change("POST", `/api/v1/schedules/${encodeURIComponent(name)}/backfill`, { from_ms: fromMs, until_ms: untilMs })}
     >
-      <p>Every nominal time of the range gets a run, the oldest first, four at a time. Those that have had one get another.</p>
+      <p>Starts a run for every scheduled time in the range, oldest first, four at a time. Times that already ran are run again.</p>
       <div className="pair">
         <label>
           from (UTC)
           <input type="datetime-local" required value={from} onChange={(event) => setFrom(event.target.value)} />
         </label>
         <label>
-          until, not included (UTC)
+          until, exclusive (UTC)
           <input type="datetime-local" required value={until} onChange={(event) => setUntil(event.target.value)} />
         </label>
       </div>
       <p role="status" className={isRange ? "" : "problem"}>
-        {!isRange ? "The range ends before it begins." : problem !== "" ? problem : explained === null ? "Counting…" : `It fires ${counted(count, explained.more)} in that range.`}
+        {!isRange ? "The end must be after the start." : problem !== "" ? problem : explained === null ? "Counting…" : `The schedule fires ${counted(count, explained.more)} in this range.`}
       </p>
     </Confirm>
   );

@@ -15,13 +15,13 @@ const SENDERS: Readonly<Record<string, string>> = {
 export function waitsFor({ spec }: TriggerView): string {
   switch (spec.on) {
     case "webhook":
-      return `a web hook of ${SENDERS[spec.what] ?? spec.what}`;
+      return `${SENDERS[spec.what] ?? spec.what} webhook`;
     case "pipeline":
-      return `the end of ${spec.what}`;
+      return `finished runs of ${spec.what}`;
     case "files":
-      return `files that arrive at ${spec.what}`;
+      return `new files in ${spec.what}`;
     default:
-      return `a change of the key ${spec.what}`;
+      return `changes to the key ${spec.what}`;
   }
 }
 

@@ -3,16 +3,16 @@
 import type { Scheduled } from "../api/types";
 
 export const OVERLAPS: Readonly<Record<string, string>> = {
-  allow: "another run may start beside it",
-  skip: "this time is skipped",
-  queue: "the run waits for the one before it",
-  cancel_running: "the run before it is cancelled",
+  allow: "both run concurrently",
+  skip: "the new run is skipped",
+  queue: "the new run is queued",
+  cancel_running: "the previous run is cancelled",
 };
 
 export const CATCHUPS: Readonly<Record<string, string>> = {
-  none: "missed times stay missed",
-  last: "the last missed time is made up for",
-  all: "every missed time is made up for",
+  none: "missed runs are skipped",
+  last: "the latest missed run is started",
+  all: "all missed runs are started",
 };
 
 /** The look of an outcome, by the state that looks alike. */
@@ -34,7 +34,7 @@ export interface Standing {
 export function standing({ schedule, upcoming }: Scheduled): Standing {
   if (schedule.is_paused) return { state: "WAITING", label: "paused" };
   if (schedule.backfill_until_ms > 0) return { state: "RUNNING", label: "backfilling" };
-  if (upcoming.length === 0) return { state: "SKIPPED", label: "never again" };
+  if (upcoming.length === 0) return { state: "SKIPPED", label: "ended" };
   return { state: "COMPLETED", label: "active" };
 }
 

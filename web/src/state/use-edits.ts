@@ -46,7 +46,7 @@ export function useEdits(run: string, revision: number, jobs: ReadonlyMap<string
     const isEmpty = sizeOf(draft) === 0;
     const next = rebased(draft, jobs, Math.max(revision, draft.base));
     setDraft(next.draft);
-    setNews((told) => [...told, ...next.lost.map((line) => `left out: ${line}`)]);
+    setNews((told) => [...told, ...next.lost.map((line) => `discarded: ${line}`)]);
     if (revision <= draft.base || isEmpty) return;
     client.get<RevisionView[]>(path).then(
       (found) => {

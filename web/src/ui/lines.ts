@@ -43,5 +43,5 @@ function settled(line: string): string {
   let end = line.length;
   while (line[end - 1] === "\r") end -= 1;
   const last = line.slice(line.lastIndexOf("\r", end - 1) + 1, end);
-  return last.length > LINE_CHARS_MAX ? `${last.slice(0, LINE_CHARS_MAX)} … (the download has the rest)` : last;
+  return last.length > LINE_CHARS_MAX ? `${last.slice(0, LINE_CHARS_MAX)} … (truncated; download for the full line)` : last;
 }

@@ -30,7 +30,7 @@ export function NamespaceChooser() {
           <option key={name}>{name}</option>
         ))}
       </select>
-      {(isKeptOut || problem !== "") && <strong>{problem || "You have no rights here."}</strong>}
+      {(isKeptOut || problem !== "") && <strong>{problem || "You have no permissions in this namespace."}</strong>}
     </span>
   );
 }

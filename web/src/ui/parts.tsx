@@ -31,11 +31,11 @@ export function Progress({ counts }: { readonly counts: Readonly<Record<string, 
     <div
       className="progress"
       role="progressbar"
-      aria-label="Jobs that have ended"
+      aria-label="Finished jobs"
       aria-valuemin={0}
       aria-valuemax={total}
       aria-valuenow={over}
-      title={`${over} of ${total} jobs have ended`}
+      title={`${over} of ${total} jobs finished`}
     >
       {order.map((state) => {
         const count = counts[state] ?? 0;

@@ -61,20 +61,20 @@ function Form() {
           </button>
         </div>
         <p className="empty">
-          An admin sets a password by <code>titan users set NAME --password</code>.
+          An admin can set your password with <code>titan users set NAME --password</code>.
         </p>
       </form>
     </Dialog>
   );
 }
 
-const PROOFS: Readonly<Record<string, string>> = { password: "by password", token: "by a token", sso: "by the provider" };
+const PROOFS: Readonly<Record<string, string>> = { password: "with a password", token: "with a token", sso: "with SSO" };
 
 /** Who is signed in, what they are here and how that was proved, and the way out; a name to be given in an open cluster. */
 export function Person() {
   const who = useMe();
   if (who === null) return <Who className="who" />;
-  const proof = PROOFS[who.how] ?? `by ${who.how}`;
+  const proof = PROOFS[who.how] ?? `with ${who.how}`;
   return (
     <>
       <p className="who proved" title={`${who.name}, ${who.role}, signed in ${proof}`}>

@@ -39,7 +39,7 @@ export function Who({ className, prefix = "", roles = [] }: Props) {
   if (useMe() !== null) return <span className={className}>{shown}</span>;
   return (
     <>
-      <button type="button" className={className} title="Your name in the audit" onClick={() => setAsking(true)}>
+      <button type="button" className={className} title="Your name in the audit log" onClick={() => setAsking(true)}>
         <Icon name="who" /> <span>{roles.length === 0 ? shown : `${shown}, ${role || "your role"}`}</span>
       </button>
       {isAsking && createPortal(<NameDialog roles={roles} onClose={() => setAsking(false)} />, document.body)}
@@ -73,10 +73,10 @@ function NameDialog({ roles, onClose }: { readonly roles: readonly string[]; rea
             </datalist>
           </label>
         )}
-        <p className="empty">It stands beside what you do here: under Events, who did what. It is kept in this browser, and nobody checks it.</p>
+        <p className="empty">Your name appears next to your actions in the audit log. It is stored in this browser and is not verified.</p>
         <div className="actions">
           <button type="submit" className="primary">
-            Keep it
+            Save
           </button>
         </div>
       </form>
