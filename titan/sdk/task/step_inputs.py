@@ -25,12 +25,14 @@ from titan.spec.call_values import CannotTravel, encode_argument, fields_of
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 _STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))
+_DICT_VIEWS: Final = (type({}.keys()), type({}.values()), type({}.items()))
 _OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskContext")
 _DEPTH_MAX: Final = 40  # of nested objects; well within the recursion limit
 _LIBRARY_DEPTH_MAX: Final = 2
 _ABSENT: Final = b""
 
 _Digests = dict[str, bytes]  # by attribute or variable
+_Notes = list[tuple[object, dict[str, tuple[bytes, bytes]]]]  # owners with their `_Changes`
 
 
 class _Changes:
@@ -58,6 +60,27 @@ class _Changes:
 _changes: Final = functools.cache(_Changes)
 
 
+class ChangedResult:
+    """A result that contains objects which steps have changed, as in `order = step("a", reserve, order)`.
+
+    It unpickles as the result itself, with the same changes noted, so later steps keep their keys.
+    """
+
+    def __init__(self, value: object, notes: _Notes) -> None:
+        self._parts = value, notes
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _restore_changes, self._parts
+
+
+def _restore_changes(value: object, notes: _Notes) -> object:
+    """Recorded steps refer to this function by name."""
+    for owner, changed in notes:
+        for name, (after, before) in changed.items():
+            _changes().note(owner, name, after=after, before=before)
+    return value
+
+
 class StepInputs:
     """`digest` is empty for a top-level function with plain arguments. `opaque` names the classes of
     objects that could be compared only in part."""
@@ -68,14 +91,14 @@ class StepInputs:
         _changes().begin(job)
         given = (*args, *(kwargs[name] for name in sorted(kwargs)))
         self._roots = []
+        walk = _Walk({})
         for one in given:
             if not _is_plain(one):
                 self._roots.append(one)
-            elif classes := list(_data_classes(one)):
+            elif classes := list(_data_classes(one, walk.opaque)):
                 self._roots.append(classes)
         if not _is_plain_function(work):
             self._roots.append(work)
-        walk = _Walk({})
         parts = [walk.value(one) for one in self._roots]
         self.digest = digest(*parts) if parts else b""
         self.opaque = list(walk.opaque)
@@ -87,6 +110,20 @@ class StepInputs:
         for one in self._roots:
             walk.value(one)
 
+    def with_changes(self, result: object) -> ChangedResult | None:
+        """Return what to record instead of the result, if it contains a changed input."""
+        changed = _changes().by_owner
+        if not any(key in changed for key in self._before):
+            return None
+        walk = _Walk({})
+        walk.value(result)
+        notes = [
+            (owner, dict(changed[key]))
+            for key, (owner, _) in walk.owners.items()
+            if key in changed and type(owner).__module__ != "builtins"
+        ]
+        return ChangedResult(result, notes) if notes else None
+
 
 def _is_plain(value: object) -> bool:
     try:
@@ -96,19 +133,26 @@ def _is_plain(value: object) -> bool:
     return True
 
 
-def _data_classes(value: Any) -> Iterator[str]:
-    """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`."""
+def _data_classes(value: Any, opaque: dict[str, None]) -> Iterator[str]:
+    """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`.
+
+    Adds to `opaque` the classes of objects with attributes that the encoding omits.
+    """
     if type(value) in _SCALARS:
         return
     inside: Iterable[Any] = ()
+    fields: list[tuple[str, str]] | None
     if isinstance(value, list | tuple | dict):
+        fields = []
         inside = value.values() if isinstance(value, dict) else value
     elif (fields := fields_of(type(value))) is not None:
         inside = [getattr(value, name) for name, _ in fields]
     if not _is_library(type(value).__module__):
         yield name_of(type(value))
+        if fields is not None and set(getattr(value, "__dict__", ())) - dict(fields).keys():
+            opaque[name_of(type(value))] = None
     for one in inside:
-        yield from _data_classes(one)
+        yield from _data_classes(one, opaque)
 
 
 def _is_plain_function(work: Any) -> bool:
@@ -183,6 +227,8 @@ class _Walk:
         if isinstance(value, list | tuple | set | frozenset | dict):
             own = getattr(value, "__dict__", None)  # of a subclass
             return self._elements(value) + ([self.variables(value, dict(own))] if own else [])
+        if isinstance(value, _DICT_VIEWS):
+            return self._elements(list(value))
         if isinstance(value, _STATELESS) or (
             kind.__name__ in _OWN_CLIENTS and kind.__module__.startswith("titan")
         ):

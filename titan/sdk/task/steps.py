@@ -288,6 +288,9 @@ def _encoded(value: Any, doing: Doing) -> bytes:
         is_same = False
     if not is_same:
         data = _pickled(value, doing)
+    if changed := doing.inputs.with_changes(value):
+        with contextlib.suppress(CannotTravel):
+            data = _pickled(changed, doing)
     if len(data) > OUTPUT_BLOB_BYTES_MAX:
         raise LimitExceeded(
             f"step {doing.name!r} has a result of {len(data)} bytes; at most {OUTPUT_BLOB_BYTES_MAX}",
