@@ -337,3 +337,9 @@ def test_a_job_that_only_claims_to_be_an_instance_does_not_break_apply(machine, 
     claims = {"instance_of": "z", "foreach_of": "a", "env": {"TITAN_ITEM_INDEX": index}}
     run = machine.submit([job("a"), cached("b", "a", artifacts_in=("a:x",), **claims)])
     assert play(machine, run) == ["a", "b"]
+
+
+def test_a_foreach_parent_without_results_stands_for_its_parents(machine):
+    jobs = [job("a"), job("load", "a", foreach="outputs.a"), cached("b", "load")]
+    ran = ["b" in play(machine, machine.submit(jobs), a=out([item])) for item in "xxy"]
+    assert ran == [True, False, True]

@@ -83,11 +83,17 @@ def of_job(turn: Turn, run: Run, job: Job) -> bytes:
 def _stands_for(state: State, run: Run, job: Job) -> Sequence[JobId]:
     """A foreach job stands for its instances. A gate, or a job without a result, stands for its parents."""
     if job.id in run.foreach:
-        return _instances(run, job.id)
-    has_result = job.output not in (b"", b"{}") or job.id in state.artifacts.get(run.id, ())
+        names, jobs = _instances(run, job.id), read_only(run.jobs)
+        if any(_has_result(state, run, jobs[name]) for name in names):
+            return names
+        return names + [name for name in job.parents if name.rpartition(".")[0] != job.id]
     if job.state is not JobState.COMPLETED or INSTANCE in job.spec:
         return ()
-    return job.parents if job.id in run.gates or not has_result else ()
+    return job.parents if job.id in run.gates or not _has_result(state, run, job) else ()
+
+
+def _has_result(state: State, run: Run, job: Job) -> bool:
+    return job.output not in (b"", b"{}") or job.id in state.artifacts.get(run.id, ())
 
 
 def _instances(run: Run, name: JobId) -> list[JobId]:
