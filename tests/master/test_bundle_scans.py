@@ -76,3 +76,19 @@ def test_tasks_take_the_cache_and_the_other_job_options():
 def test_a_malformed_cache_is_refused(cache):
     with pytest.raises(InvalidSpec, match="cache"):
         TitanJob("a", command="true", cache=cache)
+
+
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        ("cd web && node build.js", "web/build.js"),
+        ("cd web && ../build.sh", "build.sh"),
+        ("sh $PWD/build.sh", "build.sh"),
+        ("python -m app.train", "src/app/train.py"),
+        ("python -m app", "app/__main__.py"),
+    ],
+)
+def test_the_script_counts_however_the_command_names_it(command, path):
+    request = ScanRequest("", ("README.md",), tuple(command.split()))
+    old, new = (scan_bundle(as_tar(FILES | {path: text}), request).files for text in (b"1", b"2"))
+    assert old != new

@@ -21,6 +21,7 @@ from titan.spec.globs import first_match, matches
 _CHUNK_BYTES: Final = 256 * KIB
 _OVERLAP_BYTES: Final = 32  # a name can span two chunks
 _NAMES_BYTES_MAX: Final = 32 * MIB
+_UNKNOWN_FOLDER: Final = re.compile(r"^(?:\.\./|\$[^/]*/|/)+")  # ../a, $PWD/a, "$PWD"/a
 _PIPELINE: Final = re.compile(rb"^jobs:", re.MULTILINE)
 
 
@@ -48,16 +49,28 @@ def scan_bundle(archive: IO[bytes], request: ScanRequest) -> BundleScan:
         if member.link:
             links.append(member)
     patterns, code = request.patterns, request.code
+    endings = _endings(code)
     files = digests.keys() - {one.name for one in links}
     if patterns is None or any(_is_reached(one, (*patterns, *code), files) for one in links):
         return BundleScan(reads_scheduled_time=reads_time)
-    chosen = sorted(name for name in digests if name in code or first_match(patterns, name))
+    chosen = sorted(
+        name for name in digests if f"/{name}".endswith(endings) or first_match(patterns, name)
+    )
     unmatched = (one for one in patterns if not any(matches(one, name) for name in chosen))
     return BundleScan(
         files=hashlib.sha256(b"".join(digests[name] for name in chosen)).digest(),
         unmatched=next(unmatched, ""),
         reads_scheduled_time=reads_time,
     )
+
+
+def _endings(code: tuple[str, ...]) -> tuple[str, ...]:
+    """How the paths that a command names may end: it can change directory, or use `python -m`."""
+    paths = [_UNKNOWN_FOLDER.sub("", posixpath.normpath(word)) for word in code]
+    if "-m" in code:
+        modules = [word.replace(".", "/") for word in code[code.index("-m") + 1 :]]
+        paths += [f"{one}{end}" for one in modules for end in (".py", "/__main__.py")]
+    return tuple(f"/{one}" for one in (*code, *paths))
 
 
 def _is_reached(link: _Member, patterns: tuple[str, ...], files: set[str]) -> bool:
