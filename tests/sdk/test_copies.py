@@ -109,3 +109,9 @@ def test_parts_of_a_path_have_placeholders() -> None:
     copy = made(b"in.d/a b.png", command=line, artifacts={"out": ["{/.}.jpg"]})
     assert printed(copy) == b"in.d/a b|a b.png|in.d|a b|"
     assert copy.artifacts_out == ("a b.jpg",)
+
+
+@pytest.mark.parametrize("shell", [["sh", "-c"], ["timeout", "60", "bash", "-ec"]])
+@pytest.mark.parametrize("script", ["cd . && printf %s", 'printf %s "$1"', 'printf %s "$0"'])
+def test_sh_c_without_a_placeholder_gets_the_item(shell: list[str], script: str) -> None:
+    assert printed(made(b"it's $(a)", command=[*shell, script])) == b"it's $(a)"

@@ -33,6 +33,7 @@ _PARTS: Final[Mapping[str, Callable[[str], str]]] = {
     "{/.}": lambda path: posixpath.splitext(posixpath.basename(path.rstrip("/")))[0],
 }
 _PADDING: Final = re.compile(r"(?<![^-])0+(?=[0-9]+$)")  # would make 010 octal in $(( ))
+_SH_C: Final = re.compile(r"-[a-z]*c[a-z]*")
 _PLACEHOLDER: Final = re.compile("|".join(map(re.escape, _PARTS)))
 
 
@@ -57,6 +58,8 @@ class _Copier:
         self._env = {name: text for name, text in spec.env.items() if _PLACEHOLDER.search(text)}
         line, words = os.fsdecode(spec.shell), [os.fsdecode(one) for one in spec.argv + spec.args]
         has_place = bool(self._env) or any(map(_PLACEHOLDER.search, (line, *words)))
+        if spec.argv and not has_place and _would_lose_item(words):
+            words[-1:] = _with_last_argument(words[-1]), words[0]  # the script and its $0
         is_sh_c = bool(spec.argv) and _is_sh_c(words)
         if is_sh_c and len(words) == 3:
             words.append(words[0])  # $0
@@ -120,6 +123,14 @@ def _is_sh_c(words: list[str]) -> bool:
         return False
     code = code_in([Word(one) for one in words[:3]])
     return code is not None and code.language == SHELL
+
+
+def _would_lose_item(words: list[str]) -> bool:
+    """Whether the command ends with `sh -c SCRIPT`, so that one more argument is an unused `$0`."""
+    if len(words) < 3 or not _SH_C.fullmatch(words[-2]) or re.search(r"\$\{?#?0", words[-1]):
+        return False
+    code = code_in([Word(one) for one in words])
+    return bool(code and code.language == SHELL and code.has_environment and code.word)
 
 
 def _with_last_argument(line: str) -> str:
