@@ -293,6 +293,8 @@ class Worker:
         )
         self._open_links()
         techniques = detect(config, worker=data.worker, data_dir=data.root, kept=kept)
+        if self._user is not None and techniques.sandbox is not None:
+            techniques.sandbox.drop_root(self._user)
         self._offered = (*config.offered, *techniques.offered())
         self._open_files()
         self._open_runner(techniques, found)

@@ -425,12 +425,8 @@ class Runner:
             devices=self._around.cards.env(order.attempt),
         )
 
-    def _user_of(self, order: RunAttempt) -> JobUser | None:
-        """Another user than the worker's, for what nothing else keeps apart from it."""
-        return self._around.user if order.spec.isolation == "process" else None
-
     def _hand_over(self, order: RunAttempt, workspace: Workspace) -> None:
-        if (user := self._user_of(order)) is not None:
+        if (user := self._isolation.user_of(order.spec)) is not None:
             user.hand_over(workspace, order.attempt)
 
     def _spawn(self, order: RunAttempt, workspace: Workspace, *, is_standby: bool = False) -> None:
@@ -439,7 +435,7 @@ class Runner:
         if order.spec.call is not None:
             paths = self._transfers.values.paths(order.attempt)
             (workspace.root / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
-            if self._user_of(order) is not None:
+            if self._around.user is not None:
                 for path in (workspace.root / CALL_FILE_NAME, *map(Path, paths.values())):
                     path.chmod(0o644)  # only who knows their names gets there
         launch = self._isolation.launch(order, workspace, env=env)
@@ -456,7 +452,7 @@ class Runner:
             how |= {"marks": list(MARKS), "is_script": False}
         if order.secrets:
             how["hidden"] = secret_env.hidden(order)
-        if (user := self._user_of(order)) is not None:
+        if (user := self._isolation.user_of(order.spec)) is not None:
             how = {**how, **user.how(order.attempt), "is_script": False}  # a warm Python is ours
         self._warden.spawn(
             order.attempt,

@@ -23,6 +23,7 @@ from titan.exec.workspaces.workspace import Workspace
 
 _GROUPS_FROM: Final = 0x4000_0000  # far above those of people and services
 _GROUPS: Final = 0x3FFF_0000
+_SANDBOX_UID: Final = 0x7000_0000  # above the ranges of accounts, subordinate ids and nspawn
 _ENTERED: Final = (
     "work",
     "environments",
@@ -68,6 +69,14 @@ class JobUser(NamedTuple):
     def env(self) -> dict[str, str]:
         """What a process of this user is told of itself."""
         return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name, "SHELL": self.shell}
+
+    def for_sandboxes(self) -> JobUser:
+        """The same groups under a uid that owns no files, and that plain jobs cannot signal."""
+        return self._replace(uid=_SANDBOX_UID)
+
+    def was_given(self, workspace: Workspace, number: int) -> bool:
+        """Whether `hand_over` was called, possibly by an earlier worker process."""
+        return workspace.root.stat().st_gid == _group_of(number)
 
     def how(self, number: int) -> dict[str, Any]:
         """For the warden: whom to start an attempt, or a helper, as."""

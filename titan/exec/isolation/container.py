@@ -223,9 +223,7 @@ class Engine:
     async def _fetch(self, image: str, log_to: Path) -> None:
         assert self._tools is not None
         argv = [*self._base, "pull", "--quiet", image]
-        code = await self._tools.run(
-            argv, env=self.env, log=log_to, timeout_s=self._pull_s, is_ours=True
-        )
+        code = await self._tools.run(argv, env=self.env, log=log_to, timeout_s=self._pull_s, how={})
         if code:
             why = reason_in(last_of(log_to))
             raise NotPrepared(f"cannot pull image {image!r}: {why}")
@@ -275,7 +273,7 @@ class Engine:
 
     async def _ask(self, argv: Sequence[str]) -> tuple[int, str]:
         assert self._tools is not None
-        return await self._tools.ask(argv, env=self.env, timeout_s=_ASK_TIMEOUT_S)
+        return await self._tools.ask(argv, env=self.env, timeout_s=_ASK_TIMEOUT_S, how={})
 
 
 def _note_sweep(done: asyncio.Task[int]) -> None:

@@ -54,8 +54,6 @@ _CONTAINER_SHELL: Final = b"sh"
 _DEVICE_NAMES: Final = tuple(os.fsencode(name) for name in (gpus.CUDA, gpus.CUDA_ORDER, *gpus.AMD))
 _CONTAINER_NAMES: Final = (b"TMPDIR", b"PYTHONUNBUFFERED", b"LANG", *_DEVICE_NAMES)
 _PROBE_SUFFIX: Final = ".probe"
-# Gives what follows the file that is named first as descriptor 3.
-_WITH_DESCRIPTOR: Final = (b"/bin/sh", b"-c", b'exec 3<"$0"; exec "$@"')
 _PLAIN: Final[dict[str, Any]] = {}
 _SCRIPT: Final[dict[str, Any]] = {"is_script": True}
 
@@ -175,6 +173,12 @@ class IsolationLauncher:
             or spec.requirements_file
         )
 
+    def user_of(self, spec: JobSpec) -> JobUser | None:
+        """The host user of the job's process; None for the worker's, who also runs the engine."""
+        if spec.isolation == "sandbox":
+            return self._sandbox().user
+        return self._user if spec.isolation == "process" else None
+
     async def prepare(self, order: RunAttempt, workspace: Workspace, *, log_to: Path) -> None:
         """Have everything that the job needs. Raises `CannotStart`, `NotPrepared`."""
         spec = order.spec
@@ -201,7 +205,7 @@ class IsolationLauncher:
     ) -> Layer:
         """A layer over the environment with these requirements, which is rebuilt if it was modified."""
         assert ground.python is not None
-        is_sandboxed = order.spec.isolation == "sandbox"
+        is_sandboxed, user = order.spec.isolation == "sandbox", self.user_of(order.spec)
         for _ in range(2):
             shared = ground.environment = await self._environments.acquire(
                 ground.python,
@@ -210,7 +214,7 @@ class IsolationLauncher:
                 log_to=log_to,
                 wheels_only=is_sandboxed,
             )
-            if layer := await self._layers.clone(shared, is_sandboxed=is_sandboxed):
+            if layer := await self._layers.clone(shared, is_sandboxed=is_sandboxed, user=user):
                 return layer
             log.warning("the environment %s was modified; rebuilding it", shared.root)
             ground.environment = None
@@ -254,8 +258,8 @@ class IsolationLauncher:
             layer = self._layer_of[order.attempt] = self._layers.overlay(
                 python, is_activated=is_activated, env=env, cwd=workspace.cwd
             )
-        if self._user is not None and spec.isolation == "process":
-            self._user.admit(layer.root, order.attempt)
+        if (user := self.user_of(spec)) is not None:
+            user.admit(layer.root, order.attempt)
         layer.activate(env)
         return layer.python
 
@@ -272,7 +276,7 @@ class IsolationLauncher:
 
     def probe(
         self, order: RunAttempt, workspace: Workspace, *, probe: JobSpec, env: dict[bytes, bytes]
-    ) -> tuple[list[bytes], Mapping[bytes, bytes]]:
+    ) -> Launch:
         """The command and environment of a program that looks after a running job from where that is.
 
         Raises `CannotStart`, `NotPrepared`, `OSError`.
@@ -289,16 +293,21 @@ class IsolationLauncher:
             own = {
                 os.fsencode(name): os.fsencode(value) for name, value in self._engine().env.items()
             }
-            return self._engine().inside(order.attempt, inner), own
+            return Launch(self._engine().inside(order.attempt, inner), own, _PLAIN)
+        user = self.user_of(spec)
+        how = {} if user is None else user.how(order.attempt)
         python = self.interpreter(order, workspace, env)
         if spec.isolation != "sandbox":
-            return drivers.command(probe, cwd=workspace.cwd, env=env, python=python), env
+            argv = drivers.command(probe, cwd=workspace.cwd, env=env, python=python)
+            return Launch(argv, env, how)
+        if user is not None and not user.was_given(workspace, order.attempt):
+            how = {}  # adopted from a worker process that ran sandboxes as root
         ground = self._grounds[order.attempt]
         told = self._file_for(order, ground, suffix=_PROBE_SUFFIX)
         inner = self._sandboxed(
             order, workspace, ground, python=python, env=env, what=probe, told=told
         )
-        return [*_WITH_DESCRIPTOR, os.fsencode(told), *inner], _marks(env)
+        return Launch(inner, _marks(env), how | {"extra": os.fsencode(told)})
 
     def output_bytes_max(self, attempt: AttemptId) -> int | None:
         """How much the job may print, when its declaration says so."""

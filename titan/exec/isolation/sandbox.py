@@ -9,18 +9,23 @@ that runs outside, which a job could bend by `LD_PRELOAD`.
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 import titan
+from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.limits import NotPrepared
 from titan.exec.launch.command_line import CannotStart
 from titan.exec.workspaces.workspace import Workspace
+
+log = logging.getLogger(__name__)
 
 ARGUMENTS_FD: Final = 3
 JOB_ROOT: Final = Path("/job")  # the workspace, as the job sees it
@@ -45,6 +50,29 @@ class Sandbox:
         package = Path(titan.__file__).parent
         self._seen = [Path("/usr"), package, package.with_name("titan_sdk"), *binds]
         self._data_dir = data_dir.resolve()
+        self.user: JobUser | None = None  # who runs it on the host, if not the worker's user
+        self._identity: list[str] = []
+
+    def drop_root(self, user: JobUser) -> None:
+        """Choose an unprivileged host user, if one works here. Blocks: for the worker's start.
+
+        Without capabilities, uid 0 can still read root's files, such as those in /etc/ssl/private.
+        """
+        self._identity = ["--unshare-user", "--uid", str(user.uid), "--gid", str(user.groups[0])]
+        needed = [*self._seen, Path(sys.prefix), self._data_dir.parent]
+        self.user = user.for_sandboxes()
+        if not (problem := self.probe(needed)):
+            return
+        self.user = user
+        if not self.probe(needed):
+            log.warning("sandboxed jobs share the user %s with plain jobs: %s", user.name, problem)
+            return
+        self.user, self._identity = None, []
+        log.warning(
+            "sandboxed jobs run as root and can read root's files that the sandbox mounts, "
+            "because bubblewrap fails for unprivileged users: %s",
+            problem,
+        )
 
     def command(
         self,
@@ -83,6 +111,7 @@ class Sandbox:
         self, seen: Iterable[Path], workspace: Workspace | None, *, has_network: bool
     ) -> list[str]:
         told = ["--unshare-all", "--die-with-parent", "--cap-drop", "ALL", "--hostname", "job"]
+        told += self._identity
         if has_network:
             told.append("--share-net")
         told += ["--proc", "/proc", "--dev", "/dev"]
@@ -131,12 +160,17 @@ class Sandbox:
         folders = path.split(b":")
         return b":".join(f for f in folders if _is_shown(Path(os.fsdecode(f)), seen))
 
-    def probe(self) -> str:
+    def probe(self, binds: Sequence[Path] = ()) -> str:
         """Why it does not work here, "" when it does. Blocks: for the worker's start."""
-        argv = [self.program, *self._view([Path("/usr")], None, has_network=False), "true"]
+        argv, user = [self.program, *self._view([Path("/usr")], None, has_network=False)], self.user
+        for number, path in enumerate(binds):
+            argv += ["--ro-bind-try", str(path), f"/probe/{number}"]
         try:
             done = subprocess.run(
-                argv,
+                [*argv, "true"],
+                user=user.uid if user else None,
+                group=user.groups[0] if user else None,
+                extra_groups=user.groups if user else None,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,
@@ -145,7 +179,9 @@ class Sandbox:
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             return str(error)
-        return "" if done.returncode == 0 else done.stderr.decode(errors="replace").strip()
+        if done.returncode == 0:
+            return ""
+        return done.stderr.decode(errors="replace").strip() or f"exit code {done.returncode}"
 
 
 def find_sandbox(*, binds: Iterable[Path], data_dir: Path) -> tuple[Sandbox | None, str]:

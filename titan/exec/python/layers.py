@@ -142,7 +142,9 @@ class Layers:
         layer.python, layer.path, layer.env = os.fsdecode(record.python), record.path, record.env
         return layer
 
-    async def clone(self, environment: Virtualenv, *, is_sandboxed: bool) -> Layer | None:
+    async def clone(
+        self, environment: Virtualenv, *, is_sandboxed: bool, user: JobUser | None
+    ) -> Layer | None:
         """A layer over a built environment; None if that is no longer as it was built."""
         key = (environment.root, is_sandboxed)
         while True:
@@ -153,16 +155,20 @@ class Layers:
                 if reused is not None:
                     is_good = await undisturbed(layer.is_pristine)
                 else:
-                    is_good = await undisturbed(self._make_clone, layer, environment, is_sandboxed)
+                    is_good = await undisturbed(
+                        self._make_clone, layer, environment, is_sandboxed, user
+                    )
             finally:
                 if not is_good:
                     self._remove(layer)
             if is_good or reused is None:
                 return layer if is_good else None
 
-    def _make_clone(self, layer: Layer, environment: Virtualenv, is_sandboxed: bool) -> bool:
+    def _make_clone(
+        self, layer: Layer, environment: Virtualenv, is_sandboxed: bool, user: JobUser | None
+    ) -> bool:
         layout = clone_of(environment.folder, layer.folder, use_symlinks=is_sandboxed)
-        layer.create(layout, user=None if is_sandboxed else self._user)
+        layer.create(layout, user=user)
         layer.python = str(layer.folder / "bin" / "python")
         layer.path = os.fsencode(f"{layer.folder}/bin:")
         layer.env = {

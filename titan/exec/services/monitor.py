@@ -81,7 +81,7 @@ class ServiceMonitor:
         order, workspace = self._held[attempt]
         spec = JobSpec(id=order.spec.id, argv=health.argv, shell=health.shell)
         try:
-            argv, env = self._isolation.probe(
+            launch = self._isolation.probe(
                 order, workspace, probe=spec, env=self._env_of(order, workspace)
             )
         except (TitanError, OSError) as error:
@@ -89,13 +89,12 @@ class ServiceMonitor:
         timeout_s = health.timeout_ms / 1000 + _PROBE_MARGIN_S  # the asker gives up before
         try:
             return await self._tools.run(
-                argv,
-                env=env,
+                launch.argv,
+                env=launch.env,
                 log=Path(os.devnull),
                 timeout_s=timeout_s,
                 cwd=workspace.cwd,
-                beside=attempt,
-                is_ours=order.spec.isolation != "process",  # it runs inside
+                how=launch.how,
             )
         except HelperFailed as error:
             raise ProbeFailed(str(error)) from None

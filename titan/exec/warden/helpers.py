@@ -68,12 +68,11 @@ class HelperPrograms:
         log: Path,
         timeout_s: float,
         cwd: Path = _ROOT,
-        beside: int = 0,
-        is_ours: bool = False,
+        how: Mapping[str, Any] | None = None,
     ) -> int:
         """Run a program to its end; its exit code. Cancelling kills it. Raises `HelperFailed`.
 
-        `beside`: the attempt whose folder it works in. `is_ours`: no job has a say in what it does.
+        `how`: its spawn options. By default it runs as the user of jobs; with `{}`, as the worker's.
         """
         self._last -= 1
         key = AttemptId(self._last)
@@ -84,7 +83,7 @@ class HelperPrograms:
             cwd=cwd,
             env={os.fsencode(name): os.fsencode(value) for name, value in env.items()},
             log=log,
-            how=None if is_ours or self.user is None else self.user.how(beside or key),
+            how=self.user.how(key) if how is None and self.user is not None else how,
         )
         try:
             async with asyncio.timeout(timeout_s):
@@ -102,14 +101,19 @@ class HelperPrograms:
         return code
 
     async def ask(
-        self, argv: Sequence[str], *, env: Mapping[str, str], timeout_s: float
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        timeout_s: float,
+        how: Mapping[str, Any] | None = None,
     ) -> tuple[int, str]:
         """Run a program; its exit code and what it printed."""
         fd, name = tempfile.mkstemp(dir=self._folder)
         os.close(fd)
         path = Path(name)
         try:
-            code = await self.run(argv, env=env, log=path, timeout_s=timeout_s)
+            code = await self.run(argv, env=env, log=path, timeout_s=timeout_s, how=how)
             return code, last_of(path)
         finally:
             path.unlink(missing_ok=True)

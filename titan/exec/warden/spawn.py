@@ -8,6 +8,7 @@ from __future__ import annotations
 import marshal
 import os
 import signal
+import stat
 from typing import Any
 
 from titan.exec.warden.warm_pool import ORDER_BYTES_MAX, WarmProcess
@@ -154,6 +155,9 @@ def _fork_confined(order: SpawnOrder, fds: list[int]) -> int:
 
 def _become(user: int, group: int, groups: list[int]) -> None:
     """Be somebody else from now on, without a way back."""
+    for fd in (1, 2):  # only their owner can open /dev/stdout and /dev/stderr
+        if not stat.S_ISCHR(os.fstat(fd).st_mode):
+            os.fchown(fd, user, -1)
     os.setgroups(groups)
     os.setresgid(group, group, group)
     os.setresuid(user, user, user)
