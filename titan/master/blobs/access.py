@@ -18,7 +18,7 @@ import msgspec
 
 from titan.api.base import Command
 from titan.api.files import ArtifactView
-from titan.errors import Conflict, NotFound, TimedOut
+from titan.errors import AccessDenied, Conflict, NotFound, TimedOut
 from titan.fsm.files.blob_refs import by_namespace
 from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest
@@ -27,7 +27,8 @@ from titan.master import worker_access
 from titan.master.blobs.references import digests_in
 from titan.master.leader.dispatch import run_message
 from titan.master.state.replica import Replica
-from titan.security.permissions import ADMIN, EVERYBODY, Principal
+from titan.security.permissions import ADMIN, EVERYBODY, SUBMIT, Principal
+from titan.spec.namespaces import namespace_of
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
 from titan.wire.channel import Stream
@@ -69,6 +70,26 @@ class BlobAccess:
             (digest,), by
         ):
             raise NotFound(f"blob {digest[:12]}… not found")
+        elif self._is_source_for_viewer(digest, by):
+            raise AccessDenied("viewers can read a pipeline's source only through the HTTP API")
+
+    def _is_source_for_viewer(self, digest: Digest, by: Principal) -> bool:
+        """A pipeline file, and its copy in the bundle, can contain the passwords of triggers."""
+        roles = filter(None, (by.rights, *by.namespaces.values()))
+        if by.job is not None or all(SUBMIT in rights for rights in roles):
+            return False
+        state = self._replica.state
+        namespaces = {
+            run.namespace
+            for run in state.runs.values()
+            if run.source_file and digest in (run.source_file, run.bundle)
+        } | {
+            namespace_of(name)
+            for name, saved in state.pipelines.items()
+            for one in saved.versions.values()
+            if one.source_file and digest in (one.source_file, one.bundle)
+        }
+        return bool(namespaces) and not any(SUBMIT in by.within(one).rights for one in namespaces)
 
     def note_artifact(self, reply: Message, by: Principal) -> None:
         """The caller has looked up an artifact, and may download it even if it is replaced meanwhile."""

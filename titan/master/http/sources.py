@@ -12,8 +12,9 @@ import hashlib
 import io
 import tarfile
 import zlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import IO, Any, Final, NamedTuple, cast
 
 import msgspec
@@ -36,6 +37,7 @@ from titan.limits import (
 from titan.master.http import submitting
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.masked_sources import masked_file, masked_text
 from titan.master.http.pipelines import VersionQuery
 from titan.master.http.runs import ReadQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
@@ -53,6 +55,7 @@ _TOO_LARGE: Final = (
 )
 _EDIT_LOCALLY: Final = "edit the original files and submit them again"
 _UNREADABLE: Final = (tarfile.TarError, OSError, EOFError, zlib.error)
+_Filter = Callable[[str, bytes], bytes]  # from the name and content of a file to what is shown
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,8 +183,10 @@ async def _source(
     record, unpacked = origin.record, _Unpacked({}, {}, [])
     source = await load_source_file(api, record.source_file)
     text = source.text or await asyncio.to_thread(to_yaml, submitted)
+    if _is_viewer(api):
+        text = await asyncio.to_thread(masked_text, text)
     for digest in bundles:
-        await _add_files(api, digest, unpacked)
+        await _add_files(api, digest, unpacked, _filter(api, source))
     return Source(
         pipeline=current,
         yaml=text,
@@ -192,6 +197,17 @@ async def _source(
         parameters=record.parameters if isinstance(record, Run) else {},
         **unpacked._asdict(),
     )
+
+
+def _is_viewer(api: Api) -> bool:
+    """Anyone who can save or run an edit needs the exact text."""
+    return Can.START_RUNS.right not in api.caller.within(api.namespace).rights
+
+
+def _filter(api: Api, source: SourceFile) -> _Filter:
+    if _is_viewer(api):
+        return partial(masked_file, source_name=source.name)
+    return lambda _, content: content
 
 
 async def load_source_file(api: Api, digest: Digest) -> SourceFile:
@@ -215,9 +231,11 @@ async def project_of(api: Api, base: Base | None) -> AsyncIterator[Project | Non
     origin = _origin(api, base)
     entries: dict[str, Entry] = {}
     async with api.project_slots:
+        source = await load_source_file(api, origin.record.source_file)
+        shown = _filter(api, source)  # viewers can check a draft, and its errors quote files
         for digest in origin.bundles:
-            await asyncio.to_thread(_read_entries, await _load_bundle(api, digest), entries)
-        yield Project(entries, await load_source_file(api, origin.record.source_file))
+            await asyncio.to_thread(_read_entries, await _load_bundle(api, digest), entries, shown)
+        yield Project(entries, source)
 
 
 async def _load_bundle(api: Api, digest: Digest) -> bytes:
@@ -227,7 +245,7 @@ async def _load_bundle(api: Api, digest: Digest) -> bytes:
         raise LimitExceeded(_TOO_LARGE, hint=_EDIT_LOCALLY) from None
 
 
-def _read_entries(data: bytes, entries: dict[str, Entry]) -> None:
+def _read_entries(data: bytes, entries: dict[str, Entry], shown: _Filter) -> None:
     left = EDITED_PROJECT_BYTES_MAX - sum(one.size for one in entries.values())
     try:
         for member in _members(data):
@@ -236,8 +254,9 @@ def _read_entries(data: bytes, entries: dict[str, Entry]) -> None:
                 raise LimitExceeded(_TOO_LARGE, hint=_EDIT_LOCALLY)
             if not (info.isreg() or info.issym() or info.isdir()):
                 raise tarfile.TarError(info.name)
-            content = member.read() if info.isreg() else None
-            entry = Entry(info.name, content, info.size, bool(info.mode & 0o111), info.linkname)
+            content = shown(info.name, member.read()) if info.isreg() else None
+            size = len(content or b"")
+            entry = Entry(info.name, content, size, bool(info.mode & 0o111), info.linkname)
             if entries.setdefault(info.name, entry) != entry:
                 raise UserError(
                     f"its jobs use different files named {info.name!r}", hint=_EDIT_LOCALLY
@@ -280,15 +299,15 @@ def _without(spec: JobSpec, made: dict[JobId, JobId]) -> JobSpec:
     return msgspec.structs.replace(spec, depends_on=tuple(parents))
 
 
-async def _add_files(api: Api, digest: Digest, into: _Unpacked) -> None:
+async def _add_files(api: Api, digest: Digest, into: _Unpacked, shown: _Filter) -> None:
     try:
         async with api.project_slots:
-            await asyncio.to_thread(_unpack, await _load_bundle(api, digest), into)
+            await asyncio.to_thread(_unpack, await _load_bundle(api, digest), into, shown)
     except LimitExceeded:
         into.left_out.append(f"bundle {digest[:12]}…")
 
 
-def _unpack(data: bytes, into: _Unpacked) -> None:
+def _unpack(data: bytes, into: _Unpacked, shown: _Filter) -> None:
     left = SOURCE_BYTES_MAX
     try:
         for member in _members(data):
@@ -300,7 +319,7 @@ def _unpack(data: bytes, into: _Unpacked) -> None:
                 into.left_out.append(name)
                 continue
             left -= size
-            _put(name, member.read(), into)
+            _put(name, shown(name, member.read()), into)
     except _UNREADABLE:
         into.left_out.append("a single file")  # a job's own archive is no folder
 
