@@ -6,16 +6,17 @@ The router and the OpenAPI document are both made from these rows, so that neith
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
 import msgspec
 from aiohttp import web
 
+from titan.api.paging import first_part
 from titan.api.rules import Can
 from titan.errors import LimitExceeded, UserError
-from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S
+from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S, HTTP_PAGE_BYTES_MAX
 from titan.master.http import json_body
 from titan.master.http.api import Api
 from titan.spec.namespaces import PARAMETER
@@ -53,6 +54,12 @@ class Page(msgspec.Struct, Generic[T], frozen=True):
 
     items: list[T]
     next: str | None = None
+
+
+def page_of(rows: Iterable[T], *, limit: int, cursor: Callable[[T], str]) -> Page[T]:
+    """A page of at most `limit` given rows, cut at the size limit."""
+    items, _, is_cut = first_part(rows, bytes_max=HTTP_PAGE_BYTES_MAX)
+    return Page(items, cursor(items[-1]) if is_cut or len(items) == limit else None)
 
 
 class Endpoint(NamedTuple):

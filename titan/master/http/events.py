@@ -21,7 +21,7 @@ from titan.fsm.kernel.events import (
 )
 from titan.limits import FACTS_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.endpoint import Call, Endpoint, Page, page_of
 
 _INNER: Final = (JobReady, JobsReady, JobWithdrawn, SpansSent, TimerSet)  # for masters alone
 _JOBS_NAMED_MAX: Final = 20
@@ -92,7 +92,7 @@ async def list_facts(api: Api, call: Call) -> Page[Fact]:
     query: FactsQuery = call.query
     limit = max(1, min(query.limit, FACTS_PAGE_MAX))
     items = newest(api, limit=limit, before=_place(query.before) if query.before else None)
-    return Page(items, items[-1].id if len(items) == limit else None)
+    return page_of(items, limit=limit, cursor=lambda one: one.id)
 
 
 def _place(fact: str) -> tuple[int, int]:

@@ -18,13 +18,14 @@ from titan.api.mutations import (
     Rerun,
     RevisionView,
 )
+from titan.api.paging import page_size
 from titan.api.rules import Can
 from titan.api.states import JobState
 from titan.errors import NotFound
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.endpoint import Call, Endpoint, Page, page_of
 from titan.master.http.runs import ReadQuery
 
 
@@ -35,6 +36,12 @@ class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
     limit: int = 1000
     after: str = ""
     consistent: bool = False
+
+
+class GraphPage(GraphView, frozen=True, kw_only=True):
+    """A page of a run's graph. Pass `next` as `after` until it is null."""
+
+    next: str | None
 
 
 class DeadQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,12 +133,13 @@ async def list_changes(api: Api, call: Call) -> list[RevisionView]:
     return found
 
 
-async def get_graph(api: Api, call: Call) -> GraphView:
+async def get_graph(api: Api, call: Call) -> GraphPage:
     """A page of it."""
     query: GraphQuery = call.query
     run = RunId(call.path["run"])
     view: GraphView = api.read(GetGraph(run=run, at=query.at, limit=query.limit, after=query.after))
-    return view
+    page = page_of(view.jobs, limit=page_size(query), cursor=lambda one: one.id)
+    return GraphPage(run=view.run, revision=view.revision, jobs=page.items, next=page.next)
 
 
 async def list_dead(api: Api, call: Call) -> Page[DeadView]:
@@ -206,7 +214,7 @@ ENDPOINTS: Final = (
              body=Changes),
     Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "List a run's revisions",
              list[RevisionView], ReadQuery),
-    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphView, GraphQuery),
+    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphPage, GraphQuery),
     Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "List dead letters", Page[DeadView], DeadQuery),
     Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "Count dead letters", Counted,
              DeadCountQuery),

@@ -24,7 +24,7 @@ from titan.limits import LIST_PAGE_MAX, OUTPUT_SHOWN_BYTES_MAX, SOURCE_BYTES_MAX
 from titan.master.http import submitting
 from titan.master.http.api import Api
 from titan.master.http.downloads import Sending
-from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.endpoint import Call, Endpoint, Page, page_of
 from titan.master.http.runs import ReadQuery
 from titan.spec.manifest import FileEntry, Manifest, decode_listing
 from titan.wire.messages import GetBlob
@@ -123,7 +123,7 @@ async def list_files(api: Api, call: Call) -> Page[FileView]:
         FileView(path=one.path, size=one.size, mode=one.mode, digest=one.digest)
         for one in islice(later, limit)
     ]
-    return Page(items, items[-1].path if len(items) == limit else None)
+    return page_of(items, limit=limit, cursor=lambda one: one.path)
 
 
 async def download_file(api: Api, call: Call) -> web.StreamResponse:

@@ -22,6 +22,7 @@ from titan.api.base import Query
 from titan.api.coordination import KvGet, KvList
 from titan.api.jobs import GetJob, ListJobs
 from titan.api.masters import masters_of
+from titan.api.paging import first_part
 from titan.api.rules import Can
 from titan.api.runs import GetRun, ListRuns
 from titan.api.schedules import GetSchedule, ListSchedules
@@ -32,7 +33,7 @@ from titan.errors import NotFound, UserError
 from titan.fsm.state.model import State
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
-from titan.limits import FACTS_PER_PUSH_MAX, LIST_PAGE_MAX
+from titan.limits import FACTS_PER_PUSH_MAX, HTTP_PAGE_BYTES_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.events import newest
@@ -173,6 +174,10 @@ class _Stream:
     async def _send(self, kind: str, data: Any, *, index: int | None = None) -> None:
         await self._response.write(Message(kind, data, index).encode())
 
+    async def _send_rows(self, kind: str, rows: list[Any]) -> None:
+        for part in _parts(rows):
+            await self._send(kind, part)
+
     async def _send_cluster(self) -> None:
         masters = masters_of(await self._api.cluster())
         encoded = _encode(masters)
@@ -185,11 +190,11 @@ class _Stream:
         await self._send("reset", {"index": index})
         interest = self._follower.interest
         if interest.runs:
-            await self._send("runs", self._api.read(ListRuns(limit=RECENT_RUNS)))
+            await self._send_rows("runs", self._api.read(ListRuns(limit=RECENT_RUNS)))
         if interest.run:
             await self._send_run(RunId(interest.run))
         if interest.workers:
-            await self._send("workers", self._api.read(ListWorkers()))
+            await self._send_rows("workers", self._api.read(ListWorkers()))
         if interest.keys is not None:
             await self._send_pages("keys", interest.keys)
         if interest.schedules:
@@ -236,7 +241,7 @@ class _Stream:
         index = self._api.state.index
         for ids in _pages(what for what in changes if what not in (FACT, INDEX)):
             for kind, items in _views(self._api, ids).items():
-                await self._send(kind, items)
+                await self._send_rows(kind, items)
             await asyncio.sleep(0)
         await self._send_facts(index)
         await self._send("now", {"index": index}, index=index)
@@ -247,7 +252,16 @@ class _Stream:
             found = newest(self._api, limit=FACTS_PER_PUSH_MAX, after=self._told_at)
             self._told_at = max(index, found[0].index) if found else index
             if found:
-                await self._send("facts", found)
+                for part in reversed(_parts(found)):  # clients put each message before the last
+                    await self._send("facts", part)
+
+
+def _parts(rows: list[Any]) -> list[list[Any]]:
+    """The rows of one or more messages, each within the size limit."""
+    parts = [first_part(rows, bytes_max=HTTP_PAGE_BYTES_MAX).rows]
+    while rows := rows[len(parts[-1]) :]:
+        parts.append(first_part(rows, bytes_max=HTTP_PAGE_BYTES_MAX).rows)
+    return parts
 
 
 def _pages(changes: Iterable[Id]) -> Iterator[list[Id]]:

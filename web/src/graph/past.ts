@@ -23,7 +23,7 @@ export async function graphAt(client: Client, run: string, at: number): Promise<
     const page = await client.get<GraphView>(`/api/v1/runs/${encodeURIComponent(run)}/graph?${query}`);
     for (const job of page.jobs) jobs.set(job.id, job.fields);
     const last = page.jobs.at(-1);
-    if (last === undefined || page.jobs.length < PAGE) return { revision: page.revision, jobs };
+    if (last === undefined || page.next === null) return { revision: page.revision, jobs };
     after = last.id;
   }
 }
