@@ -89,3 +89,23 @@ async def test_listings_that_hang_are_reported_and_delay_no_other_trigger(
             (lister,) = set(psutil.Process().children()) - before
     assert all("timed out after" in problems[name] for name in places)
     assert not lister.is_running()
+
+
+def test_an_unreadable_subfolder_is_reported_and_other_files_count(tmp_path, monkeypatch) -> None:
+    for name in ("a/1.csv", "a/b/closed/2.csv", ".trash/closed/3.csv", "z/4.csv"):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).touch()
+
+    def scandir(path, real=os.scandir):  # modes do not stop root
+        if str(path).endswith("closed"):
+            raise PermissionError(13, "Permission denied")
+        return real(path)
+
+    monkeypatch.setattr(os, "scandir", scandir)
+    found = look(f"{tmp_path}/**/*.csv")
+    assert list(found.files) == [f"{tmp_path}/a/1.csv", f"{tmp_path}/z/4.csv"]
+    assert (
+        found.problem
+        == f"skipped {tmp_path}/a/b/closed: cannot read the folder (Permission denied)"
+    )
+    assert not look(f"{tmp_path}/z*/**/*.csv").problem

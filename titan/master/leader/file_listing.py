@@ -54,48 +54,90 @@ def look(where: str) -> Look:
         protocol = store.protocol if isinstance(store.protocol, str) else store.protocol[0]
         if is_sftp:
             stack.callback(store.close)
-        files, invalid = {}, []
-        for name, info in _matches(store, pattern, is_bucket=protocol in _WHOLE).items():
+        files, invalid = {}, {}
+        matches, unreadable = _matches(store, pattern, is_bucket=protocol in _WHOLE)
+        for name, info in matches.items():
             if is_sftp:
                 path = f"sftp://{where.split('/')[2].rpartition('@')[2]}{name}"
             else:
                 path = name if protocol in ("file", "local") else store.unstrip_protocol(name)
-            if (
-                shown := path.encode(errors="surrogateescape").decode(errors="backslashreplace")
-            ) == path:
+            if _printable(path) == path:
                 files[path] = _file(path, info)
             else:
-                invalid.append(shown)
-    more = f" and {len(invalid) - 1} more" if len(invalid) > 1 else ""
-    problem = (
-        f"skipped {min(invalid)}{more}: the name is not valid UTF-8; rename it" if invalid else ""
-    )
+                invalid[path] = "the name is not valid UTF-8; rename it"
+    problem = "; ".join(_skipped(some) for some in (unreadable, invalid) if some)
     return Look(files, protocol in _WHOLE, problem)
 
 
-def _matches(store: Any, pattern: str, *, is_bucket: bool) -> dict[str, Mapping[str, Any]]:
-    """Regular files and links to them, except hidden and partial ones."""
+def _printable(text: str) -> str:
+    return text.encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
+def _skipped(reasons: Mapping[str, str]) -> str:
+    first, more = min(reasons), f" and {len(reasons) - 1} more" if len(reasons) > 1 else ""
+    return _printable(f"skipped {first}{more}: {reasons[first]}")
+
+
+def _matches(
+    store: Any, pattern: str, *, is_bucket: bool
+) -> tuple[dict[str, Mapping[str, Any]], dict[str, str]]:
+    """Regular files and links to them, except hidden and partial ones; and errors by folder."""
     if not any(sign in pattern for sign in "*?["):
         pattern = f"{pattern.rstrip('/')}/*"
     base = re.split(r"[^/]*[*?[]", pattern, maxsplit=1)[0]
-    named = [part for part in pattern[len(base) :].split("/")[:-1] if part.startswith(".")]
+    parts = pattern[len(base) :].split("/")
     store.invalidate_cache()
-    found = store.glob(pattern, detail=True)
+    found, errors = _glob(store, pattern)
     if not found:
         _check_readable(store, base, is_bucket=is_bucket)
     files = {}
     for name, listed in found.items():
         *folders, last = name.removeprefix(base).split("/")
-        hidden = [one for one in folders if one.startswith(".")]
-        if last.startswith(".") or last.endswith(_UNDER_WAY):
-            continue
-        if not all(any(fnmatchcase(one, part) for part in named) for one in hidden):
+        if last.startswith(".") or last.endswith(_UNDER_WAY) or _is_hidden(folders, parts):
             continue
         with suppress(OSError, UnicodeError):  # a broken link
             info = store.info(name) if listed["type"] in ("link", "other") else listed
             if info["type"] == "file":
                 files[name] = info
-    return files
+    return files, {
+        folder: f"cannot read the folder ({error.strerror or error})"
+        for folder, error in errors.items()
+        if _may_hold_matches(f"{folder}/".removeprefix(base).split("/")[:-1], parts)
+    }
+
+
+def _glob(store: Any, pattern: str) -> tuple[dict[str, Any], dict[str, OSError]]:
+    """Also returns the errors that `glob` ignores. Its `on_error` does not reach subfolders."""
+    errors: dict[str, OSError] = {}
+    ls = store.ls
+
+    def recording_ls(path: str, *args: Any, **options: Any) -> Any:
+        try:
+            return ls(path, *args, **options)
+        except OSError as error:
+            if not isinstance(error, FileNotFoundError):  # deleted since its parent was listed
+                errors[path] = error
+            raise
+
+    if store.async_impl:  # object stores list by prefix, and threads may share the instance
+        return store.glob(pattern, detail=True), errors
+    store.ls = recording_ls  # fsspec keeps one instance per thread
+    try:
+        return store.glob(pattern, detail=True), errors
+    finally:
+        del store.ls
+
+
+def _is_hidden(folders: list[str], parts: list[str]) -> bool:
+    """Whether one of them is hidden, and the pattern does not name it."""
+    named = [part for part in parts[:-1] if part.startswith(".")]
+    hidden = (one for one in folders if one.startswith("."))
+    return not all(any(fnmatchcase(one, part) for part in named) for one in hidden)
+
+
+def _may_hold_matches(folders: list[str], parts: list[str]) -> bool:
+    fixed = parts[: parts.index("**")] if "**" in parts else parts
+    return all(map(fnmatchcase, folders, fixed)) and not _is_hidden(folders, parts)
 
 
 def _check_readable(store: Any, base: str, *, is_bucket: bool) -> None:
