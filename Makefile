@@ -8,6 +8,8 @@ TITAN := $(VENV)/.runtime
 STAMP := $(VENV)/.installed
 PYTEST_ARGS ?=
 EXAMPLES ?= 2000
+QUOTING_SEEDS ?= 6000
+REFERENCE_SEEDS ?= 2000
 SEEDS ?= 300
 SIM_ARGS ?=
 ONLY ?=
@@ -19,7 +21,7 @@ BENCH_ARGS ?=
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
 	@echo "make test    all tests (PYTEST_ARGS='-k word' to choose)"
-	@echo "make fuzz    new examples for every property, for as long as you like (EXAMPLES=2000)"
+	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
 	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"
 	@echo "make check   lint, formatting, types and the layers"
@@ -61,6 +63,8 @@ test: $(STAMP) compiled
 fuzz: $(STAMP)
 	TITAN_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 7200 \
 		$$(grep -rl hypothesis tests --include='test_*.py') $(PYTEST_ARGS)
+	TITAN_QUOTING_SEEDS=$(QUOTING_SEEDS) $(BIN)/python -m pytest --timeout 7200 tests/spec/test_shell_quoting.py
+	$(BIN)/python -m tests.reference 1 $(REFERENCE_SEEDS)
 
 sim: $(STAMP)
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
