@@ -1,50 +1,115 @@
-"""The documentation names what exists, and nothing on its pages leads nowhere."""
+"""The documentation is complete and names only what exists. `make docs` also checks anchors."""
 
 from __future__ import annotations
 
 import re
+import shlex
+import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 
+from titan import extras, limits
 from titan.cli.main import ENTRIES
-from titan.errors import TitanError
-from titan.spec import unavailable
+from titan.cli.worker import worker
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS
 from titan.spec.yaml_file import load_pipeline
+from tools.docs.common import Undocumented
+from tools.docs.hooks import GENERATORS, PLACEHOLDER, generate
 
 ROOT = Path(__file__).parents[2]
 DESIGNS = sorted(ROOT.glob("titan/**/DESIGN.md"))
-PAGES = sorted(
-    [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("examples/*/README.md"), *DESIGNS]
+MANUAL = sorted(ROOT.glob("docs/**/*.md"))
+PAGES = sorted([*ROOT.glob("*.md"), *MANUAL, *ROOT.glob("examples/**/README.md"), *DESIGNS])
+SOURCES = [
+    path
+    for pattern in (
+        "titan*/**/*.py",
+        "bench/*.py",
+        "bench/titan/*.py",
+        "chaos/**/*.py",
+        "tools/*.py",
+        "examples/**/*.py",
+        "examples/**/*.yaml",
+        "monitoring/*.*",
+        "web/src/**/*.ts*",
+    )
+    for path in ROOT.glob(pattern)
+]
+# The 25 topics that users search for. Both words of a pair must appear.
+TERMS = (
+    "secrets, backup, TLS, webhook, GPU, metrics, SSO/OIDC, retry, approval, audit, authentication, "
+    "RBAC/permissions, high availability/failover, alerts/notifications, timeout, cron, autoscaling, "
+    "troubleshooting, environment variables, configuration, caching, dependencies/DAG, rate limit, "
+    "priority/preemption, Docker"
 )
+EXPECTED = {
+    "reference/cli.md": [*(f"### titan {name}\n" for name in ENTRIES), "#### titan store set\n"],
+    "reference/yaml.md": [*(f"### {one.name}" for one in (*JOB_FIELDS, *ROOT_FIELDS)), "`cron`"],
+    "reference/python-api.md": ["TitanClient", "store_delete", "set_user"],
+    "reference/rest-api.md": ["`POST /runs`", "| `tail_bytes` | integer", "#### RunView"],
+    "reference/metrics.md": ["| `titan_backup_failures` | gauge | `to` |"],
+    "reference/environment-variables.md": ["`TITAN_MASTERS`", "`TITAN_PARAM_*`"],
+    "reference/error-codes.md": ["| `NotFound` | 404 | 4 |", "| `cycle` | `invalid_spec` |"],
+    "reference/limits.md": ["128&nbsp;KiB | `KV_VALUE_BYTES_MAX`", "5&nbsp;min | `HTTP_BODY_S`"],
+    "contribute/architecture.md": ["pysyncobj", "msgspec", "msgpack"],
+    "contribute/state-machine.md": ["## Cluster version"],
+}
 
 
-def test_every_command_is_documented() -> None:
-    text = (ROOT / "docs/cli.md").read_text()
-    assert [name for name in ENTRIES if f"`titan {name}" not in text] == []
+@pytest.mark.parametrize("page", GENERATORS)
+def test_a_generated_page_describes_every_entry(page: str) -> None:
+    assert PLACEHOLDER in (ROOT / "docs" / page).read_text()
+    text = generate(page)
+    assert [entry for entry in EXPECTED[page] if entry not in text] == []
 
 
-def test_every_field_of_a_pipeline_is_documented_and_every_refused_one_named() -> None:
-    text = (ROOT / "docs/yaml.md").read_text()
-    names = [field.name for field in (*JOB_FIELDS, *ROOT_FIELDS)]
-    names += [
-        name
-        for name in (*unavailable.FIELDS, *unavailable.ROOT_FIELDS)
-        if name != "max_wait_seconds"
+def test_missing_and_stale_descriptions_fail_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "NEW_MAX", 1, raising=False)
+    monkeypatch.delattr(limits, "RETRIES_MAX")
+    with pytest.raises(Undocumented, match=r"description of NEW_MAX\n.*remove RETRIES_MAX"):
+        generate("reference/limits.md")
+
+
+def test_an_option_without_help_fails_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(next(one for one in worker.params if "--slots" in one.opts), "help", None)
+    with pytest.raises(Undocumented, match="titan worker --slots"):
+        generate("reference/cli.md")
+
+
+def test_common_search_terms_are_in_headings() -> None:
+    prose = "\n".join(re.sub(r"(?s)```.*?```", "", page.read_text()) for page in MANUAL)
+    headings = "\n".join(re.findall(r"(?m)^#+ .*", prose))
+    terms = re.split(", |/", TERMS)
+    assert [term for term in terms if not re.search(rf"(?i)\b{term}", headings)] == []
+
+
+def test_the_source_mentions_only_pages_that_exist() -> None:
+    missing = [
+        f"{path.relative_to(ROOT)}: {page}"
+        for path in SOURCES
+        for page in re.findall(r"\bdocs/[\w/-]+\.md", path.read_text())
+        if not (ROOT / page).exists()
     ]
-    assert [name for name in names if f"`{name}`" not in text] == []
+    assert missing == []
 
 
-def test_every_exit_code_is_documented() -> None:
-    text = (ROOT / "docs/cli.md").read_text()
-    codes = {TitanError.exit_code} | {kind.exit_code for kind in _all(TitanError)}
-    documented = {int(code) for code in re.findall(r"\b\d+\b", text)}
-    assert codes <= documented
+def test_no_install_command_asks_pypi_for_titan() -> None:
+    command = re.compile(r"(?:pipx? install|tool install|uv add) \W?titan-cluster(?!\S* @)")
+    assert [path for path in (*PAGES, *SOURCES) if command.search(path.read_text())] == []
 
 
-def _all(kind: type[TitanError]) -> list[type[TitanError]]:
-    return [kind, *(found for child in kind.__subclasses__() for found in _all(child))]
+@pytest.mark.parametrize("has_pip", [True, False])
+def test_install_hints_match_the_extras(has_pip: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    python = "/my env/bin/python"
+    monkeypatch.setattr(sys, "executable", python)
+    monkeypatch.setattr(extras, "find_spec", lambda name: has_pip or None)
+    pip, uv = [python, "-m", "pip", "install"], ["uv", "pip", "install", "--python", python]
+    for extra in extras.EXTRAS:
+        expected = (pip if has_pip else uv) + project["optional-dependencies"][extra]
+        assert shlex.split(extras.install_hint(extra)) == expected
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -76,7 +141,7 @@ def test_a_docstring_names_modules_that_exist() -> None:
 
 
 def test_the_quickstart_gives_every_file_that_its_pipeline_needs(tmp_path: Path) -> None:
-    text = (ROOT / "docs/quickstart.md").read_text()
+    text = (ROOT / "docs/get-started/quickstart.md").read_text()
     for name, content in re.findall(r"```\w+\n# (\S+\.\w+)\n(.*?)```", text, re.DOTALL):
         (tmp_path / name).write_text(content)
     loaded = load_pipeline(tmp_path / "pipeline.yaml")

@@ -5,6 +5,7 @@ Such a page in `docs/` holds only its introduction, followed by `PLACEHOLDER`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -47,3 +48,10 @@ def on_page_markdown(markdown: str, *, page: Page, **_: object) -> str:
     if PLACEHOLDER not in markdown:
         return markdown
     return markdown.replace(PLACEHOLDER, generate(page.file.src_uri))
+
+
+def on_page_content(html: str, *, page: Page, **_: object) -> str:
+    """Links the manual pages that docstrings and help texts mention by their path."""
+    if page.file.src_uri not in GENERATORS:
+        return html
+    return re.sub(r"<code>docs/([\w/-]+)\.md</code>", r'<a href="../../\1/">\g<0></a>', html)
