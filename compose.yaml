@@ -1,5 +1,5 @@
 # Three masters and two workers on this machine: docker compose up -d, or podman-compose up -d.
-# Only this machine reaches their ports, and whoever does may run jobs. See docs/install.md.
+# Only this machine reaches their ports, and whoever does may run jobs. See docs/get-started/installation.md.
 name: titan
 
 x-master: &master

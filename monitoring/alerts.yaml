@@ -15,7 +15,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A master is down; fault tolerance is reduced.
-          remedy: Start it with its data, or replace it (docs/operations.md).
+          remedy: Start it with its data, or replace it (docs/operate/deployment.md).
       - alert: TitanRunsFail
         # increase() misses the value that a series starts with. The second term finds new series,
         # the third those that reappear after a master has restarted.

@@ -1,6 +1,6 @@
 """What one operation costs the masters, in processor time and bytes: `python -m bench.titan.costs`.
 
-For docs/scaling.md. Processor time depends less on who else uses the machine than durations do; what the
+Processor time depends less on who else uses the machine than durations do; what the
 masters use when nobody asks for anything is measured first and taken off.
 """
 

@@ -12,7 +12,7 @@ Then the workers answer at once and every job runs to its end. A line for each p
   terms      elections; one is expected where the leader is killed
   load       the machine's load average: far above its cores, only processor time and bytes mean something
 
-On a busy machine, or with thousands of workers, set TITAN_RTT_BUDGET_MS=200 (docs/scaling.md).
+On a busy machine, or with thousands of workers, set TITAN_RTT_BUDGET_MS=200 (docs/operate/scaling.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Whose processor time a job takes: `python -m bench.titan.shares [--only true,script] [--jobs 2000]`.
 
-For docs/performance.md. One cluster with defaults (three masters, one worker with two slots), one client.
+One cluster with defaults (three masters, one worker with two slots), one client.
 Prints microseconds of processor for each job, by process, and how busy the machine's cores were with it:
 what is far below all cores was waiting, for a disk, a pipe or a process to start.
 """

@@ -14,7 +14,7 @@ from titan.spec.version_gates import Since
 
 
 class Can(enum.Enum):
-    """A permission: its line in `docs/security.md`, the right that it needs, and what a job may do."""
+    """A permission: its row in `docs/security/rbac.md`, the right that it needs, and what a job may do."""
 
     VIEW = "view runs, logs, pipelines, keys, secret names, the cluster and the audit log", p.VIEW
     START_RUNS = "start runs and services", p.SUBMIT, p.START

@@ -125,7 +125,7 @@ class Installer:
         """Half as much log as the newest snapshot has bytes, within bounds.
 
         Applying a byte of the log again takes longer than loading a byte of a snapshot, and an entry
-        costs something whatever its size (docs/scaling.md). So a restart is quick when the log is
+        costs something whatever its size (docs/operate/scaling.md). So a restart is quick when the log is
         short; and yet a large state is not written again for every few entries.
         """
         newest = self._files.newest_index()

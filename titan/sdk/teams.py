@@ -13,7 +13,7 @@ from titan.wire.messages import AskFleet, FleetSeen
 
 
 class TeamsApi(ClientCore):
-    """Sharing a cluster: see `docs/sharing.md`."""
+    """Sharing a cluster: see `docs/operate/namespaces.md`."""
 
     async def set_team(
         self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None

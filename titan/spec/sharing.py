@@ -1,4 +1,4 @@
-"""`concurrency`, `rate` and quotas as people write them, and the way back. See `docs/sharing.md`."""
+"""Parses and formats `concurrency`, `rate` and quotas. See `docs/workflows/concurrency.md`."""
 
 from __future__ import annotations
 

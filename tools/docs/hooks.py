@@ -5,13 +5,14 @@ Such a page in `docs/` holds only its introduction, followed by `PLACEHOLDER`.
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from tools.docs import catalogs, cli, error_codes, pipeline_yaml, python_api, rest_api
-from tools.docs.common import ROOT
+from tools.docs.common import ROOT, Undocumented
 
 if TYPE_CHECKING:
     from mkdocs.structure.pages import Page
@@ -47,7 +48,11 @@ def on_page_markdown(markdown: str, *, page: Page, **_: object) -> str:
     """Replaces the placeholder, if the page has one."""
     if PLACEHOLDER not in markdown:
         return markdown
-    return markdown.replace(PLACEHOLDER, generate(page.file.src_uri))
+    try:
+        return markdown.replace(PLACEHOLDER, generate(page.file.src_uri))
+    except Undocumented as error:
+        logging.getLogger("mkdocs.hooks").warning("%s", error)  # fails the strict build
+        return markdown
 
 
 def on_page_content(html: str, *, page: Page, **_: object) -> str:

@@ -5,7 +5,7 @@ every module here costs each fork. It makes *blanks*, processes that wait for th
 server itself never sees an order, so no job can find another's secrets in its memory. A blank is forked
 twice, which makes it a child of the warden as every job is.
 
-`docs/python-jobs.md` says what a job cannot tell from `python file.py` and what it can. What cannot be
+`docs/workflows/python-environments.md` lists the differences from `python file.py`. What cannot be
 done alike is left to the interpreter itself, by an exec in the blank. The last lines of this file are the
 only ones of Titan on a job's stack.
 """

@@ -177,7 +177,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     notify: Since4[Rules] = {}  # who is told what of it, beside the rules of the cluster
     trigger: Since5[str] = ""  # the trigger whose event started it
     trace: Since5[str] = ""  # the `traceparent` that it continues
-    # When jobs were last reopened after they had ended; "": the run itself. See `docs/traces.md`.
+    # When jobs were last reopened after they had ended; "": the run itself. Used for tracing.
     reopened: Since5[dict[JobId, int]] = {}
     hops: Since5[int] = 0  # how many events of the cluster itself led to it, one after the other
     is_grown: Since5[bool] = False  # whether tasks of it have added jobs

@@ -1,1 +1,1 @@
-"""Tasks that wait: they lend their slots, or leave their processes. See `docs/waiting.md`."""
+"""Tasks that wait: they lend their slots, or leave their processes. See `docs/agents/waiting.md`."""

@@ -1,7 +1,7 @@
 """A command with places for values: a shell script, or a list of arguments.
 
 Both forms, and the `{}` of `--each`, go through one check over words: `interpreters.py` finds the words
-that are code, and those are parsed in turn. What the check cannot see is listed in docs/expressions.md.
+that are code, and those are parsed in turn. For its limits, see docs/workflows/expressions.md.
 """
 
 from __future__ import annotations

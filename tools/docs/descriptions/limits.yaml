@@ -103,6 +103,7 @@ Schedules and triggers:
   TRIGGER_WAITING_MAX: Pending events per trigger
   TRIGGER_HOPS_MAX: Length of a trigger chain
   TRIGGER_FILES_MAX: Files watched per trigger
+  TRIGGER_LISTING_BYTES_MAX: File listing per trigger
   TRIGGER_FILES_PER_LOOK: Runs started per file poll
   TRIGGER_LOOK_MS: Default polling interval
   TRIGGER_LOOK_MS_MIN: Shortest polling interval
