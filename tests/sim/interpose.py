@@ -22,12 +22,14 @@ import titan.consensus.raft
 import titan.exec.app
 import titan.exec.handover.wardens
 import titan.exec.host.resources
+import titan.exec.python.interpreters
 import titan.exec.runner
 import titan.master.app
 import titan.master.watch.watcher
 from tests.sim.children import Executions, SimWarden
 from tests.sim.loop import SimLoop
 from titan import limits
+from titan.exec.python.interpreters import Interpreter
 from titan.wire.connection import Connection
 from titan.wire.messages import Heartbeat
 
@@ -77,6 +79,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     titan.exec.handover.wardens.InheritedWarden = SimWarden.attach
     titan.exec.handover.wardens.listen = contextlib.nullcontext
     titan.exec.app.kill_leftovers = lambda _folder, **_kept: 0
+    titan.exec.python.interpreters.discover = lambda own, **_: (Interpreter(own), [])
     titan.exec.host.resources.detect_resources = lambda declared, **_: {
         "cpu_milli": 4000,
         **declared,

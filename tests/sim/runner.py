@@ -128,6 +128,7 @@ class _Running(NamedTuple):
 
 def run_apart(seed: int, *, trace: Path | None = None, **how: Any) -> Report:
     """Simulate one seed in a forked process; `how` is what `run_seed` takes."""
+    preload()
     return _finish(_begin(seed, trace=trace, **how))
 
 
@@ -170,12 +171,28 @@ def _in_child(pipe: int, *, trace: Path | None, seed: int, **given: Any) -> None
     os._exit(0)
 
 
-def run_many(seeds: list[int], *, at_once: int = 1, **how: Any) -> Iterator[Report]:
-    """In the order of `seeds`, `at_once` at a time; the modules are loaded once, before the forks."""
+def preload() -> None:
+    """Import the modules and resolve their type hints, which every forked seed would repeat."""
+    import tests.sim.breaks
     import tests.sim.sometimes
     import tests.sim.verdict
     import tests.sim.world  # noqa: F401
+    from titan.api import commands
+    from titan.fsm.state.model import State
+    from titan.master.storage import usage
+    from titan.spec.versions import fields_of
 
+    commands._entry_decoder()
+    commands._client_decoder()
+    kinds = [commands.Entry, State]
+    for kind in kinds:  # grows
+        usage._fields(kind)
+        kinds += {one for field in fields_of(kind) for one in field.structs}.difference(kinds)
+
+
+def run_many(seeds: list[int], *, at_once: int = 1, **how: Any) -> Iterator[Report]:
+    """In the order of `seeds`, `at_once` at a time; the modules are loaded once, before the forks."""
+    preload()
     running: deque[_Running] = deque()
     try:
         for seed in seeds:
