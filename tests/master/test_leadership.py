@@ -10,12 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from titan.api.base import Command
-from titan.api.cluster import AdvanceTime, OpenEpoch
-from titan.api.commands import Entry, Proposal, encode_entry
+from titan.api.cluster import AdvanceTime, OpenEpoch, RaiseVersion
+from titan.api.commands import VERSION, Entry, Proposal, encode_entry
 from titan.api.coordination import KvPut
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import CancelRun, SubmitRun
-from titan.api.workers import JoinWorker
+from titan.api.workers import DisconnectWorker, JoinWorker
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import DiskFull, NotLeader, TitanError
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -295,6 +295,27 @@ async def test_an_attempt_that_is_revoked_right_after_a_registration_is_killed()
     assert not session.is_open
     await until(lambda: session.is_open)
     assert [one.attempt for one in session.said if isinstance(one, KillAttempt)] == [1]
+    await end(task)
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_a_worker_taken_offline_after_its_return_reconnects_with_its_job(is_open) -> None:
+    log = Log()
+    leadership, task = await begin(log, epoch=1)
+    log.commit(1, RaiseVersion(version=VERSION), *assignment())
+    session = Heard(leadership)
+    leadership.sessions.on_closed(session)
+    session.connection = cast(Any, Line())
+    register = Register(
+        worker=WORKER, incarnation=1, name="w", capabilities=(), slots=1, resources={},
+        holds=(AttemptId(1),), epoch_seen=0, version="",
+    )  # fmt: skip
+    await leadership.sessions.register(session, register)
+    await until(lambda: session.is_open == is_open)
+    log.commit(1, DisconnectWorker(worker=WORKER, incarnation=1))
+    assert list(log.replica.state.lost_attempts) == [1]
+    await until(lambda: session.connection.is_closed)
+    assert not any(isinstance(one, KillAttempt) for one in session.said)
     await end(task)
 
 

@@ -277,6 +277,8 @@ class WorkerSessions:
         if self._by_worker.get(session.worker) is not session or not self._leadership.is_on:
             return
         session.is_open = True
+        if self.close_if_offline(session.worker):
+            return
         for promised in todo.live:
             if promised not in self._state.attempts:  # since the reply, when no order could be sent
                 self.kill(promised, session.worker, reason="no longer active on the leader")
@@ -473,11 +475,16 @@ class WorkerSessions:
         with suppress(TitanError):
             self._leadership.submit(restart).add_done_callback(_was_taken)
 
-    def close_if_offline(self, worker: WorkerId) -> None:
-        """A deferred command can take a worker offline after it has returned: make it register again."""
+    def close_if_offline(self, worker: WorkerId) -> bool:
+        """A deferred command can take a worker offline after it has returned: make it register again.
+
+        Returns whether its connection was closed.
+        """
         session, record = self._by_worker.get(worker), self._state.workers.get(worker)
         if session and session.is_open and session.connection and record and not record.online:
             session.connection.close()
+            return True
+        return False
 
     def on_closed(self, session: WorkerSession) -> None:
         """A connection ended."""
@@ -503,9 +510,9 @@ class WorkerSessions:
             self.tell(live.worker, SlotsLent(attempt=attempt, epoch=epoch, is_lent=is_lent))
 
     def kill(self, attempt: AttemptId, worker: WorkerId, *, reason: str) -> None:
-        """Tell the worker to end an attempt that is no longer live."""
+        """Tell the worker to end an attempt that is no longer live, unless it may be adopted."""
         session = self._by_worker.get(worker)
-        if session is not None and session.is_open:
+        if session is not None and session.is_open and attempt not in self._state.lost_attempts:
             session.tell(kill_message(attempt, epoch=self._leadership.epoch, reason=reason))
 
     def tell(self, worker: WorkerId, message: Message) -> None:
