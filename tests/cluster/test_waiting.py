@@ -93,3 +93,26 @@ async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(narrow):
     assert await run.get_output("task") == [1, "nobody", "FAILED", "then", "first", "second"]
     assert {one.cause for one in left.history} == {"suspended"}
     assert (await client.get_job("child", run)).attempts == 1
+
+
+async def test_a_recorded_signal_survives_a_rerun_but_not_a_rerun_from_above(tmp_path):
+    script = (
+        "from titan.sdk import current; me = current(); me.suspend_after(60)\n"
+        "me.client.store_put('heard', me.wait_signal('go').payload); raise SystemExit(1)"
+    )
+    task = TitanJob("task", script_content=script, parents=["above"], retries=0)
+    async with running(
+        Cluster(tmp_path, masters=1, workers=1, slots=1), has_failed=lambda: True
+    ) as cluster:
+        client = cluster.client
+        run = await client.submit_dag("p", [TitanJob("above", command="true"), task])
+        await run.signal("go", "first")
+        await client.wait_job("task", run, 60)
+        await client.store_delete("heard")
+        await client.rerun(run)
+        await client.wait_job("task", run, 60)
+        assert await client.store_get("heard") == "first"
+        await client.rerun_from(run, "above")
+        await run.signal("go", "second")
+        await client.wait_job("task", run, 60)
+        assert await client.store_get("heard") == "second"

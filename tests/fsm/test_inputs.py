@@ -8,16 +8,18 @@ import json
 import pytest
 
 from tests.fsm.driver import MachineDriver, call, gate, job
+from tests.fsm.logs import steps_at_most
 from titan.api.cluster import RaiseVersion
 from titan.api.files import PublishBlob, PublishCheckpoint
 from titan.api.gates import DecideGate
 from titan.api.jobs import FinishAttempt
 from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed
 from titan.api.pipelines import SavePipeline
-from titan.api.runs import AddJobs, RetryJob
+from titan.api.runs import AddJobs, CancelJob, RetryJob
 from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.steps import RecordStep
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.master.leader.dispatch import run_message
 from titan.spec.manifest import FileEntry, manifest_of
 from titan.spec.model import ScheduleSpec
@@ -39,7 +41,7 @@ def files(machine, **contents):
 
 
 def tick(machine):
-    while machine.wait(1):
+    while machine.wait(1) or machine.state.unsettled:
         pass
 
 
@@ -262,6 +264,66 @@ def test_calls_that_a_task_made_for_other_inputs_are_made_again(machine):
     assert fails_after_a_call() == ["read"]
     change(machine, run, RerunFailed())
     assert fails_after_a_call() == []
+
+
+@pytest.fixture(params=[0, 1], ids=["at once", "in many entries"])
+def any_pace(request):
+    with steps_at_most(request.param):
+        yield
+
+
+def add(machine, run, attempt, *jobs):
+    machine.do(AddJobs(run=run, jobs=jobs), attempt=attempt)
+    tick(machine)
+
+
+def rerun_with_children(machine, were):
+    run = machine.submit([job("a"), job("off", when="False"), job("b", "a", retries=0)])
+    machine.run_job(run, "a")
+    attempt = begin(machine, run, "b")
+    add(machine, run, attempt, job("x"), job("sum", "x"))
+    if were == "done":
+        play(machine, run)
+    elif were == "running":
+        begin(machine, run, "x")
+    machine.do(FinishAttempt(attempt=attempt, exit_code=int(were != "done")))
+    change(machine, run, Rerun(job="a"))
+    machine.run_job(run, "a")
+    return run, begin(machine, run, "b")
+
+
+@pytest.mark.parametrize("were", ["done", "running", "ready"])
+def test_a_task_with_other_inputs_replaces_the_jobs_that_it_added(machine, any_pace, were):
+    run, attempt = rerun_with_children(machine, were)
+    assert machine.refuse(AddJobs(run=run, jobs=(job("x", "sum"),)), attempt=attempt) == "cycle"
+    add(machine, run, attempt, job("x", env={"N": "2"}), job("y", "x", trigger="all_done"))
+    add(machine, run, attempt, job("z", "sum"), job("sum", "x", "y"))
+    assert play(machine, run) == ["x", "y", "sum", "z"]
+    assert decode_spec(machine.run(run).jobs["x"]).env == {"N": "2"}
+
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    change(machine, run, RerunFailed())
+    same_inputs = begin(machine, run, "b")
+    assert (
+        machine.refuse(AddJobs(run=run, jobs=(job("x"),)), attempt=same_inputs) == "duplicate_job"
+    )
+
+
+@pytest.mark.parametrize("were", ["done", "running"])
+def test_a_replaced_job_that_cannot_start_loses_its_result(machine, any_pace, were):
+    run, attempt = rerun_with_children(machine, were)
+    add(machine, run, attempt, job("x", "off"))
+    assert [machine.states(run)[name] for name in ("x", "sum")] == ["SKIPPED"] * 2
+
+
+def test_a_rerun_skips_a_cancelled_job_whose_parent_was_skipped_since(machine, any_pace):
+    below = [job("last", "c", trigger="none_failed"), job("c", "b"), job("b", "off")]
+    run = machine.submit([job("a"), job("off", "a", when="False"), *below])
+    machine.do(CancelJob(run=run, job="b"))
+    play(machine, run)
+    change(machine, run, RerunFailed())
+    assert play(machine, run) == ["last"]
+    assert (machine.states(run)["b"], machine.run(run).state) == ("SKIPPED", "COMPLETED")
 
 
 # --- lists, distant ancestors and sub-runs ---

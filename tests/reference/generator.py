@@ -124,6 +124,7 @@ class Generator:
         if givers and self.chance(0.6):
             source = dice.choice(givers)
             job["artifacts"]["in"] = [f"{source}:{source}*.txt"]
+            job["artifacts"]["optional"] = self.chance(0.3)
         if above and self.chance(0.3):
             job["env"]["FETCHES"] = dice.choice(job["depends_on"])
         if self.chance(0.15):

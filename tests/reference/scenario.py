@@ -272,8 +272,6 @@ class Scenario:
                 self.rerun(self.owed.pop())
             elif self.run.state == "COMPLETED":
                 return
-            elif "CANCELLED" in self.run.counts and self.chance(0.2):
-                self.owed = [job["id"] for job in self.jobs if "depends_on" not in job]
             else:
                 self.order(MutateRun(run=self.run_id, edits=(RerunFailed(),)))
         raise AssertionError(f"the run does not complete: {self.machine.states(self.run_id)}")

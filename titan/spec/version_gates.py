@@ -86,6 +86,8 @@ class Since:
     SUBMITTED_SOURCE: Final = 7  # runs and saved pipelines record what was submitted
     PIPELINE_CHANGES: Final = 7  # atomic and conditional changes to pipelines and schedules
     INPUT_IDENTITY: Final = 7  # earlier work is valid only for the inputs that it was made from
+    RERUN_SKIPS: Final = 7  # a rerun skips a cancelled job whose trigger can no longer hold
+    REPLACED_JOBS: Final = 7  # a task with new inputs may declare its added jobs differently
     TOKEN_ISSUERS: Final = 7  # tokens end with their issuer, and their use is audited
     RECORDED_CERTIFICATES: Final = 7  # a CA rotation waits only for users with a certificate
     BLOB_ACCESS: Final = 7  # a digest alone does not grant access to a blob

@@ -5,8 +5,9 @@ It may take several entries (`pending.py`), in the order of `Mutating`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
+from titan.api.states import JobState
 from titan.fsm.jobs import lifecycle
 from titan.fsm.jobs.triggers import assess
 from titan.fsm.kernel.handlers import Turn
@@ -16,6 +17,7 @@ from titan.fsm.runs import retry as reruns
 from titan.fsm.state.model import Job, Run
 from titan.fsm.state.propagation import CancellingJob, Mutating, PendingNotice, Retrying
 from titan.ids import JobId, RunId
+from titan.spec.version_gates import Since
 
 
 def go_on(turn: Turn, run: Run, work: Mutating, *, steps: int) -> bool:
@@ -28,6 +30,8 @@ def go_on(turn: Turn, run: Run, work: Mutating, *, steps: int) -> bool:
             work.child = notice.child
         elif work.part is not None:
             if _go_on_with(turn, run, work.part, steps=left):
+                if work.is_blocked:
+                    _skip_blocked(turn, run, run.jobs[work.part.root], work)
                 work.part = None
         elif work.at < len(work.todo) + len(work.failed):
             fate, name = _next(work)
@@ -38,16 +42,24 @@ def go_on(turn: Turn, run: Run, work: Mutating, *, steps: int) -> bool:
                 )  # what has ended did so, though it may be reopened now
             work.at += 1
             turn.at.budget.left -= 1 + len(run.jobs[name].parents)
-            work.part = _begin(turn, run, run.jobs[name], fate=fate)
+            job = run.jobs[name]
+            work.is_blocked = _is_blocked(turn, run, job, work, fate=fate)
+            if work.is_blocked:
+                work.part = reruns.begin_blocked(turn, run, job)
+            else:
+                work.part = _begin(turn, run, job, fate=fate)
         else:
             break
     is_all = work.at == len(work.todo) + len(work.failed)
     return is_all and not work.told and work.part is None
 
 
-def run_again(turn: Turn, run: Run, names: Sequence[JobId]) -> None:
+def run_again(
+    turn: Turn, run: Run, names: Sequence[JobId], *, replaced: Container[JobId] = ()
+) -> None:
     """Run ended jobs again, as far as they can, in a run that was settled before this command."""
-    work = Mutating(turn.at.now_ms, todo=[("rerun", name) for name in names])
+    todo = [("replace" if name in replaced else "rerun", name) for name in names]
+    work = Mutating(turn.at.now_ms, todo=todo)
     rest = turn.state.unsettled.pop(run.id, None)
     if (
         rest is not None
@@ -73,6 +85,30 @@ def _next(work: Mutating) -> tuple[str, JobId]:
     if work.at < len(work.todo):
         return work.todo[work.at]
     return "rerun", work.failed[work.at - len(work.todo)]
+
+
+def _is_blocked(turn: Turn, run: Run, job: Job, work: Mutating, *, fate: str) -> bool:
+    """Whether the job cannot start, but must not keep its state either."""
+    if fate == "replace":
+        return job.state.is_over and assess(run, job).culprit is not None
+    is_revived = work.at > len(work.todo) and job.state is JobState.CANCELLED
+    if not is_revived or turn.state.version < Since.RERUN_SKIPS:
+        return False
+    return assess(run, job, as_pending=_cancelled(run, job.parents)).culprit is not None
+
+
+def _skip_blocked(turn: Turn, run: Run, job: Job, work: Mutating) -> None:
+    culprit = assess(run, job).culprit
+    assert culprit is not None  # only descendants have changed since
+    lifecycle.skip(turn, run, job, culprit=culprit)
+    job.waiting_for = lifecycle.waiting_for(run, job)
+    work.told, work.child, work.is_blocked = [job.id] if job.children else [], 0, False
+    if work.failed:  # their turn may have come before this job's
+        work.failed.extend(_cancelled(run, job.children))
+
+
+def _cancelled(run: Run, names: Sequence[JobId]) -> dict[JobId, None]:
+    return {name: None for name in names if run.jobs[name].state is JobState.CANCELLED}
 
 
 def _begin(turn: Turn, run: Run, job: Job, *, fate: str) -> CancellingJob | Retrying | None:

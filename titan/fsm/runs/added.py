@@ -14,6 +14,7 @@ import msgspec
 from titan.api.states import SUSPENDED, JobState
 from titan.fsm.inputs.progress import reset_ms
 from titan.fsm.jobs.kinds import asks_for_worker
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
@@ -34,6 +35,7 @@ class Asked(NamedTuple):
 
     new: Sequence[JobSpec]
     again: list[JobId]  # which an earlier attempt has added, and which are to run again
+    replacing: Sequence[JobSpec] = ()  # new declarations for some of those
 
 
 def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Asked | Rejected:
@@ -43,6 +45,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
         return Asked(specs, [])
     left: list[JobSpec] = []
     again: list[JobId] = []
+    replacing: list[JobSpec] = []
     for spec in specs:
         job = run.jobs.get(spec.id)
         added = None if job is None else job.added
@@ -57,6 +60,10 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             added.declared != _digest(spec, version=one)
             for one in (state.version, Since.ADDED_JOBS)
         ):
+            if _predates_inputs(state, run, added, attempt) and _is_replaceable(run, job, spec):
+                replacing.append(spec)
+                again.append(job.id)
+                continue
             why = (
                 f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
                 " declared differently; give this one another name"
@@ -64,7 +71,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             return Rejected("duplicate_job", why)
         elif _is_stale(run, job, attempt) or _runs_again(job, run.jobs[attempt.job]):
             again.append(job.id)
-    return Asked(left, again)
+    return Asked(left, again, replacing)
 
 
 def sign(
@@ -112,6 +119,21 @@ def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
     """The attempt that lets its own run grow."""
     attempt = state.attempts.get(at.attempt) if state.version >= Since.ADDED_JOBS else None
     return attempt if attempt is not None and attempt.run == run.id else None
+
+
+def _predates_inputs(state: State, run: Run, added: Added, attempt: Attempt) -> bool:
+    """Whether the task has completed, or its inputs have changed, since it declared the job."""
+    since_ms, first = reset_ms(run, attempt.job), attempt.number
+    for one in reversed(run.jobs[attempt.job].history):
+        if one.assigned_ms < since_ms or not (one.cause or one.exit_code):
+            return added.attempt < first and state.version >= Since.REPLACED_JOBS
+        first -= 1
+    return False
+
+
+def _is_replaceable(run: Run, job: Job, spec: JobSpec) -> bool:
+    """Services, gates, sub-runs and expanded foreach jobs have records that outlive a rerun."""
+    return spec.type == decode_spec(job).type == "run" and job.id not in run.foreach
 
 
 def _is_stale(run: Run, job: Job, attempt: Attempt) -> bool:

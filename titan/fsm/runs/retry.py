@@ -122,6 +122,17 @@ def begin(turn: Turn, run: Run, job: Job, *, waiting_for: int) -> Retrying:
     return work
 
 
+def begin_blocked(turn: Turn, run: Run, job: Job) -> Retrying:
+    """Reopen a job that can never start, so that its descendants are reopened too. The caller skips it
+    once `go_on_with_retry` is done."""
+    reopened = BulkReopen(turn, run)
+    reopened.add(job, waiting_for=1)
+    reopened.done()
+    work = Retrying(turn.at.now_ms, job.id, found=[job.id], above={job.id: 0}, ordered=[job.id])
+    work.is_decided = work.is_reopened = work.is_whole = True
+    return work
+
+
 def go_on_with_retry(turn: Turn, run: Run, work: Retrying, *, steps: int) -> bool:
     """Carry a retry on; whether it is done."""
     return _Piece(turn, run, work, steps=steps).go_on()

@@ -29,7 +29,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.mutations import revisions
 from titan.fsm.mutations.followup import run_again
 from titan.fsm.propagation import pending as settling
-from titan.fsm.runs import added
+from titan.fsm.runs import added, replacing
 from titan.fsm.runs import staging as stages
 from titan.fsm.runs.admission import make_jobs
 from titan.fsm.runs.attach import grow
@@ -274,12 +274,13 @@ def add_jobs(state: State, cmd: AddJobs, at: Stamp) -> Outcome:
 class _Addition(NamedTuple):
     new: list[Job]
     again: list[JobId]  # that were there, and are to run again
+    replaced: list[Job]  # new declarations for some of those
 
 
 def _check_addition(
-    state: State, cmd: AddJobs, at: Stamp, *, beside: dict[JobId, Job] | None = None
+    state: State, cmd: AddJobs, at: Stamp, *, pad: PendingJobs | None = None
 ) -> _Addition | Rejected:
-    """The jobs, or why the run cannot have them, `beside` others that it is about to get."""
+    """The jobs, or why the run cannot have them beside those in `pad`, which it is about to get."""
     run = state.runs.get(cmd.run)
     if run is None:
         return Rejected("unknown_run", msg("run {} not found", cmd.run))
@@ -291,37 +292,46 @@ def _check_addition(
     asked = added.look_up(state, run, cmd.jobs, at)
     if isinstance(asked, Rejected):
         return asked
-    specs, again = asked
+    specs = (*asked.new, *asked.replacing)
     if not specs:
-        return _Addition([], again)
-    new = make_jobs(gates.behind_known_gates(run, specs), version=state.version)
-    if isinstance(new, Rejected):
-        return new
-    added.sign(state, run, new, specs, at, detached=cmd.detached)
-    known = ChainMap(beside, run.jobs) if beside else run.jobs
-    count = len(new) + len(beside or ())
+        return _Addition([], asked.again, [])
+    made = make_jobs(gates.behind_known_gates(run, specs), version=state.version)
+    if isinstance(made, Rejected):
+        return made
+    added.sign(state, run, made, specs, at, detached=cmd.detached)
+    new, replaced = made[: len(asked.new)], made[len(asked.new) :]
+    pad = pad or PendingJobs()
+    refusal = why_not_graph(new, known=ChainMap(pad.jobs, run.jobs) if pad.jobs else run.jobs)
+    if replaced and refusal is None:
+        joining = pad.jobs | {job.id: job for job in new}
+        refusal = replacing.why_not(run, pad.replaced + replaced, at, new=joining)
     return (
-        why_not_graph(new, known=known)
+        refusal
         or why_not_jobs(
-            state.secrets, new, run=run.name, pipeline=run.pipeline, namespace=run.namespace
+            state.secrets, made, run=run.name, pipeline=run.pipeline, namespace=run.namespace
         )
-        or budgets.why_not_more(state, run, jobs=count)
-        or _Addition(new, again)
+        or (budgets.why_not_more(state, run, jobs=len(new) + len(pad.jobs)) if new else None)
+        or _Addition(new, asked.again, replaced)
     )
 
 
-def apply_addition(turn: Turn, cmd: AddJobs, new: list[Job], again: list[JobId]) -> int:
+def apply_addition(
+    turn: Turn, cmd: AddJobs, new: list[Job], again: list[JobId], replaced: list[Job]
+) -> int:
     """Add checked jobs."""
     if not new and not again:
         return 0
     run = turn.state.runs[cmd.run]
     revisions.note(turn.state, run, _grown(turn, run, cmd, count=len(new), again=again))
+    replacing.stop(turn, run, replaced)
     grow(turn.state, run, new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in new)
     run.is_grown = run.is_grown or any(job.added is not None for job in new)
+    if replaced:
+        replacing.replace(turn, run, replaced)
     jobs.place(turn, run, new)
     if again:
-        run_again(turn, run, again)
+        run_again(turn, run, again, replaced={job.id for job in replaced})
     jobs.refresh_run(turn, run)
     return len(new)
 
@@ -331,6 +341,7 @@ class PendingJobs(msgspec.Struct):
 
     jobs: dict[JobId, Job] = msgspec.field(default_factory=dict)
     again: dict[JobId, None] = msgspec.field(default_factory=dict)
+    replaced: list[Job] = msgspec.field(default_factory=list)
     is_applied: bool = False
 
 
@@ -349,11 +360,12 @@ def check_in_batch(draft: Draft, cmd: AddJobs) -> BatchPart | Rejected:
     if cmd.run != attempt.run:
         return Rejected("invalid", msg("a task can only commit jobs to its own run"))
     pad = draft.pad(PendingJobs)
-    found = _check_addition(draft.state, cmd, draft.at, beside=pad.jobs)
+    found = _check_addition(draft.state, cmd, draft.at, pad=pad)
     if isinstance(found, Rejected):
         return found
     pad.jobs.update((job.id, job) for job in found.new)
     pad.again.update(dict.fromkeys(found.again))
+    pad.replaced += found.replaced
     return BatchPart(pad, len(found.new))
 
 
@@ -361,7 +373,9 @@ def apply_in_batch(turn: Turn, cmd: AddJobs, ticket: BatchPart) -> int:
     """Add the jobs of all such effects of the batch, with the first of them."""
     if not ticket.pad.is_applied:
         ticket.pad.is_applied = True
-        apply_addition(turn, cmd, list(ticket.pad.jobs.values()), list(ticket.pad.again))
+        apply_addition(
+            turn, cmd, list(ticket.pad.jobs.values()), list(ticket.pad.again), ticket.pad.replaced
+        )
     return ticket.added
 
 

@@ -95,11 +95,12 @@ class Mutating(msgspec.Struct, array_like=True, tag="mutate"):
     now_ms: int
     told: list[JobId] = []  # as `PendingNotice.parents`
     child: int = 0
-    todo: list[tuple[str, JobId]] = []  # "cancel" or "rerun", and which job
+    todo: list[tuple[str, JobId]] = []  # "cancel", "rerun" or "replace", and which job
     failed: list[JobId] = []  # to run again after those, as far as they can
     at: int = 0  # how many of both have begun
     part: CancellingJob | Retrying | None = None  # the last of them, when it goes on
     is_refreshed: bool = False  # whether the run knows what ended before the first that runs again
+    is_blocked: Since7[bool] = False  # the root of `part` cannot start, and is skipped after it
 
     @property
     def about(self) -> str:
