@@ -2,29 +2,39 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import tracemalloc
+from itertools import islice
+from types import SimpleNamespace
 
 import pytest
 
 from bench.titan import flood
 from tests.cluster.cluster import wait_until
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.logs import long_log
 from tests.master.one_master import one_master
-from titan.api.commands import KINDS, decode_client_command, encode_command
-from titan.api.pipelines import SavePipeline, SubmitSaved
+from titan.api.commands import KINDS, VERSION, decode_client_command, encode_command
+from titan.api.files import PublishBlob
+from titan.api.pipeline_changes import ApplyPipelineChanges
+from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.rules import Growth
 from titan.api.runs import CancelRun, SubmitRun
-from titan.api.storage import Allowance, SetAllowances
+from titan.api.storage import Allowance, SetAllowances, SetStorageBudget
+from titan.api.triggers import SetTriggers
 from titan.consensus.disk import OsDisk
 from titan.errors import DiskFull, LimitExceeded, UserError
 from titan.fsm.machine import Machine
+from titan.fsm.state.model import RecentRequests
 from titan.fsm.state.storage import StorageAccount
 from titan.limits import MIB
 from titan.master.storage.budgets import Budgets
+from titan.master.storage.monitor import StorageMonitor
 from titan.master.storage.usage import Usage, measure
 from titan.sdk import AsyncClient
 from titan.spec.byte_sizes import parse_size
+from titan.wire.messages import Write
 
 
 @pytest.mark.parametrize(
@@ -168,3 +178,99 @@ async def test_a_full_disk_accepts_deletes_cancels_and_retention(tmp_path, monke
         await client._write(CancelRun(run="r"))
         await client.set_retention(runs=0)
         await wait_until(client.list_runs, lambda runs: not runs, timeout_s=30)
+
+
+async def test_a_sync_that_only_deletes_passes_a_full_budget_and_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr("titan.sdk.transport.retry.CLIENT_DISK_FULL_PATIENCE_S", 0)
+    monkeypatch.setattr("titan.consensus.room._CHECK_S", -1)
+    saves = tuple(SavePipeline(name=f"p{number}", jobs=(job("a"),)) for number in range(100))
+    deletes = (
+        SetTriggers(pipeline="p0", triggers={}),
+        *(DeletePipeline(name=one.name) for one in saves),
+    )
+    async with (
+        one_master(tmp_path) as master,
+        AsyncClient(masters=[master.config.listen]) as client,
+    ):
+        await client.set_storage_budget(memory="1MB")
+        await client._write(ApplyPipelineChanges(steps=saves))
+        with pytest.raises(LimitExceeded):
+            await fill(client)
+        with pytest.raises(LimitExceeded):
+            await client._write(ApplyPipelineChanges(steps=(*deletes[:2], saves[1])))
+        monkeypatch.setattr(OsDisk, "free_bytes", lambda *_: 0)
+        await client._write(ApplyPipelineChanges(steps=deletes))
+        assert not await client.list_saved_dags()
+
+
+def test_entries_can_be_applied_between_the_steps_of_a_measurement():
+    machine, walks = Machine(), {}
+    for index, entry in enumerate(long_log(1, steps=300, first=VERSION), start=1):
+        machine.apply(index, entry)
+        if index % 10 == 0:
+            usage = Usage()
+            walks[measure(machine.state, usage)] = usage
+        for walk in walks:
+            list(islice(walk, 5))
+    for walk, usage in walks.items():
+        list(walk)
+        assert 0 <= usage.memory["default"] < usage.memory["*"]
+
+
+def test_a_file_that_arrives_during_a_measurement_is_left_to_the_next():
+    machine, usage = MachineDriver(), Usage()
+    machine.submit([job("a")])
+    walk = measure(machine.state, usage)
+    next(walk)
+    machine.do(PublishBlob(digest="0" * 64, size=MIB, holders=("m1",)))
+    list(walk)
+    assert usage.disk["*"] == 0
+
+
+@pytest.fixture
+async def monitored():
+    machine = MachineDriver()
+    machine.do(SetStorageBudget(name="default", memory_bytes=MIB, disk_bytes=MIB))
+    replica = SimpleNamespace(state=machine.state, applied_bytes=0)
+    monitor = StorageMonitor(replica, memory_bytes=3000 * MIB, free_disk_bytes=lambda: 1 << 40)
+    task = asyncio.create_task(monitor.run())
+    yield machine, monitor
+    task.cancel()
+    await asyncio.wait([task])
+
+
+def admit(monitor, command, request=1):
+    message = Write(client="c", request=request, floor=1, command=encode_command(command))
+    return asyncio.wait_for(monitor.admit(message, command), 20)
+
+
+async def test_uploads_of_other_namespaces_do_not_block_a_write(monitored):
+    _, monitor = monitored
+    await monitor.refresh()
+    monitor.published(2 * MIB)
+    await admit(monitor, flood.command_of("kv.put", 1))
+    assert not monitor.refused_total
+
+
+async def test_a_full_budget_admits_retries_of_applied_writes_and_deletes(monitored, monkeypatch):
+    machine, monitor = monitored
+    for number in range(20):
+        machine.do(command := flood.command_of("kv.put", number))
+    session = machine.state.sessions["c"] = RecentRequests(expires_ms=1)
+    session.results[1] = b""
+    await admit(monitor, command, request=1)
+    with pytest.raises(LimitExceeded):
+        await admit(monitor, command, request=2)
+    monkeypatch.setattr("titan.limits.STORAGE_WAITING_BYTES_MAX", 0)
+    await admit(monitor, CancelRun(run="r"), request=3)
+
+
+async def test_a_measurement_is_outdated_as_soon_as_a_budget_change_is_admitted(monitored):
+    machine, monitor = monitored
+    await monitor.refresh()
+    monitor.last_write = asyncio.Future()
+    await admit(monitor, change := SetStorageBudget(name="default", memory_bytes=2 * MIB))
+    assert monitor.is_reconfigured
+    monitor.last_write.set_result(machine.do(change))
+    await monitor.refresh()
+    assert not monitor.is_reconfigured

@@ -19,6 +19,10 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag
     since: ClassVar[int] = 1  # the `VERSION` that brought it
     message_at: ClassVar[int | None] = None  # of a message in its result list, which is not hashed
 
+    def essential_steps(self) -> int:
+        """How many `Growth.NONE` commands it amounts to; 0 if it may add anything."""
+        return int(self.growth is Growth.NONE)
+
 
 class ClientCommand(Command, frozen=True, kw_only=True, omit_defaults=True):
     """Base of the orders that a client may give."""

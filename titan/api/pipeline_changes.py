@@ -49,6 +49,11 @@ class ApplyPipelineChanges(ClientCommand, frozen=True, kw_only=True, tag="pipeli
     base_versions: dict[str, int] = {}  # by pipeline: its latest version; 0: it must not exist
     owner: str = ""  # replaces the owner of every step
 
+    def essential_steps(self) -> int:
+        """A change that only deletes is accepted when storage is full."""
+        only_deletes = not self.parts and all(step.essential_steps() for step in self.steps)
+        return len(self.steps) if only_deletes else 0
+
 
 class PlanPipelineChanges(Query, frozen=True, kw_only=True, tag="pipeline.plan"):
     """What the steps would change → dict[str, PipelinePlan] by pipeline; None before cluster version 7."""

@@ -26,6 +26,10 @@ class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
     triggers: dict[str, TriggerSpec]
     owner: str = ""
 
+    def essential_steps(self) -> int:
+        """Without triggers it is a delete."""
+        return int(not self.triggers)
+
 
 class PauseTrigger(ClientCommand, frozen=True, kw_only=True, tag="trigger.pause"):
     """Let a trigger rest, or go on. What happens meanwhile starts nothing unless it is redelivered."""

@@ -16,7 +16,6 @@ import msgspec
 from titan.api.base import Command
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, VERSION, Proposal, refuse_unreadable
-from titan.api.rules import Growth
 from titan.consensus.api import Raft
 from titan.errors import DiskFull, LimitExceeded, NotLeader, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Outcome, Rejected
@@ -244,8 +243,8 @@ class Proposer:
 def _is_essential(proposal: bytes) -> bool:
     """Whether it may use the reserve of a full disk."""
     command = msgspec.msgpack.decode(proposal, type=Proposal).command
-    is_small = len(proposal) <= ESSENTIAL_BYTES_MAX or not command.client_may
-    return command.growth is Growth.NONE and is_small
+    steps = command.essential_steps()
+    return steps > 0 and (len(proposal) <= steps * ESSENTIAL_BYTES_MAX or not command.client_may)
 
 
 def _fail(answer: Answer, error: BaseException) -> None:

@@ -20,7 +20,7 @@ from titan import limits
 from titan.api.base import ClientCommand
 from titan.api.files import PublishArtifact
 from titan.api.rules import CLUSTER, Growth
-from titan.api.storage import WHOLE_CLUSTER, StorageView, nearly_full, subject_of
+from titan.api.storage import WHOLE_CLUSTER, SetStorageBudget, StorageView, nearly_full, subject_of
 from titan.errors import DiskFull, LimitExceeded, Unavailable
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
@@ -65,6 +65,7 @@ class StorageMonitor:
         self._index = self._applied_bytes = 0  # at the start of the measurement
         self._charged: Counter[str] = Counter()  # since then
         self._uploaded_bytes = self._uploading_bytes = self._waiting_bytes = 0
+        self._budget_changes = 0  # admitted since then; they may not be applied yet
         self._wanted = asyncio.Event()
         self._next = asyncio.Event()  # set by the end of the next measurement to start
 
@@ -86,11 +87,12 @@ class StorageMonitor:
         clock = asyncio.get_running_loop().time
         self._wanted.clear()
         done, self._next = self._next, asyncio.Event()
-        charged, uploaded = self._charged.copy(), self._uploaded_bytes
+        charged, budget_changes = self._charged.copy(), self._budget_changes
         if self.last_write is not None and not self.last_write.done():
             await asyncio.wait([self.last_write], timeout=_PERIOD_S)
         state, budgets = self._replica.state, self._blank()
         position = state.index, self._replica.applied_bytes
+        uploaded = self._uploaded_bytes  # exactly the files that this measurement counts
         busy_s, began_s = 0.0, clock()
         for _ in measure(state, budgets.usage):
             if clock() - began_s >= _SLICE_S:
@@ -99,6 +101,7 @@ class StorageMonitor:
                 began_s = clock()
         self.budgets, (self._index, self._applied_bytes) = budgets, position
         self._charged -= charged
+        self._budget_changes -= budget_changes
         self._uploaded_bytes -= uploaded
         done.set()
         return busy_s + clock() - began_s
@@ -127,7 +130,7 @@ class StorageMonitor:
     @property
     def is_reconfigured(self) -> bool:
         """Whether a budget has changed since the measurement began."""
-        return any(map(self._has_changed, self._replica.state.storage))
+        return self._budget_changes > 0 or any(map(self._has_changed, self._replica.state.storage))
 
     def _has_changed(self, name: str) -> bool:
         now, then = self._replica.state.storage.get(name), self.budgets.account(name)
@@ -141,7 +144,7 @@ class StorageMonitor:
 
     async def refresh(self) -> None:
         """Waits until the measurement covers everything that was applied or admitted so far."""
-        if self._index == self._replica.state.index and not self._charged:
+        if self._index == self._replica.state.index and not (self._charged or self._uploaded_bytes):
             return
         self._wanted.set()
         await self._next.wait()
@@ -171,9 +174,15 @@ class StorageMonitor:
 
     # --- writes -------------------------------------------------------------------------------
 
-    def try_admit(self, message: Write, command: ClientCommand) -> bool:
+    def try_admit(
+        self, message: Write, command: ClientCommand, *, is_measured: bool = False
+    ) -> bool:
         """Charges a write that certainly fits. If it returns False, call `admit`."""
         if _is_exempt(message, command):
+            if isinstance(command, SetStorageBudget):
+                # An old allowance behind it in the log would overwrite the baseline that it resets.
+                self._budget_changes += 1
+                self._wanted.set()
             return True
         namespace = self._namespace_of(message)
         rooms = self.budgets.room(namespace, is_ongoing=_is_ongoing(message, command))
@@ -183,7 +192,8 @@ class StorageMonitor:
             slack = self.budgets.grace(name) // 4
             if room <= 0 or unmeasured >= room + slack or self._has_changed(name):
                 return False
-        if _needs_disk(message, command) and self._may_be_over_disk(namespace):
+        # Uploads of any namespace raise the estimate, so it may never fit while they go on.
+        if not is_measured and _needs_disk(message, command) and self._may_be_over_disk(namespace):
             return False
         for name in rooms:
             self._charged[name] += limits.STORAGE_GROWTH_RATIO * _size_of(message)
@@ -191,18 +201,29 @@ class StorageMonitor:
 
     async def admit(self, message: Write, command: ClientCommand) -> None:
         """Measures again, then charges the write. Raises `LimitExceeded` if a budget is used up."""
+        if self.try_admit(message, command):
+            return
         if self._waiting_bytes >= limits.STORAGE_WAITING_BYTES_MAX:
             raise Unavailable("too many writes are waiting for a storage measurement")
         self._waiting_bytes += _size_of(message)
         try:
-            while not self.try_admit(message, command):
+            while True:
                 await self.refresh()
+                if self._was_applied(message):
+                    return
                 if why := self._why_not(message, command):
                     self.refused_total += 1
                     raise LimitExceeded(why, hint=_HINT)
+                if self.try_admit(message, command, is_measured=True):
+                    return
                 await asyncio.sleep(0)
         finally:
             self._waiting_bytes -= _size_of(message)
+
+    def _was_applied(self, message: Write) -> bool:
+        """A retry after a lost reply gets the stored result, even if the write filled the budget."""
+        session = self._replica.state.sessions.get(message.client)
+        return session is not None and message.request in session.results
 
     def _why_not(self, message: Write, command: ClientCommand) -> str:
         namespace, budgets = self._namespace_of(message), self.budgets
@@ -274,8 +295,8 @@ def _size_of(message: Write) -> int:
 
 def _is_exempt(message: Write, command: ClientCommand) -> bool:
     """Deletes, and the administration of the cluster, whose tables are small and bounded by counts."""
-    is_free = command.growth is Growth.NONE or command.rules.scope is CLUSTER
-    return is_free and _size_of(message) <= limits.ESSENTIAL_BYTES_MAX
+    steps = 1 if command.rules.scope is CLUSTER else command.essential_steps()
+    return _size_of(message) <= steps * limits.ESSENTIAL_BYTES_MAX
 
 
 def _is_ongoing(message: Write, command: ClientCommand) -> bool:

@@ -58,6 +58,7 @@ class Usage:
 
 def measure(state: State, usage: Usage) -> Iterator[None]:
     """Fills in `usage`, yielding after each step."""
+    yield from _measure_disk(state, usage)  # first: the caller counts later uploads itself
     for name, table in TABLES.items():
         copies = 1 if name in _NOT_COPIED or table.section == DERIVED else 2
         for (namespace, part), objects in _grouped(state, name):
@@ -72,7 +73,6 @@ def measure(state: State, usage: Usage) -> Iterator[None]:
             if run.foreach:
                 usage.add(run.namespace, _runs_of(run), size=_instances_to_come(run))
         yield
-    yield from _measure_disk(state, usage)
 
 
 def _grouped(state: State, name: str) -> Iterator[tuple[tuple[str, str], list[Any]]]:
