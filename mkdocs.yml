@@ -25,7 +25,6 @@ hooks: [tools/docs/hooks.py]
 plugins:
   - search:
       separator: '[\s\-,:;!?=\[\]()"`/]+|\.(?!\d)'
-      pipeline: [stemmer, stopWordFilter, trimmer]
   - mkdocstrings:
       handlers:
         python:
