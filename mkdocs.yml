@@ -30,7 +30,6 @@ plugins:
         python:
           options:
             docstring_style: null
-            inherited_members: true
             line_length: 88
             merge_init_into_class: true
             separate_signature: true
