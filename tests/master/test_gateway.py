@@ -15,6 +15,7 @@ from titan.api.coordination import KvGet, KvPut
 from titan.api.pipelines import SavePipeline
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import (
+    AccessDenied,
     ConnectionLost,
     NotLeader,
     TitanError,
@@ -27,7 +28,7 @@ from titan.master.gateway import Gateway
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
-from titan.wire.messages import Message, Read, ReadDone, Write, WriteDone
+from titan.wire.messages import Message, PutBlob, Read, ReadDone, Write, WriteDone
 
 WRITE = Write(client="c", request=1, floor=1, command=encode_command(KvPut(key="k", value=b"v")))
 READ = Read(query=msgspec.msgpack.encode(KvGet(key="k")))
@@ -119,6 +120,12 @@ def gateway_of(raft: Raft, elsewhere: Elsewhere, replica: Any = None) -> Gateway
 @pytest.fixture(autouse=True)
 def short_patience(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gateway, "LEADER_WAIT_S", 0.1)
+
+
+async def test_a_client_cannot_upload_a_blob_as_a_replica() -> None:
+    raft, upload = Raft(""), PutBlob(digest="a" * 64, size=1, replica=True)
+    with pytest.raises(AccessDenied):
+        await gateway_of(raft, Elsewhere(raft, {})).channel(upload, None, forwarded=False)
 
 
 async def test_a_write_follows_the_leadership() -> None:

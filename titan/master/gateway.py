@@ -514,6 +514,8 @@ class Gateway:
             case Follow():
                 await self.catch_up(forwarded=forwarded)
                 return await self._watches.follows.serve(message, channel)
+            case PutBlob(replica=True) if not forwarded:  # copies are exempt from the disk budget
+                raise AccessDenied("only masters can replicate blobs")
             case PutBlob() if (
                 message.replica or self._replica.state.version >= Since.RESUMABLE_UPLOADS
             ):
