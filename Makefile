@@ -7,6 +7,9 @@ INSTALL = $(BIN)/pip install --quiet --disable-pip-version-check -c constraints.
 TITAN := $(VENV)/.runtime
 STAMP := $(VENV)/.installed
 PYTEST_ARGS ?=
+# One test process per CPU. A file stays in one process, so that its tests can share a cluster.
+JOBS ?= $(shell nproc)
+PYTEST = $(BIN)/python -m pytest -n $(JOBS) --maxprocesses 8 --dist loadfile
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000
@@ -16,11 +19,12 @@ ONLY ?=
 REPEAT ?= 5
 BENCH_ARGS ?=
 
-.PHONY: help compiled demo test fuzz sim mutants check format web wheel lowest deb screenshots bench clean
+.PHONY: help compiled demo test test-fast fuzz sim mutants check format web wheel lowest deb screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
 	@echo "make test    all tests (PYTEST_ARGS='-k word' to choose)"
+	@echo "make test-fast  the pure packages, without their long property tests"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
 	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"
@@ -58,7 +62,10 @@ demo: compiled
 	@$(BIN)/python examples/wordcount/demo.py
 
 test: $(STAMP) compiled
-	$(BIN)/python -m pytest $(PYTEST_ARGS)
+	$(PYTEST) $(PYTEST_ARGS)
+
+test-fast: $(STAMP) compiled
+	$(PYTEST) -m 'not slow' tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)
 
 fuzz: $(STAMP)
 	TITAN_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 7200 \

@@ -11,6 +11,8 @@ import os
 
 from hypothesis import settings
 
+from titan.cli import local
+
 settings.register_profile(
     "test", derandomize=True, database=None, max_examples=40, deadline=None, print_blob=True
 )
@@ -22,3 +24,12 @@ settings.register_profile(
     print_blob=True,
 )
 settings.load_profile("fuzz" if "TITAN_EXAMPLES" in os.environ else "test")
+
+
+def pytest_configure(config):
+    """Gives each parallel test process its own ports: a killed master needs its port back."""
+    if worker := getattr(config, "workerinput", None):
+        first, end = local.QUIET_PORTS
+        share = (end - first) // worker["workercount"]
+        first += share * int(worker["workerid"].removeprefix("gw"))
+        local.QUIET_PORTS = first, first + share
