@@ -24,7 +24,7 @@ def render() -> Iterator[str]:
         members = _members(value)
         if twin := name.startswith("Async") and public.get(name[5:], sdk.TitanClient):
             members = [member for member in members if not hasattr(twin, member)]
-        options = f"{{members: {members or 'false'}}}"
+        options = f"{{members: {members or 'false'}, inherited_members: {members}}}"
         yield f"::: {value.__module__}.{name}\n    options: {options}"
         if twin:
             link = f"[`{twin.__name__}`](#{twin.__module__}.{twin.__name__})"
