@@ -249,7 +249,7 @@ async def tour(page: Page, scene: Scene, run: str, folder: Path) -> None:
     await shoot(page, folder, "run")
     await page.get_by_role("tab", name="gantt").click()
     await shoot(page, folder, "gantt")
-    await page.goto(f"{base}/dags/new?run={run}")
+    await page.goto(f"{base}/dags/new")
     await page.locator(".react-flow__node[data-id=check]").click()
     await page.locator(".cm-content").wait_for()
     await page.get_by_text("ready to run").wait_for()
