@@ -15,6 +15,7 @@ PATH: Final = Path(os.environ.get("CHROMIUM", "/usr/bin/chromium"))
 FLAGS: Final = (
     "--no-sandbox",
     "--disable-gpu",
+    "--disable-smooth-scrolling",
     "--disable-background-networking",
     "--disable-quic",
     "--no-first-run",

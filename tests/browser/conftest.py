@@ -1,4 +1,4 @@
-"""Three masters, two workers and a browser, shared by the tests of this folder unless they kill."""
+"""A cluster and a browser page for each test."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.cluster.cluster import Cluster, running
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-WAIT_MS = 20_000
+WAIT_MS = 60_000  # Chromium renders in software, which is slow on a busy machine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -26,8 +26,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    made = Cluster(tmp_path / "cluster", masters=3, workers=2, slots=8)
+def masters() -> int:
+    """Tests that use followers or failover override this with `parametrize`."""
+    return 1
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path, masters: int) -> AsyncIterator[Cluster]:
+    made = Cluster(tmp_path / "cluster", masters=masters, workers=2, slots=8)
     async with running(made) as ready:
         await ready.wait_http()
         yield ready

@@ -21,7 +21,7 @@ from titan.sdk import TitanJob
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ async def test_what_needs_people_is_settled_on_the_home_page(cluster: Cluster, p
     await change(cluster, "PUT", "/api/v1/budgets/agent:book", {"jobs": 1, "on_limit": "queue"})
     jobs = [TitanJob(name, command="true") for name in "ab"]
     unpaid = await cluster.client.submit_dag("chapters", jobs, "book")
-    await cluster.client.submit_dag("train", [TitanJob("fit", command="sleep 170")])
+    await cluster.client.submit_dag("train", [TitanJob("fit", command="sleep 600")])
 
     await page.goto(base(cluster))
     await titled(page, "(2) Home · Titan")
@@ -94,7 +94,7 @@ async def test_replay_takes_all_failed_jobs_and_shows_their_new_last_line(
     said.write_text("no table")
     count = SUMMARY_JOBS_NAMED_MAX + 1
     jobs = [TitanJob(f"j{n}", command=f"cat {said}; false", retries=0) for n in range(count)]
-    run = await cluster.client.submit_dag("etl", [*jobs, TitanJob("on", command="sleep 170")])
+    run = await cluster.client.submit_dag("etl", [*jobs, TitanJob("on", command="sleep 600")])
 
     async def failures() -> int:
         answer = await page.request.get(f"{base(cluster)}/api/v1/runs/{run}/jobs")

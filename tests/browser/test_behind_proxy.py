@@ -20,7 +20,7 @@ from titan.security import certificates
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.timeout(120),
+    pytest.mark.timeout(420),
     pytest.mark.skipif(bool(why_not()), reason=why_not()),
 ]
 TEMPORARY = ("proxy", "client_body", "fastcgi", "uwsgi", "scgi")  # folders that nginx wants

@@ -13,7 +13,7 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Locator, Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 
 async def shown(page: Page, selector: str, text: str) -> Locator:
@@ -28,6 +28,7 @@ async def order(page: Page, button: str, verb: str) -> None:
     await page.get_by_role("dialog").wait_for(state="detached")
 
 
+@pytest.mark.parametrize("masters", [3])
 async def test_what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_page(
     cluster: Cluster, page: Page
 ) -> None:

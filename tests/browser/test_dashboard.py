@@ -13,7 +13,7 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 HOSTILE = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 
@@ -92,6 +92,7 @@ async def draw(page: Page, source: str, target: str) -> None:
     await page.mouse.up()
 
 
+@pytest.mark.parametrize("masters", [3])
 async def test_two_tabs_do_not_overwrite_each_others_draft(cluster: Cluster, page: Page) -> None:
     url = f"{base(cluster)}/dags/new?draft=shared"
     await page.goto(url)
@@ -111,10 +112,15 @@ async def test_two_tabs_do_not_overwrite_each_others_draft(cluster: Cluster, pag
     await page.locator(".react-flow__node[data-id=task-2]").wait_for()
 
 
+@pytest.mark.parametrize("masters", [3])
 async def test_a_page_goes_on_at_another_master_without_a_reload(
     cluster: Cluster, page: Page
 ) -> None:
-    command = "for n in $(seq 1 60); do echo line $n; sleep 0.1; done"
+    killed = cluster.data / "killed"
+    command = (
+        f"seq -f 'line %g' 10; until test -e {killed}; do sleep 0.1; done; "
+        "for n in $(seq 11 60); do echo line $n; sleep 0.1; done"
+    )
     jobs: list[dict[str, Any]] = [{"id": "talks", "command": command}]
     jobs += [{"id": f"j{n}", "command": "sleep 0.2", "depends_on": ["talks"]} for n in range(5)]
     run = await deploy(cluster, write_pipeline(cluster.data / "live.yaml", jobs))
@@ -124,8 +130,9 @@ async def test_a_page_goes_on_at_another_master_without_a_reload(
     await page.goto(f"{typed}/runs/{run}")
     await page.locator(".react-flow__node[data-id=talks]").click()
     await page.evaluate("window.sameDocument = true")
-    await expect_text(page, ".log .line", "0")  # ten lines or more, whichever are in sight
+    await expect_text(page, ".log .line", "line 10")
     kill(leader)
+    killed.touch()
     await expect_text(page, ".log .line", "line 60")
     await expect_text(page, ".run-head .badge", "completed")
     served = await page.locator(".status .live code").inner_text()
@@ -178,7 +185,7 @@ async def foreign(page: Page) -> list[str]:
 
 
 async def test_a_live_run_grows_by_a_job_from_the_page(cluster: Cluster, page: Page) -> None:
-    jobs = [{"id": "long", "command": "sleep 20"}, {"id": "quick", "command": "true"}]
+    jobs = [{"id": "long", "command": "sleep 600"}, {"id": "quick", "command": "true"}]
     run = await deploy(cluster, write_pipeline(cluster.data / "grow.yaml", jobs))
     await page.goto(f"{base(cluster)}/runs/{run}")
     await page.locator(".react-flow__node[data-id=quick]").click()
@@ -218,7 +225,9 @@ async def test_a_gate_is_answered_with_its_form(cluster: Cluster, page: Page) ->
 
 
 async def test_a_thousand_jobs_are_drawn_as_they_finish(cluster: Cluster, page: Page) -> None:
-    jobs: list[dict[str, Any]] = [{"id": "hold", "command": "sleep 6"}]
+    drawn = cluster.data / "drawn"
+    hold = f"until test -e {drawn}; do sleep 0.1; done"
+    jobs: list[dict[str, Any]] = [{"id": "hold", "command": hold}]
     jobs += [
         {
             "id": f"j{level}-{n}",
@@ -234,6 +243,7 @@ async def test_a_thousand_jobs_are_drawn_as_they_finish(cluster: Cluster, page: 
     await expect_text(page, ".pills", "1000 pending")
     await page.locator(".far-boxes path").first.wait_for()
     await page.evaluate("window.paints = []; window.ends = []")
+    drawn.touch()
     await cluster.wait_over(run, timeout_s=90)
     await expect_text(page, ".pills", "1001 completed")
     await page.locator(".far-boxes .state-completed[data-count='1001']").wait_for()

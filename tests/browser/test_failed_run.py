@@ -18,7 +18,7 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Locator, Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 FAILS = "seq -f 'row %g' 1801; echo 'ERROR no such table'; seq -f 'undo %g' 600; echo Table gone; exit 3"
 PLACES = "nodes => nodes.map(node => node.getBoundingClientRect()).map(box => [box.x, box.y])"

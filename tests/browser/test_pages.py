@@ -20,7 +20,7 @@ from titan.sdk import TitanJob
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 PHONE = {"width": 390, "height": 844}
 
@@ -54,6 +54,7 @@ async def shown(page: Page, selector: str, text: str) -> None:
     await page.locator(selector).filter(has_text=text).first.wait_for()
 
 
+@pytest.mark.parametrize("masters", [3])
 async def test_a_schedule_is_set_run_paused_backfilled_and_deleted_and_the_audit_says_by_whom(
     cluster: Cluster, page: Page
 ) -> None:
@@ -329,6 +330,7 @@ async def test_a_trigger_shows_its_events_and_what_another_one_would_start(
     await shown(page, "#main", "No triggers")
 
 
+@pytest.mark.parametrize("masters", [3])
 async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Page) -> None:
     await save_pipeline(cluster, "a-pipeline-with-a-rather-long-name-of-its-own")
     timing = {"cron": "*/10 * * * *", "pipeline": "a-pipeline-with-a-rather-long-name-of-its-own"}

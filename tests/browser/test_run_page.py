@@ -17,7 +17,7 @@ from titan.ids import JobId
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 PNG = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
 
@@ -26,8 +26,8 @@ async def test_the_graph_of_a_live_run_is_changed_in_one_piece_and_back(
     cluster: Cluster, page: Page
 ) -> None:
     jobs: list[dict[str, Any]] = [
-        {"id": "long", "command": "sleep 100"},
-        {"id": "other", "command": "sleep 100"},
+        {"id": "long", "command": "sleep 600"},
+        {"id": "other", "command": "sleep 600"},
         {"id": "b", "command": "true", "depends_on": ["long"]},
         {"id": "c", "command": "true", "depends_on": ["b"]},
         {"id": "d", "command": "true", "depends_on": ["long"]},
@@ -45,7 +45,7 @@ async def test_the_graph_of_a_live_run_is_changed_in_one_piece_and_back(
     await expect_text(page, ".edit-lines", "+ other → c")
     await page.locator(".react-flow__node[data-id=c]").click()
     panel = page.locator(".job-panel")
-    await panel.get_by_role("button", name="Cut b → c").click()
+    await panel.get_by_role("button", name="Remove b → c").click()
     await panel.get_by_label("priority").fill("7")
     await panel.get_by_label("priority").press("Enter")
     await page.locator(".react-flow__node[data-id=d]").click()

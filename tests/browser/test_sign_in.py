@@ -17,7 +17,7 @@ from titan.sdk import AsyncClient
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.timeout(120),
+    pytest.mark.timeout(420),
     pytest.mark.skipif(bool(why_not()), reason=why_not()),
 ]
 

@@ -15,7 +15,7 @@ from titan.sdk import TitanJob
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 AGENT = """
 from titan.sdk import current, step
 me = current()

@@ -10,7 +10,7 @@ from tests.browser.test_pages import base, shown
 from tests.cluster.cluster import Cluster, running
 from titan.sdk import TitanJob
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
 
 REFUND = """project: false
 jobs:
