@@ -26,6 +26,7 @@ def main() -> int:
     parser.add_argument("--faults", default="", help="only these, comma separated [as drawn]")
     parser.add_argument("--until-violated", action="store_true", help="stop at the first one")
     parser.add_argument("--json", action="store_true", help="one line per seed")
+    parser.add_argument("--see-all", action="store_true", help="fail if a fault never happened")
     given = parser.parse_args()
     reexec(["-m", "tests.sim", *sys.argv[1:]])
     faults = tuple(filter(None, given.faults.split(",")))
@@ -56,6 +57,8 @@ def main() -> int:
                     break
     for name, value in summary(reports).items():
         print(f"{name:>18}: {value}")  # noqa: T201
+    if given.see_all and summary(reports)["never happened"] != "-":
+        return 1
     return 1 if any(report.violations for report in reports) else 0
 
 

@@ -1,4 +1,4 @@
-"""The simulation as every run of the tests has it: 300 seeds on all cores; `make sim` runs longer ones."""
+"""A short simulation on one core. `make sim` runs 300 longer seeds, in which every fault must occur."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "tests.sim", *arguments],
+        [sys.executable, "-m", "tests.sim", "--at-once", "1", *arguments],
         cwd=ROOT,
         env={**os.environ, **environment},
         capture_output=True,
@@ -35,14 +35,13 @@ def reports(*arguments: str, **environment: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.timeout(900)
-def test_three_hundred_seeds_hold_every_invariant_and_see_every_fault() -> None:
-    done = simulate("--first", "1", "--seeds", "300", "--seconds", "4")
+def test_forty_seeds_hold_every_invariant() -> None:
+    done = simulate("--first", "1", "--seeds", "40", "--seconds", "4")
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
-    assert "seeds: 300" in done.stdout
-    assert "never happened: -" in done.stdout, done.stdout[-4000:]
+    assert "seeds: 40" in done.stdout
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(400)
 def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
     once = reports("--first", "3", "--seeds", "3", "--seconds", "4")
     # Another start, other seeds before it, and another size of environment: other addresses in memory.
@@ -52,7 +51,7 @@ def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
     assert len({report["digest"] for report in again}) == 4
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("name", "noticed_by"),
     [

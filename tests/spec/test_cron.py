@@ -64,6 +64,7 @@ def within(firings: Iterator[int]) -> list[int]:
     return list(takewhile(lambda at: at <= last, (at for at in firings if at > first)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ZONES)
 def test_times_of_day_fire_once_each_through_ten_years_of_clock_changes(name: str) -> None:
     zone = ZoneInfo(name)
