@@ -21,7 +21,7 @@ from titan.api.files import ArtifactView
 from titan.errors import AccessDenied, Conflict, NotFound, TimedOut
 from titan.fsm.files.blob_refs import by_namespace
 from titan.fsm.state.model import Attempt
-from titan.ids import AttemptId, Digest
+from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SLICE_S, BLOB_STALL_S
 from titan.master import worker_access
 from titan.master.blobs.references import digests_in
@@ -101,9 +101,12 @@ class BlobAccess:
     async def check_command(self, command: Command, by: Principal) -> None:
         """Refuse a reference that would bring another namespace's blob into the caller's."""
         for digest in await self.unusable(digests_in(command), by):
-            blob = self._replica.state.blobs.get(digest)
-            # The state machine refuses unknown blobs. Uploads before version 7 have no uploader.
-            if blob is not None and (blob.uploaders or digest in self._replica.state.blob_refs):
+            state = self._replica.state
+            if (blob := state.blobs.get(digest)) is None:  # another namespace may upload it later
+                is_foreign = bool(state.namespaces) and is_digest(digest)
+            else:  # uploads before version 7 have no uploader
+                is_foreign = bool(blob.uploaders) or digest in state.blob_refs
+            if is_foreign:
                 raise Conflict(f"no master holds {digest}; upload it first", reason="unknown_blob")
 
     async def unusable(self, digests: Iterable[Digest], by: Principal) -> set[Digest]:
