@@ -1278,11 +1278,20 @@ def _somewhere(state: State, dice: Dice, proposal: Proposal, namespaces: Sequenc
         run = state.runs.get(getattr(command, "run", ""))
         found = [namespace_of(one) for one in names.values() if one != plain(one)]
         namespace = "" if proposal.attempt else run.namespace if run else [*found, namespace][0]
-    command = msgspec.structs.replace(command, **{field: plain(names[field]) for field in fields})
+    return msgspec.structs.replace(
+        proposal, command=_with_plain_names(command), namespace=namespace
+    )
+
+
+def _with_plain_names(command: Command) -> Command:
+    changes = {field: plain(getattr(command, field)) for field in command.rules.scope.names}
     if rules := getattr(command, "notify", None):
-        rules = {kind: {plain(one): ms for one, ms in told.items()} for kind, told in rules.items()}
-        command = msgspec.structs.replace(command, notify=rules)
-    return msgspec.structs.replace(proposal, command=command, namespace=namespace)
+        changes["notify"] = {
+            kind: {plain(one): ms for one, ms in told.items()} for kind, told in rules.items()
+        }
+    if steps := getattr(command, "steps", None):
+        changes["steps"] = tuple(map(_with_plain_names, steps))
+    return msgspec.structs.replace(command, **changes)
 
 
 def _readable(move: Callable[[State, Dice], Command], state: State, dice: Dice) -> Command:

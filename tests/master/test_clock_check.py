@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -43,5 +43,5 @@ async def test_a_leader_whose_clock_is_wrong_hands_over() -> None:
             return address
 
     raft = Raft()
-    await ClockCheck(cast(Any, raft), cast(Any, Others()), now_ms=lambda: 2 * HOUR_MS).look()
+    await ClockCheck(None, raft, Others(), now_ms=lambda: 2 * HOUR_MS).tick()
     assert raft.transferred == "b"

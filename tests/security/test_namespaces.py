@@ -122,13 +122,14 @@ def test_every_message_of_a_submitter_has_a_namespace_or_needs_none() -> None:
 async def test_no_request_is_served_without_a_right_there(
     place: Place, owner: str, other: str
 ) -> None:
-    admin = await furnish(place, owner, other=other)
+    # Built before any connection opens: this blocks the event loop, which the master shares.
     asked: dict[str, Any] = {name: place.write(sample(kind)) for name, kind in COMMANDS.items()}
     asked |= {
         name: Read(query=msgspec.msgpack.encode(sample(kind))) for name, kind in QUERIES.items()
     }
     asked |= {name: sample(MESSAGES[name]) for name in p.MESSAGES if name not in p.ANYWHERE}
     del asked["namespaces"]
+    admin = await furnish(place, owner, other=other)
     stranger = await place.dial("client", "operator")
     for name, message in asked.items():
         is_shared = name in COMMANDS and COMMANDS[name].rules.scope is CLUSTER
