@@ -162,7 +162,7 @@ async def test_a_sub_run_gets_what_its_parents_have_put_out(
     outer = write_pipeline(tmp_path / "outer.yaml", jobs, parameters={"day": "monday"})
     run = str(await client.submit_yaml(outer))
     assert (await single.wait_over(run, timeout_s=30)).state == "FAILED"
-    assert await client.get_output("load", run) == {"hello": "7 on monday\n"}
+    assert await client.get_output("load", run) == {"hello": "7 on monday"}
     bad = (await single.jobs(run))["bad"]
     assert bad.reason == "with: rows: ${{ outputs.measure.lines }}: key 'lines' not found in (rows)"
     sub = TitanJob(

@@ -65,7 +65,7 @@ NO_QUESTIONS = {
     *("RunUpdate", "KeyUpdate", "KeysMark", "FollowUpdate", "ClusterInfo", "LeaderNamed"),
     *("SnapshotTaken", "RingKeys", "LogEnd", "Register", "Registered", "Heartbeat", "Goodbye"),
     *("AttemptEnded", "ServiceHealth", "AttemptReleased", "Leaving", "RunAttempt", "KillAttempt"),
-    *("YouAre", "SignInBegun", "SignInPending", "BeginSignIn", "FinishSignIn"),
+    *("YouAre", "SignInBegun", "SignInPending", "BeginSignIn", "FinishSignIn", "Restarting"),
     *("Retract", "SlotsLent", "Confirmed", "LeaveNow", "MastersAre", "AuthoritiesAre"),
 }
 
