@@ -51,7 +51,11 @@ async def test_graphs_events_and_streams(tmp_path):
             since = (await reply.json())["items"][0]["index"]
         for run in ("r1", "r2"):
             await client._write(SubmitRun(run=run, name="p", jobs=tuple(map(job, "abc"))))
-        assert await pages(http, "runs/r1/graph", rows="jobs", cursor="after") == list("abc")
+        async with http.get("/api/v1/runs/r1/graph") as reply:
+            assert len((await reply.json())["jobs"]) == 3  # a released client gets a whole page
+        assert await pages(http, "runs/r1/graph?bounded=true", rows="jobs", cursor="after") == list(
+            "abc"
+        )
         events = await pages(http, "events", rows="items", cursor="before")
         assert len(events) >= 3
         assert (await messages(http, "facts=true"))[: len(events)] == events[::-1]

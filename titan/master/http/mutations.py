@@ -30,10 +30,12 @@ from titan.master.http.runs import ReadQuery
 
 
 class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """`at` is a revision, or 0 for the current one; `after` is the cursor."""
+    """`at` is a revision, or 0 for the current one; `after` is the cursor. With `bounded`, a page also ends
+    at 16 MiB. Without it, only the last page is shorter than `limit`."""
 
     at: int = 0
     limit: int = 1000
+    bounded: bool = False
     after: str = ""
     consistent: bool = False
 
@@ -138,7 +140,10 @@ async def get_graph(api: Api, call: Call) -> GraphPage:
     query: GraphQuery = call.query
     run = RunId(call.path["run"])
     view: GraphView = api.read(GetGraph(run=run, at=query.at, limit=query.limit, after=query.after))
-    page = page_of(view.jobs, limit=page_size(query), cursor=lambda one: one.id)
+    if call.query.bounded:
+        page = page_of(view.jobs, limit=page_size(query), cursor=lambda one: one.id)
+    else:  # released clients do not know `next`, and take a short page for the last
+        page = Page(view.jobs, view.jobs[-1].id if len(view.jobs) == page_size(query) else None)
     return GraphPage(run=view.run, revision=view.revision, jobs=page.items, next=page.next)
 
 
