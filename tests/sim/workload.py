@@ -7,6 +7,7 @@ error says; a client that is killed leaves its last call unknown.
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -328,6 +329,7 @@ class Workload:
         folder = self.world.folder / f"project-{self.rng.randrange(3)}"
         folder.mkdir(exist_ok=True)
         (folder / "data").write_bytes(folder.name.encode() * 2000)
+        os.utime(folder / "data", (1, 1))  # the time is uploaded, and the real one would vary
         began_ms = self.world.committed_ms()
         try:
             digest = Digest(await client.upload_project_folder(folder))
