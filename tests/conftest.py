@@ -33,3 +33,5 @@ def pytest_configure(config):
         share = (end - first) // worker["workercount"]
         first += share * int(worker["workerid"].removeprefix("gw"))
         local.QUIET_PORTS = first, first + share
+        # Masters share the CPUs with other tests, and a stall must not look like a dead leader.
+        os.environ.setdefault("TITAN_RTT_BUDGET_MS", "30")

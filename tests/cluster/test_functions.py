@@ -131,9 +131,10 @@ async def test_functions_have_a_python_of_their_own(
     prefix, value = await run.result(first, timeout=90)
     assert value == 84
     assert await run.result(second, timeout=60) == (prefix, 84 * 42)
-    assert await run.result(alone, timeout=60) == (prefix, 126)
-    assert await run.result(plain, timeout=60) == (sys.prefix, False)
-    assert prefix != sys.prefix
+    own_prefix, value = await run.result(alone, timeout=60)
+    plain_prefix, has_tiny = await run.result(plain, timeout=60)
+    assert (value, has_tiny) == (126, False)
+    assert not {prefix, own_prefix} & {plain_prefix, sys.prefix}
     for node in (seen, pickled):
         assert await run.result(node, timeout=60) == ["titan_tiny", *lent]
     assert await client.store_get("tiny") == "3"

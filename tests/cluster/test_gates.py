@@ -176,7 +176,9 @@ async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
     second = await call(
         single, "approve", "ask", *ops, "--by", "bob", "--answer", "copies=3", "--json"
     )
-    assert json.loads(second)["state"] == "COMPLETED"
+    assert json.loads(second)["state"] == "WAITING"  # ann has approved 2 copies, not 3
+    third = await call(single, "approve", "ask", *ops, "--by", "ann", "--json")
+    assert json.loads(third)["state"] == "COMPLETED"
     view = await single.wait_over(run, timeout_s=30)
     assert view.state == "FAILED"  # of the gate that nobody decided
     jobs_now = await single.jobs(run)
