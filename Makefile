@@ -65,7 +65,8 @@ test: $(STAMP) compiled
 	$(PYTEST) $(PYTEST_ARGS)
 
 test-fast: $(STAMP) compiled
-	$(PYTEST) -m 'not slow' tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)
+	$(PYTEST) -m 'not slow' --ignore tests/fsm/test_properties.py \
+		tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)
 
 fuzz: $(STAMP)
 	TITAN_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 7200 \

@@ -45,6 +45,13 @@ def main() -> int:
             tried = {
                 each: _try(each, wheel, home / f"env{n}") for n, each in enumerate(told.pythons)
             }
+            replay = [
+                sys.executable,
+                "-m",
+                "tests.golden.pythons",
+                *map(str, sorted(home.glob("env*/bin/python"))),
+            ]
+            tried["replay"] = subprocess.run(replay, cwd=ROOT, check=False).returncode == 0
     return 0 if tried and all(tried.values()) else 1
 
 
@@ -73,11 +80,7 @@ def _try(python: str, wheel: Path, env: Path) -> bool:
         f"{_said(python, '--version')}: {size >> 20} MiB in {time.monotonic() - begun:.0f} s",
         flush=True,
     )
-    is_good = _run(env / "bin/titan", env / "cluster")
-    replay = [sys.executable, "-m", "tests.golden.pythons", str(env / "bin/python")]
-    is_good &= subprocess.run(replay, cwd=ROOT, check=False).returncode == 0
-    shutil.rmtree(env)
-    return is_good
+    return _run(env / "bin/titan", env / "cluster")
 
 
 def _run(titan: Path, folder: Path) -> bool:

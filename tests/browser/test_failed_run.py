@@ -184,7 +184,7 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await page.goto(f"{base(cluster)}/dags/new")
     await button(page, "Run").click()
     await expect_text(page, ".run-head .badge", "completed")
-    await page.get_by_role("link", name="Edit").click()
+    await page.get_by_role("link", name="Edit", exact=True).click()
     await expect_text(page, "[data-id=fetch] .usual", "usually")
     await expect_text(page, ".build-bar [role=status]", "nothing to save yet")
     nodes = page.locator(".react-flow__node")

@@ -143,7 +143,9 @@ async def test_functions_have_a_python_of_their_own(
     assert builds[-1] == f"in {prefix}"
 
     venv = await client.submit(wheeled.plain.options(python=prefix))
-    assert await venv.result(timeout=60) == (prefix, True)
+    layer, has_tiny = await venv.result(timeout=60)
+    assert has_tiny
+    assert layer != prefix  # a layer of its own over that Python
     missing = wheeled.tiny.options(
         env=env, requirements=["no_such_package_anywhere"], retries=0, job_id="missing"
     )

@@ -396,6 +396,7 @@ def test_a_task_without_time_left_cancels_what_it_has_added_once_it_is_not_tried
 
 
 @pytest.mark.parametrize("steps", [0, 1, 2])
+@pytest.mark.slow
 def test_whatever_happened_between_two_attempts_the_same_jobs_can_be_added_again(
     steps: int,
 ) -> None:

@@ -235,6 +235,7 @@ class Model:
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, max_size=60), st.integers(1, 3))
+@pytest.mark.slow
 def test_any_interleaving_keeps_holders_few_tokens_growing_and_the_queue_fair(
     steps: list[tuple[str, str, int]], slots: int
 ) -> None:

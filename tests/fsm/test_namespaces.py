@@ -168,6 +168,7 @@ def test_no_command_changes_what_has_the_same_name_elsewhere(owner: str, other: 
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_random_logs_of_three_namespaces_hold_and_show_no_qualified_name(seed: int) -> None:
     machine, restored = Machine(), Machine()
     for index, entry in enumerate(shared_log(seed, ("default", "a", "b")), start=1):

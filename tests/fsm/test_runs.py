@@ -55,6 +55,7 @@ def test_parents_may_be_declared_after_their_children(machine: MachineDriver) ->
     assert machine.told(JobReady) == [JobReady(run, JobId("a"))]
 
 
+@pytest.mark.slow
 def test_a_very_deep_chain_declared_backwards_is_no_problem(
     machine: MachineDriver,
 ) -> None:
@@ -180,6 +181,7 @@ def test_parts_that_nobody_completes_are_dropped_after_a_while(machine: MachineD
     assert not machine.state.stages
 
 
+@pytest.mark.slow
 def test_staged_bytes_are_bounded(machine: MachineDriver) -> None:
     big = job("big", env={"A": "x" * 60_000})
     part = tuple(job(f"b{i}", env=big.env) for i in range(1000))

@@ -195,6 +195,7 @@ def essence(state: State) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3, 7])
+@pytest.mark.slow
 def test_a_budget_says_when_and_never_what(steps: int) -> None:
     @slowly
     @given(entry_logs(steps=steps))
@@ -205,6 +206,7 @@ def test_a_budget_says_when_and_never_what(steps: int) -> None:
 
 
 @pytest.mark.timeout(180)
+@pytest.mark.slow
 def test_long_lives_in_small_steps_are_the_same_lives() -> None:
     unsettled = held_back = 0
     for seed in range(8):

@@ -107,6 +107,7 @@ def test_a_team_has_everything_when_alone_and_its_share_as_soon_as_both_wait() -
         (3, (10, 200, 500), 18_000),  # some are
     ],
 )
+@pytest.mark.slow
 def test_shares_are_of_slot_time_whatever_the_length_of_jobs(
     slots: int, lengths_ms: tuple[int, ...], for_ms: int
 ) -> None:
@@ -324,6 +325,7 @@ def _meddle(world: Busy, dice: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.slow
 def test_nothing_is_proposed_over_a_limit_and_nothing_within_them_is_left(seed: int) -> None:
     world, dice = Busy(slots=3), random.Random(seed)
     state = world.state

@@ -98,6 +98,7 @@ def test_a_stream_of_short_jobs_does_not_keep_a_task_from_its_slots(world):
 
 
 @pytest.mark.parametrize(("roots", "depth", "width"), [(1000, 1, 1), (3, 5, 3), (2, 150, 1)])
+@pytest.mark.slow
 def test_trees_end_on_four_slots_with_few_processes(world, roots, depth, width):
     dice = random.Random(depth)
     world.join("w", slots=4)

@@ -77,6 +77,7 @@ def test_pickled_arguments_that_are_one_object_arrive_as_one() -> None:
     st.lists(st.integers(0, 40), max_size=8),
     st.dictionaries(st.text(max_size=3), st.integers(0, 40), max_size=4),
 )
+@pytest.mark.slow
 def test_whatever_their_sizes_they_come_back(sizes: list[int], named: dict[str, int]) -> None:
     args = [bytes([n]) * (size * 2500) for n, size in enumerate(sizes)]
     kwargs = {name: [size * "z" * 2500] for name, size in named.items()}

@@ -75,6 +75,7 @@ def test_times_of_day_fire_once_each_through_ten_years_of_clock_changes(name: st
 
 
 @pytest.mark.parametrize("name", ZONES)
+@pytest.mark.slow
 def test_what_a_star_says_goes_by_elapsed_time(name: str) -> None:
     """Around every change of the offset: each quarter hour of local time, as often as it comes."""
     zone = ZoneInfo(name)
