@@ -6,12 +6,12 @@ from typing import Annotated, Final
 
 import msgspec
 
+from titan.api import mutations
 from titan.api.mutations import (
     AnyEdit,
     CountDead,
     DeadView,
     GetGraph,
-    GraphView,
     ListDead,
     ListRevisions,
     MutateRun,
@@ -40,7 +40,7 @@ class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
     consistent: bool = False
 
 
-class GraphPage(GraphView, frozen=True, kw_only=True):
+class GraphView(mutations.GraphView, frozen=True, kw_only=True):
     """A page of a run's graph. Pass `next` as `after` until it is null."""
 
     next: str | None
@@ -135,16 +135,18 @@ async def list_changes(api: Api, call: Call) -> list[RevisionView]:
     return found
 
 
-async def get_graph(api: Api, call: Call) -> GraphPage:
+async def get_graph(api: Api, call: Call) -> GraphView:
     """A page of it."""
     query: GraphQuery = call.query
     run = RunId(call.path["run"])
-    view: GraphView = api.read(GetGraph(run=run, at=query.at, limit=query.limit, after=query.after))
+    view: mutations.GraphView = api.read(
+        GetGraph(run=run, at=query.at, limit=query.limit, after=query.after)
+    )
     if call.query.bounded:
         page = page_of(view.jobs, limit=page_size(query), cursor=lambda one: one.id)
     else:  # released clients do not know `next`, and take a short page for the last
         page = Page(view.jobs, view.jobs[-1].id if len(view.jobs) == page_size(query) else None)
-    return GraphPage(run=view.run, revision=view.revision, jobs=page.items, next=page.next)
+    return GraphView(run=view.run, revision=view.revision, jobs=page.items, next=page.next)
 
 
 async def list_dead(api: Api, call: Call) -> Page[DeadView]:
@@ -219,7 +221,7 @@ ENDPOINTS: Final = (
              body=Changes),
     Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "List a run's revisions",
              list[RevisionView], ReadQuery),
-    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphPage, GraphQuery),
+    Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphView, GraphQuery),
     Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "List dead letters", Page[DeadView], DeadQuery),
     Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "Count dead letters", Counted,
              DeadCountQuery),
