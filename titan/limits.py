@@ -361,7 +361,7 @@ CLIENT_BACKOFF_CAP_MS: Final = 1_000  # an election is over well within this
 STAGES_IN_FLIGHT_MAX: Final = 2  # parts of one submission on their way: one is applied, one travels
 UPLOAD_BYTES_PER_S_MIN: Final = 256 * KIB  # a slower upload is given up and begun again
 
-STAGE_JOBS_MAX: Final = 800  # sent by the SDK in one part: the leader answers others in between
+STAGE_JOBS_MAX: Final = 400  # sent by the SDK in one part: the leader answers others in between
 
 # --- storage budgets -----------------------------------------------------------------------
 STORAGE_MEMORY_SHARE: Final = (

@@ -5,6 +5,8 @@ Keeping these fields out of `Job` saves memory for every job that ends at the fi
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 from titan.fsm.state.model import Job
@@ -81,6 +83,12 @@ def has_keys(job: Job) -> bool:
     return KEYED in job.spec and bool(_spec_decoder.decode(job.spec).concurrency)
 
 
+# One search rules out most jobs: it costs about as much as a single `in` on bytes.
+_MAY_ASK = re.compile(
+    b"|".join(map(re.escape, (b"when", b"foreach", b"${{", CACHED, KEYED, _EXPRESSIONS)))
+).search
+
+
 def asks_first(job: Job) -> bool:
     """Whether `when`, `foreach`, a value, a key or an earlier result has a say before the job starts
     (`conditions.py`).
@@ -89,7 +97,7 @@ def asks_first(job: Job) -> bool:
     makes the answer True, which only costs the look.
     """
     spec = job.spec
-    return (
+    return _MAY_ASK(spec) is not None and (
         b"\xa4when" in spec
         or b"\xa7foreach" in spec
         or b"\xadforeach_items" in spec
@@ -103,7 +111,7 @@ def asks_about_others(job: Job) -> bool:
     """Whether the job has any expression: those, or one in `with`, which it asks as it starts. The
     answer may be True for nothing as well."""
     spec = job.spec
-    return (
+    return _MAY_ASK(spec) is not None and (
         b"\xa4when" in spec
         or b"${{" in spec
         or b"\xa7foreach" in spec

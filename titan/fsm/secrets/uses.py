@@ -42,7 +42,8 @@ def why_not_jobs(
 ) -> Rejected | None:
     """Why a run of this name, of this saved pipeline, cannot have the jobs: a secret is missing or for
     others."""
-    for job in jobs:
+    search = _FIELD.search  # one entry checks all jobs of a run, so avoid a call for each
+    for job in [job for job in jobs if search(job.spec)]:
         for name in names_of(job):
             if why := why_not(known, name, namespace=namespace, run=run, pipeline=pipeline):
                 return Rejected("secret_unavailable", f"job '{job.id}': {why}")
