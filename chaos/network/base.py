@@ -67,6 +67,8 @@ def free_ports(count: int) -> list[int]:
     """Ports of the loopback that are free now."""
     found: list[int] = []
     for _ in range(TRIES_MAX):
+        if len(found) == count:
+            return found
         port = random.choice(PORTS)
         if port in found:
             continue
@@ -76,8 +78,6 @@ def free_ports(count: int) -> list[int]:
             except OSError:
                 continue
         found.append(port)
-        if len(found) == count:
-            return found
     raise RuntimeError(f"no {count} free ports in {PORTS}")
 
 
