@@ -7,8 +7,11 @@ No example has a deadline, since a busy machine is no defect.
 
 from __future__ import annotations
 
+import fcntl
 import os
+from pathlib import Path
 
+import pytest
 from hypothesis import settings
 
 from titan.cli import local
@@ -33,5 +36,17 @@ def pytest_configure(config):
         share = (end - first) // worker["workercount"]
         first += share * int(worker["workerid"].removeprefix("gw"))
         local.QUIET_PORTS = first, first + share
-        # Masters share the CPUs with other tests, and a stall must not look like a dead leader.
-        os.environ.setdefault("TITAN_RTT_BUDGET_MS", "30")
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item):
+    """Load tests assert that the leader stays, so in a parallel run each has the machine to itself."""
+    if not hasattr(item.config, "workerinput"):
+        return (yield)
+    folder = Path(item.config.option.basetemp).parent
+    is_alone = item.path.parent.name == "load"
+    with open(folder / "machine.lock", "a") as machine:
+        with open(folder / "queue.lock", "a") as queue:  # nobody overtakes a test that waits
+            fcntl.flock(queue, fcntl.LOCK_EX)
+            fcntl.flock(machine, fcntl.LOCK_EX if is_alone else fcntl.LOCK_SH)
+        return (yield)

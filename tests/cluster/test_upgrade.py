@@ -38,12 +38,6 @@ CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
 
 
-@pytest.fixture(autouse=True)
-def default_timeouts(monkeypatch):
-    """The first release ignores this variable, and all masters need the same election timeout."""
-    monkeypatch.delenv("TITAN_RTT_BUDGET_MS", raising=False)
-
-
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """The environment in which `python -m titan…` is the released version."""

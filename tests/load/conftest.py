@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import os
 import sys
 import urllib.parse
 import urllib.request
@@ -126,8 +127,12 @@ async def jobs_told(http: str, run: str) -> str:
 
 
 @pytest.fixture
-async def three(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Watched]:
+async def three(
+    tmp_path: Path, request: pytest.FixtureRequest, monkeypatch
+) -> AsyncIterator[Watched]:
     """Three masters; one worker where a test asks for it by `parametrize`."""
+    if len(os.sched_getaffinity(0)) < 4:  # three masters and the client wait for one another's CPU
+        monkeypatch.setenv("TITAN_RTT_BUDGET_MS", "30")
     workers = getattr(request, "param", 0)
     cluster = Cluster(tmp_path / "cluster", masters=3, workers=workers, slots=1)
     watched = Watched(cluster)
