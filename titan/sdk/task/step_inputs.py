@@ -25,7 +25,7 @@ from titan.spec.call_values import CannotTravel, encode_argument, fields_of
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 _STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))
-_DICT_VIEWS: Final[tuple[type, ...]] = (type({}.keys()), type({}.values()), type({}.items()))
+_DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()), type({}.items()))
 _OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskContext")
 _DEPTH_MAX: Final = 40  # of nested objects; well within the recursion limit
 _LIBRARY_DEPTH_MAX: Final = 2

@@ -8,6 +8,7 @@ Query parameters:
   back_ms: Length of the time range.
   base: Run to compare with. Defaults to the last successful one.
   before: Cursor from `next` of the previous page.
+  bounded: End a page at the byte limit, even if it has fewer rows than `limit`.
   channel: Filter by notification channel.
   cluster: Include cluster changes.
   consistent: Make the read linearizable.
