@@ -37,7 +37,7 @@ from titan.limits import GIB, MIB
 from titan.sdk import AsyncClient
 from titan.security.permissions import SUBMIT
 from titan.spec.model import JobSpec, ScheduleSpec
-from titan.wire.messages import Message, TakeSnapshot
+from titan.wire.messages import TakeSnapshot
 
 CAP: Final = 2 * GIB
 IN_FLIGHT: Final = 64
@@ -192,7 +192,9 @@ async def trial(names: list[str], *, seconds: float) -> None:
             if master.poll() is not None:
                 sys.exit(f"the master died:\n{Path(folder, 'log').read_text()[-2000:]}")
             await client.store_delete("any")
-            await client._ask(TakeSnapshot(), Message)
+            await client._transport.retry(
+                lambda link, left_s: link.call(TakeSnapshot(), timeout_s=left_s), timeout_s=120
+            )
             peaks = peak_mib(master.pid, "VmHWM"), peak_mib(master.pid, "VmPeak")
             master.kill()
             master.wait()
