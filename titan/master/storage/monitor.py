@@ -32,6 +32,7 @@ from titan.wire.messages import GetStorage, ReadDone, Write
 
 _POLL_S: Final = 0.25
 _SLICE_S: Final = 0.002  # of measuring, before the event loop gets a turn
+_SLICE_S_MAX: Final = 0.03  # when other work makes turns long, and writes wait for the result
 _PERIOD_S: Final = 5.0  # between measurements while every budget has room …
 _IDLE_RATIO: Final = 200  # … or this many times as long as one takes
 _HINT: Final = (
@@ -93,12 +94,15 @@ class StorageMonitor:
         state, budgets = self._replica.state, self._blank()
         position = state.index, self._replica.applied_bytes
         uploaded = self._uploaded_bytes  # exactly the files that this measurement counts
-        busy_s, began_s = 0.0, clock()
+        busy_s, began_s, slice_s = 0.0, clock(), _SLICE_S
         for _ in measure(state, budgets.usage):
-            if clock() - began_s >= _SLICE_S:
-                busy_s += clock() - began_s
+            if clock() - began_s >= slice_s:
+                paused_s = clock()
+                busy_s += paused_s - began_s
                 await asyncio.sleep(0)
                 began_s = clock()
+                others_s = began_s - paused_s if self._wanted.is_set() or self._waiting_bytes else 0
+                slice_s = min(max(_SLICE_S, others_s), _SLICE_S_MAX)
         self.budgets, (self._index, self._applied_bytes) = budgets, position
         self._charged -= charged
         self._budget_changes -= budget_changes
