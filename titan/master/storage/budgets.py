@@ -6,7 +6,7 @@ New work is refused at the budget. Work under way may continue up to a ceiling a
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from titan import limits
@@ -27,6 +27,7 @@ class Budgets:
     accounts: Mapping[str, StorageAccount]
     namespaces: tuple[str, ...]
     machine_bytes: int  # the memory of the smallest master
+    _headroom: dict[tuple[str, bool], dict[str, int]] = field(default_factory=dict, init=False)
 
     @property
     def names(self) -> list[str]:
@@ -70,6 +71,19 @@ class Budgets:
             namespace: own(namespace) - used[namespace],
             WHOLE_CLUSTER: shared(WHOLE_CLUSTER) - used[WHOLE_CLUSTER],
         }
+
+    def headroom(self, namespace: str, *, is_ongoing: bool) -> dict[str, int]:
+        """Returns how much may be charged until the next measurement. Cached: every write asks."""
+        found = self._headroom.get((namespace, is_ongoing))
+        if found is None:
+            # The slack lets a namespace reach its budget without a measurement for every write.
+            found = {
+                name: room + self.grace(name) // 4 if room > 0 else 0
+                for name, room in self.room(namespace, is_ongoing=is_ongoing).items()
+            }
+            if namespace in self.namespaces:
+                self._headroom[namespace, is_ongoing] = found
+        return found
 
     def is_over_disk(self, name: str) -> bool:
         """Whether a configured disk budget is used up."""

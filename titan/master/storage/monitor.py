@@ -189,18 +189,22 @@ class StorageMonitor:
                 self._wanted.set()
             return True
         namespace = self._namespace_of(message)
-        rooms = self.budgets.room(namespace, is_ongoing=_is_ongoing(message, command))
+        rooms = self.budgets.headroom(namespace, is_ongoing=_is_ongoing(message, command))
+        accounts, measured = self._replica.state.storage, self.budgets.accounts
         for name, room in rooms.items():
-            unmeasured = self._charged[name] + self._expanded(name)
-            # The slack lets a namespace reach its budget without a measurement for every write.
-            slack = self.budgets.grace(name) // 4
-            if room <= 0 or unmeasured >= room + slack or self._has_changed(name):
+            unmeasured = self._charged[name]
+            if accounts.get(name) != measured.get(name):
+                if self._has_changed(name):
+                    return False
+                unmeasured += max(self._expanded(name), 0)
+            if unmeasured >= room:
                 return False
         # Uploads of any namespace raise the estimate, so it may never fit while they go on.
-        if not is_measured and _needs_disk(message, command) and self._may_be_over_disk(namespace):
+        if not is_measured and self._may_be_over_disk(namespace) and _needs_disk(message, command):
             return False
+        charge = limits.STORAGE_GROWTH_RATIO * _size_of(message)
         for name in rooms:
-            self._charged[name] += limits.STORAGE_GROWTH_RATIO * _size_of(message)
+            self._charged[name] += charge
         return True
 
     async def admit(self, message: Write, command: ClientCommand) -> None:
@@ -300,7 +304,7 @@ def _size_of(message: Write) -> int:
 def _is_exempt(message: Write, command: ClientCommand) -> bool:
     """Deletes, and the administration of the cluster, whose tables are small and bounded by counts."""
     steps = 1 if command.rules.scope is CLUSTER else command.essential_steps()
-    return _size_of(message) <= steps * limits.ESSENTIAL_BYTES_MAX
+    return steps > 0 and _size_of(message) <= steps * limits.ESSENTIAL_BYTES_MAX
 
 
 def _is_ongoing(message: Write, command: ClientCommand) -> bool:
