@@ -34,7 +34,7 @@ from titan.master.storage.monitor import StorageMonitor
 from titan.master.storage.usage import Usage, measure
 from titan.sdk import AsyncClient
 from titan.spec.byte_sizes import parse_size
-from titan.wire.messages import Write
+from titan.wire.messages import GetStorage, Write
 
 
 @pytest.mark.parametrize(
@@ -274,3 +274,15 @@ async def test_a_measurement_is_outdated_as_soon_as_a_budget_change_is_admitted(
     monitor.last_write.set_result(machine.do(change))
     await monitor.refresh()
     assert not monitor.is_reconfigured
+
+
+async def test_a_slow_measurement_delays_neither_a_refusal_nor_a_report(monkeypatch):
+    monkeypatch.setattr("titan.master.storage.monitor._PATIENCE_S", 0)
+    # It is not running, so the next measurement never ends.
+    monitor = StorageMonitor(MachineDriver(), memory_bytes=3000 * MIB, free_disk_bytes=int)
+    monitor.budgets = budgets_at(120, baseline=0)
+    command = flood.command_of("kv.put", 1)
+    write = Write(client="c", request=1, floor=1, command=encode_command(command), namespace="a")
+    with pytest.raises(LimitExceeded, match="namespace a uses 120"):
+        await monitor.admit(write, command)
+    assert b"keys" in (await monitor.report(GetStorage(is_fresh=True))).value

@@ -35,6 +35,7 @@ _SLICE_S: Final = 0.002  # of measuring, before the event loop gets a turn
 _SLICE_S_MAX: Final = 0.03  # when other work makes turns long, and writes wait for the result
 _PERIOD_S: Final = 5.0  # between measurements while every budget has room …
 _IDLE_RATIO: Final = 200  # … or this many times as long as one takes
+_PATIENCE_S: Final = 2.0  # of a request for a new measurement; clients retry after 5 s
 _HINT: Final = (
     "delete keys, artifacts or finished runs (`titan storage prune`), "
     "or raise the budget (`titan storage set`)"
@@ -153,6 +154,12 @@ class StorageMonitor:
         self._wanted.set()
         await self._next.wait()
 
+    async def _refresh_briefly(self) -> None:
+        """A very large state takes longer to measure than clients wait. Then the last result counts."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_PATIENCE_S):
+                await self.refresh()
+
     def views(self) -> list[StorageView]:
         """Returns the cluster and each namespace, as last measured."""
         room = self._disk_room()
@@ -161,7 +168,9 @@ class StorageMonitor:
     async def report(self, message: GetStorage) -> ReadDone:
         """Outside the default namespace, the caller sees its own usage and the cluster's totals."""
         if message.is_fresh:
-            await self.refresh()
+            await self._refresh_briefly()
+            if not self.budgets.usage.memory:
+                raise Unavailable("this master is still measuring its storage")
         views = self.views()
         if message.namespace not in ("", DEFAULT_NAMESPACE):
             own = self.budgets.view(message.namespace, disk_room=self._disk_room())
@@ -216,7 +225,7 @@ class StorageMonitor:
         self._waiting_bytes += _size_of(message)
         try:
             while True:
-                await self.refresh()
+                await self._refresh_briefly()
                 if self._was_applied(message):
                     return
                 if why := self._why_not(message, command):
@@ -266,7 +275,7 @@ class StorageMonitor:
     async def uploading(self, size: int) -> AsyncIterator[None]:
         """Reserves disk space for an upload. Raises `DiskFull`, after which workers retry."""
         if self._why_no_upload(size) or self._has_changed(WHOLE_CLUSTER):
-            await self.refresh()
+            await self._refresh_briefly()
             if why := self._why_no_upload(size):
                 self.refused_total += 1
                 raise DiskFull(f"no room for a file of {format_size(size)}: {why}", hint=_HINT)
