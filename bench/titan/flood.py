@@ -18,7 +18,7 @@ import tempfile
 import time
 import typing
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
@@ -198,8 +198,12 @@ async def trial(names: list[str], *, seconds: float) -> None:
             peaks = peak_mib(master.pid, "VmHWM"), peak_mib(master.pid, "VmPeak")
             master.kill()
             master.wait()
-            launch(*node)
-            used = (await client.storage_usage())[0].memory_bytes // MIB
+            master, used, until = launch(*node), None, time.monotonic() + 120
+            while used is None:  # a million jobs take longer to load than a client waits
+                if master.poll() is not None or time.monotonic() > until:
+                    sys.exit(f"no restart:\n{Path(folder, 'log').read_text()[-2000:]}")
+                with suppress(TitanError):
+                    used = (await client.storage_usage())[0].memory_bytes // MIB
         print(f"  restarted with {used} MiB; peak {peaks[0]} MiB resident, {peaks[1]} MiB virtual")
 
 
