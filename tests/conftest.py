@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -29,6 +31,7 @@ settings.register_profile(
 settings.load_profile("fuzz" if "TITAN_EXAMPLES" in os.environ else "test")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
     """Gives each parallel test process its own ports: a killed master needs its port back."""
     if worker := getattr(config, "workerinput", None):
@@ -36,6 +39,10 @@ def pytest_configure(config):
         share = (end - first) // worker["workercount"]
         first += share * int(worker["workerid"].removeprefix("gw"))
         local.QUIET_PORTS = first, first + share
+    elif getattr(config.option, "numprocesses", 0) and not config.option.basetemp:
+        # Each process adds a directory level, and Podman and Unix sockets need short paths.
+        config.option.basetemp = folder = tempfile.mkdtemp(prefix="t")
+        config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -39,7 +39,7 @@ def holding(folder: Path) -> list[str]:
     """Files that have a value in any shape."""
     values = [PW.encode(), b"abcdefghijkl"]
     shapes = [s for v in values for s in (v, base64.b64encode(v)[:-4], v.hex().encode())]
-    files = [each for each in folder.rglob("*") if each.is_file()]
+    files = [each for each in folder.rglob("*") if each.is_file() and not each.is_symlink()]
     return [str(each) for each in files if any(one in each.read_bytes() for one in shapes)]
 
 
