@@ -57,6 +57,17 @@ def test_the_first_run_keeps_its_order_and_the_second_follows_the_critical_path(
     assert run_once(world, name="another") == ["a", "b", "head", "tail"]
 
 
+def test_transient_results_are_consumed_before_more_are_made(world):
+    def graph(**fields):
+        makers = [job(f"m{n}", **fields) for n in range(4)]
+        middle = [job(f"t{n}", f"m{n}", **fields) for n in range(4)]
+        return (*makers, *middle, job("even", "t0", "t2"), job("odd", "t1", "t3"))
+
+    assert " ".join(run_once(world, graph(), name="stored")) == "m0 m1 m2 m3 t0 t1 t2 t3 even odd"
+    order = run_once(world, graph(transient=True), name="transient")
+    assert " ".join(order) == "m0 m2 t0 t2 even m1 m3 t1 t3 odd"
+
+
 def test_a_new_leader_knows_the_durations(world):
     run_once(world)
     world.planner = world.rebuilt()

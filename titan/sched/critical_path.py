@@ -1,7 +1,8 @@
 """Critical path first: within a run and a priority, the job with the longest remaining path goes first.
 
 This is list scheduling by bottom level, with durations from earlier runs (`profiles.py`). A run is ranked
-once, when its first job is queued. A run without history is not ranked and keeps the order of submission.
+once, when its first job is queued. A run without history is not ranked and keeps the order of submission,
+except that a transient job takes its consumer's place, so that few results are held at a time.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections import deque
 from titan import limits
 from titan.api.states import JobState, RunState
 from titan.fsm.kernel.events import RunChanged
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.ids import JobId, RunId
 from titan.sched.intake import Intake
@@ -56,6 +58,18 @@ def _starts_unranked(run: Run, job: Job) -> bool:
     return is_first and len(run.jobs) > limits.PATH_AWAITED_JOBS_MAX
 
 
+def _place_of(run: Run, job: Job) -> int:
+    """A consumer that was added later, perhaps behind other runs, does not hold the job back."""
+    for _ in range(limits.TRANSIENT_ORDER_DEPTH_MAX):
+        if not (job.features & Feature.TRANSIENT and job.children):
+            break
+        child = run.jobs[job.children[0]]
+        if not 0 < child.seq - job.seq < len(run.jobs):
+            break
+        job = child
+    return job.seq
+
+
 class CriticalPaths:
     """The rankings of all live runs. Each plan spends a bounded number of steps on new ones."""
 
@@ -76,12 +90,14 @@ class CriticalPaths:
         """Return `ReadyJob.place` and `.path`; None if the job comes back once its run is ranked."""
         if run.id not in self._rankings:
             if len(run.jobs) == 1 or run.name not in self._ended:
-                return job.seq, 0
+                return _place_of(run, job), 0
             self._begin(run)
         ranking = self._rankings[run.id]
         if ranking is not None:
             return ranking.place, -ranking.of(job)
-        return None if run.id in self.pending and not _starts_unranked(run, job) else (job.seq, 0)
+        if run.id in self.pending and not _starts_unranked(run, job):
+            return None
+        return _place_of(run, job), 0
 
     def expected_ms(self, run: Run, job: Job) -> int | None:
         """How long the job took in earlier runs; None when that is not known."""

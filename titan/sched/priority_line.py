@@ -21,7 +21,7 @@ class ReadyJob(msgspec.Struct, frozen=True, order=True, gc=False):
 
     urgency: int  # the priority, negated
     height: int  # how many running tasks are above it, negated: see `lineage.py`
-    place: int  # `seq`, or in a ranked run that of the run's first job: see `critical_path.py`
+    place: int  # a `seq`: its own, its consumer's or its run's first job's; see `critical_path.py`
     path: int  # its remaining path in milliseconds, negated; 0 in a run that is not ranked
     seq: int
     run: RunId

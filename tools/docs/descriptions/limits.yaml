@@ -97,6 +97,7 @@ Files and outputs:
   CALL_BLOBS_MAX: Large arguments per call
   CALL_BLOBS_BYTES_MAX: All arguments of a call
   TRANSIENT_ATTEMPTS_MAX: Attempts of a job after which its transient result is stored
+  TRANSIENT_ORDER_DEPTH_MAX: Levels of consumers that decide when a transient job runs
   TRANSIENT_SEARCH_JOBS_MAX: Descendants searched for a consumer of a transient result
   TRANSIENT_FETCH_WAIT_S: Wait for an unreachable worker before its transient result is recomputed
   TRANSIENT_FAILED_KEEP_MS: Transient inputs of failed jobs are kept after the run ends
@@ -578,6 +579,9 @@ Master internals:
   ESSENTIAL_BYTES_MAX: Delete or cancel request exempt from budgets
   BLOBS_FETCHED_AT_ONCE: Concurrent file copies between masters
   BLOB_BLOCK_BYTES: File I/O block
+  BLOB_GROUP_BYTES_MAX: Total size of small blobs that share one upload
+  BLOB_GROUP_BLOBS_MAX: Small blobs that share one upload
+  BLOB_GROUPS_AT_ONCE: Shared uploads of a worker at once
   BLOB_SMALL_BYTES: Largest blob that is replicated without resuming, and checksummed on first read
   BLOB_CACHED_BYTES_MAX: Largest upload that stays in a master's page cache
   BLOB_BATCH_BYTES: Upload data that is read or written at a time
@@ -702,6 +706,7 @@ Worker and SDK internals:
   MASTER_REST_S: Backoff after a failed transfer
   OUTPUTS_TIMEOUT_S: Base timeout for artifact uploads
   UPLOAD_RECONNECTS_MAX: Outages that an artifact upload survives
+  SMALL_RESULTS_AT_ONCE: Calls uploading small results at once
   FINISHING_AT_ONCE: Attempts uploading at once
   LAST_INPUT_BYTES_MIN: Smallest input that is moved to its last consumer
   LOANS_MAX: Moved inputs that a worker can still copy back
