@@ -39,9 +39,11 @@ async def test_megabytes_go_from_call_to_call_while_the_leader_dies(
         alone = large.turn_alone(held, 2)
         last = large.turn_pickled(alone, 3)
         same = large.turn(DATA, 4)  # its argument is there already
+        # Results of this size share their uploads.
+        many = {large.turn(DATA[:200_000], n): n for n in range(5, 45)}
     before = cluster.client.bytes_uploaded
     run = await cluster.client.submit_pipeline(p)
-    assert cluster.client.bytes_uploaded - before < len(DATA) + 500_000
+    assert cluster.client.bytes_uploaded - before < len(DATA) + 200_000 + 500_000
     await cluster.wait_until(
         lambda: _names(tmp_path), lambda seen: "started-1" in seen, timeout_s=60
     )
@@ -50,6 +52,8 @@ async def test_megabytes_go_from_call_to_call_while_the_leader_dies(
     expected = large.turned(large.turned(large.turned(DATA, 1) + b"1", 2), 3)
     assert await run.result(last, timeout=90) == expected
     assert await run.result(same, timeout=60) == large.turned(DATA, 4)
+    for node, n in many.items():
+        assert await run.result(node, timeout=60) == large.turned(DATA[:200_000], n)
     assert await cluster.client.get_output(first.id, run.id) is not None
     assert await run.wait(30) == "COMPLETED"
     for digest in [*p.blobs(), *await _blobs(cluster, run.id)]:

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.master.test_blobs import cut, flip, pieces
-from titan.errors import Conflict, ConnectionLost
+from tests.master.test_blobs import cut, files_of, flip, pieces
+from titan.errors import Conflict, ConnectionLost, LimitExceeded
 from titan.ids import Digest
-from titan.limits import BLOB_TAIL_BYTES
+from titan.limits import BLOB_SMALL_BYTES, BLOB_TAIL_BYTES
 from titan.master.blobs.settling import Settling
 from titan.master.blobs.store import BlobDamaged, BlobStore, Received
 from titan.master.blobs.uploads import Growth, Uploads
+from titan.wire.blob_transfer import is_group
 
 DATA = os.urandom(BLOB_TAIL_BYTES + 1_234_567)
 
@@ -29,9 +30,11 @@ def digest_of(data: bytes) -> Digest:
 DIGEST = digest_of(DATA)
 
 
-async def passed_on(growth: Growth, *, damaged: bool = False) -> AsyncIterator[bytes]:
+async def passed_on(
+    growth: Growth, *, size: int = len(DATA), damaged: bool = False
+) -> AsyncIterator[bytes]:
     at = 0
-    while at < len(DATA):
+    while at < size:
         piece = await growth.read(at)
         yield piece[::-1] if damaged and not at else piece
         at += len(piece)
@@ -113,3 +116,55 @@ async def test_blobs_are_synced_together_and_fail_alone(
         os.close(one.fd)
     assert [type(one) for one in errors] == [type(None), OSError, type(None)]
     assert synced == [0, 0, 0, 2]  # no name before its content is durable; one sync of the folder
+
+
+GROUP = (DATA[:700_000], b"", DATA[5:40], DATA[:BLOB_SMALL_BYTES])
+SIZES = [(digest_of(one), len(one)) for one in GROUP]
+
+
+async def in_turn(*contents: bytes) -> AsyncIterator[bytes]:
+    for content in contents:
+        async for piece in pieces(content, size=999):
+            yield piece
+
+
+async def test_a_group_is_stored_and_passed_on_as_one_stream(tmp_path: Path) -> None:
+    origin, replica, growth = BlobStore(tmp_path / "a"), BlobStore(tmp_path / "b"), Growth()
+    uploads = Uploads(origin)
+    await uploads.receive(*SIZES[0], pieces(GROUP[0]))  # the replica still needs it
+    await uploads.receive_group(SIZES, in_turn(*GROUP), growth=growth)
+    stream = passed_on(growth, size=sum(map(len, GROUP)), damaged=True)
+    with pytest.raises(Conflict, match="does not match"):
+        await Uploads(replica).receive_group(SIZES, stream, is_sealed=True)
+    stream = passed_on(growth, size=sum(map(len, GROUP)))
+    await Uploads(replica).receive_group(SIZES, stream, is_sealed=True)
+    for store in (origin, replica):
+        assert tuple(store.path(digest).read_bytes() for digest, _ in SIZES) == GROUP
+
+
+@pytest.mark.parametrize(
+    "sent", [GROUP[:3], (*GROUP, b"!"), (*GROUP[:3], GROUP[3][::-1]), (b"".join(GROUP),)]
+)
+async def test_a_group_with_a_wrong_blob_leaves_nothing(tmp_path: Path, sent) -> None:
+    with pytest.raises((Conflict, LimitExceeded)):
+        await Uploads(BlobStore(tmp_path)).receive_group(SIZES, in_turn(*sent))
+    assert files_of(tmp_path) == []
+
+
+async def test_groups_that_name_blobs_in_opposite_orders_do_not_deadlock(tmp_path: Path) -> None:
+    uploads = Uploads(BlobStore(tmp_path))
+    await asyncio.gather(
+        uploads.receive(*SIZES[2], pieces(GROUP[2])),
+        uploads.receive_group(SIZES, in_turn(*GROUP)),
+        uploads.receive_group(SIZES[::-1], in_turn(*GROUP[::-1])),
+    )
+    assert len(files_of(tmp_path)) == len(GROUP)
+
+
+def test_only_a_few_small_distinct_blobs_are_a_group() -> None:
+    assert is_group(SIZES)
+    assert not is_group([*SIZES, SIZES[0]])
+    assert not is_group([(DIGEST, BLOB_SMALL_BYTES + 1)])
+    assert not is_group([(DIGEST, -1)])
+    assert not is_group([(Digest(str(n)), BLOB_SMALL_BYTES) for n in range(5)])
+    assert not is_group([(Digest(str(n)), 1) for n in range(65)])

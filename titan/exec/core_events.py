@@ -84,7 +84,7 @@ class ProcessEnded:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SlotPassed:
-    """The attempt's process is over, and the warden has given its slot to the head of the queue."""
+    """The attempt's process or call is over, and its slot goes to the head of the queue."""
 
     attempt: AttemptId
 

@@ -98,6 +98,7 @@ class Since:
     OBJECT_STORAGE: Final = 7  # blobs can be in a bucket instead of on the masters
     NEW_CODE: Final = 7  # a rerun can replace the run's code
     EXEC: Final = 7  # workers run commands in jobs, and interactive jobs
+    BLOB_GROUPS: Final = 7  # small blobs can share an upload
     SEALED_REPLICAS: Final = 7  # only the master that takes an upload computes its SHA-256
     BLOB_ACCESS: Final = 7  # a digest alone does not grant access to a blob
     PASSWORD_LOGIN: Final = 7  # at the terminal

@@ -8,13 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import io
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from pathlib import Path
 from typing import IO
 
 from titan.errors import Conflict, ConnectionLost, ProtocolError, TimedOut, Unavailable
 from titan.ids import Digest
-from titan.limits import BLOB_BATCH_BYTES, BLOB_SMALL_BYTES, CHUNK_BYTES
+from titan.limits import (
+    BLOB_BATCH_BYTES,
+    BLOB_GROUP_BLOBS_MAX,
+    BLOB_GROUP_BYTES_MAX,
+    BLOB_SMALL_BYTES,
+    CHUNK_BYTES,
+)
 from titan.spec.fast_digests import new_hasher
+from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.in_threads import keep_transfer_buffers, undisturbed
 from titan.wire.messages import (
@@ -69,11 +78,59 @@ async def upload(
     stream.seek(at.offset)
     message = PutBlob(digest=digest, size=size, offset=at.offset)
     try:
-        return await _send(connection, message, stream, timeout_s=timeout_s)
+        return await _send(connection, message, partial(_next_pieces, stream), timeout_s=timeout_s)
     except Conflict as error:
         if error.reason in _AGAIN and at.offset:
             raise Unavailable(f"{connection.remote} restarted the upload: {error}") from error
         raise
+
+
+def is_group(blobs: Sequence[tuple[Digest, int]]) -> bool:
+    """Returns whether these digests and sizes can share an upload."""
+    return (
+        len(dict(blobs)) == len(blobs) <= BLOB_GROUP_BLOBS_MAX
+        and all(0 <= size <= BLOB_SMALL_BYTES for _, size in blobs)
+        and sum(size for _, size in blobs) <= BLOB_GROUP_BYTES_MAX
+    )
+
+
+async def upload_group(
+    connection: Connection,
+    files: Mapping[Digest, tuple[Path, int]],
+    *,
+    timeout_s: float,
+    question_s: float,
+) -> Collection[Digest] | None:
+    """Send the unpublished ones of these small files, with their sizes, in one upload.
+
+    Returns those that were sent, or None if the cluster needs them one by one. Raises like `upload`.
+    """
+    if connection.welcome.cluster_version < Since.BLOB_GROUPS:
+        return None
+    largest = max(files, key=lambda one: files[one][1])
+    at, missing = await asyncio.gather(
+        connection.call(BlobOffset(digest=largest, size=files[largest][1]), timeout_s=question_s),
+        connection.call(BlobMissing(digests=tuple(files)), timeout_s=question_s),
+    )
+    if not isinstance(at, BlobAt) or not isinstance(missing, BlobList) or at.is_direct:
+        return None
+    blobs = [(digest, size) for digest, (_, size) in files.items() if digest in missing.digests]
+    if blobs:
+        (digest, size), *more = blobs
+        message = PutBlob(digest=digest, size=size, more=tuple(more))
+        read = partial(_whole_files, [files[digest] for digest, _ in blobs])
+        await _send(connection, message, read, timeout_s=timeout_s)
+    return dict(blobs)
+
+
+def _whole_files(files: Sequence[tuple[Path, int]]) -> tuple[list[bytes], bool]:
+    pieces: list[bytes] = []
+    for path, size in files:
+        with path.open("rb", buffering=0) as file:
+            pieces += [file.read(min(CHUNK_BYTES, size - at)) for at in range(0, size, CHUNK_BYTES)]
+            if file.tell() != size or file.read(1):
+                raise Conflict(f"{path.name} changed while it was read", reason="digest_mismatch")
+    return pieces, True
 
 
 async def _is_published(connection: Connection, digest: Digest, *, timeout_s: float) -> bool:
@@ -82,9 +139,13 @@ async def _is_published(connection: Connection, digest: Digest, *, timeout_s: fl
 
 
 async def _send(
-    connection: Connection, message: PutBlob, stream: IO[bytes], *, timeout_s: float
+    connection: Connection,
+    message: PutBlob,
+    read: Callable[[], tuple[list[bytes], bool]],
+    *,
+    timeout_s: float,
 ) -> int:
-    if message.size > BLOB_BATCH_BYTES:
+    if message.more or message.size > BLOB_BATCH_BYTES:
         keep_transfer_buffers()
     channel = connection.open(message)
     sent = 0
@@ -92,7 +153,7 @@ async def _send(
         async with asyncio.timeout(timeout_s):
             is_over = False
             while not is_over:
-                pieces, is_over = await undisturbed(_next_pieces, stream)
+                pieces, is_over = await undisturbed(read)
                 for piece in pieces:
                     await channel.send(piece)
                     sent += len(piece)
@@ -138,6 +199,11 @@ class HashedFile:
         self._file.write(piece)
         self._hasher.update(piece)
         self.size += len(piece)
+
+    def extend(self, pieces: list[bytes]) -> None:
+        """Append several."""
+        for piece in pieces:
+            self.write(piece)
 
     @property
     def digest(self) -> str:

@@ -10,11 +10,17 @@ import os
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
-from titan.limits import BLOB_TAIL_BYTES, LARGE_FILE_BYTES
+from titan.limits import (
+    BLOB_BATCH_BYTES,
+    BLOB_GROUP_BYTES_MAX,
+    BLOB_GROUPS_AT_ONCE,
+    LARGE_FILE_BYTES,
+)
 
 T = TypeVar("T")
+_BATCH_PIECES_MAX: Final = 64  # a sender may use tiny pieces
 
 
 async def undisturbed(work: Callable[..., T], *arguments: Any) -> T:
@@ -39,10 +45,41 @@ async def uninterrupted(running: asyncio.Future[T]) -> T:
         raise
 
 
+class BatchWriter:
+    """A thread appends one batch of pieces while the next one arrives."""
+
+    def __init__(self, append: Callable[[list[bytes]], None]) -> None:
+        self._append = append
+        self._batch: list[bytes] = []
+        self._writing: asyncio.Future[None] | None = None
+
+    async def add(self, piece: bytes, *, is_last: bool = False) -> None:
+        """Waits while the previous batch is being written, and raises its error."""
+        self._batch.append(piece)
+        is_full = sum(map(len, self._batch)) >= BLOB_BATCH_BYTES
+        if is_last or is_full or len(self._batch) >= _BATCH_PIECES_MAX:
+            await self._start()
+
+    async def close(self) -> None:
+        """Write the rest. However this ends, no thread uses the file afterwards."""
+        await self._start()
+        await self._wait()
+
+    async def _wait(self) -> None:
+        if self._writing is not None:
+            await uninterrupted(self._writing)  # a failure stays, so nothing is written after a gap
+
+    async def _start(self) -> None:
+        await self._wait()
+        if self._batch:
+            batch, self._batch = self._batch, []
+            self._writing = asyncio.get_running_loop().run_in_executor(None, self._append, batch)
+
+
 def keep_transfer_buffers() -> None:
     """glibc returns freed memory to the kernel at once, so each piece of a blob would fault its pages in
     again. Freeing one larger block raises that threshold (mallopt(3)); the block is never touched."""
-    bytes(BLOB_TAIL_BYTES)
+    bytes(BLOB_GROUP_BYTES_MAX * BLOB_GROUPS_AT_ONCE)
 
 
 def remove_file(path: Path) -> None:

@@ -35,12 +35,14 @@ from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
+    BLOB_SMALL_BYTES,
     BUNDLE_FILES_MAX,
     FAST_DIGEST_BYTES_MIN,
     FINISHING_AT_ONCE,
     LEFT_BEHIND_BYTES_MAX,
     LEFT_BEHIND_FILES_MAX,
     OUTPUTS_TIMEOUT_S,
+    SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
 from titan.spec import fileset
@@ -89,6 +91,7 @@ class AttemptFiles:
         self._left = left
         self._scratch = scratch
         self._slots = asyncio.Semaphore(FINISHING_AT_ONCE)
+        self._small_slots = asyncio.Semaphore(SMALL_RESULTS_AT_ONCE)
         self._waiting: dict[
             AttemptId, str
         ] = {}  # ended attempts that wait for space on the masters
@@ -178,7 +181,7 @@ class AttemptFiles:
         writer = self._writer(order, say)
         put = writer.put if went_well else self._put
         is_fast = went_well and order.has_fast_digests
-        async with self._slot(order.attempt):
+        async with self._slot(order.attempt, self._slots):
             try:
                 ending = Ending()
                 if order.spec.artifacts_out:
@@ -204,7 +207,7 @@ class AttemptFiles:
         """
         attempt, writer = order.attempt, self._writer(order, lambda _: None)  # its log is closed
         self._free_last_inputs(order)
-        async with self._slot(attempt):
+        async with self._slot(attempt, self._small_slots if is_small(value) else self._slots):
             try:
                 left = await self._store_output(
                     order, value, Manifest(), writer.put, is_final=True, known=digest
@@ -232,10 +235,10 @@ class AttemptFiles:
         return dict.fromkeys(self._queued, behind) | self._waiting if self._waiting else {}
 
     @contextlib.asynccontextmanager
-    async def _slot(self, attempt: AttemptId) -> AsyncIterator[None]:
+    async def _slot(self, attempt: AttemptId, slots: asyncio.Semaphore) -> AsyncIterator[None]:
         self._queued.add(attempt)
         try:
-            async with self._slots:
+            async with slots:
                 self._queued.discard(attempt)
                 yield
         finally:
@@ -405,6 +408,14 @@ class AttemptFiles:
 async def _finished(ending: Ending, writer: ResultWriter) -> Ending:
     manifest = await writer.finish(ending.artifacts)
     return ending._replace(artifacts=manifest, store_ms=writer.store_ms)
+
+
+def is_small(path: Path) -> bool:
+    """Returns whether the file can share an upload with others."""
+    try:
+        return path.lstat().st_size <= BLOB_SMALL_BYTES
+    except OSError:
+        return False  # storing it reports the error
 
 
 def _is_own_file(path: Path) -> bool:

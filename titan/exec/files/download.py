@@ -15,7 +15,7 @@ from titan.ids import Digest
 from titan.limits import OBJECT_OUTAGE_S, OBJECT_RECHECK_MS
 from titan.spec.fast_digests import is_fast_digest
 from titan.wire.blob_transfer import HashedFile
-from titan.wire.in_threads import remove_file
+from titan.wire.in_threads import BatchWriter, remove_file
 from titan.wire.object_transfer import StoreOutage
 
 log = logging.getLogger(__name__)
@@ -79,7 +79,12 @@ async def _complete(
 async def _append(
     source: BlobSource, digest: Digest, file: HashedFile, *, what: str, bytes_max: int
 ) -> None:
-    async for piece in source.fetch(digest, offset=file.size):
-        if bytes_max and file.size + len(piece) > bytes_max:
-            raise CannotStart(f"{what} {digest} is larger than {bytes_max} bytes")
-        await asyncio.to_thread(file.write, piece)
+    writer, size = BatchWriter(file.extend), file.size
+    try:
+        async for piece in source.fetch(digest, offset=size):
+            size += len(piece)
+            if bytes_max and size > bytes_max:
+                raise CannotStart(f"{what} {digest} is larger than {bytes_max} bytes")
+            await writer.add(piece)
+    finally:
+        await writer.close()

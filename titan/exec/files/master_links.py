@@ -11,7 +11,7 @@ import os
 import random
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -28,15 +28,20 @@ from titan.errors import (
     TitanError,
     Unavailable,
 )
+from titan.exec.files.upload_groups import Files, UploadGroups
 from titan.ids import AttemptId, Digest, new_client_id
 from titan.limits import (
+    BLOB_GROUP_BYTES_MAX,
+    BLOB_SMALL_BYTES,
     BLOB_STALL_S,
+    BLOB_WINDOW_BYTES,
+    CHUNK_BYTES,
     FETCH_SPAN_BYTES,
     MASTER_REST_S,
     NOTICE_CHARS_MAX,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.wire.blob_transfer import upload
+from titan.wire.blob_transfer import upload, upload_group
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
@@ -74,6 +79,7 @@ class MasterLinks:
         self._requests = 0
         self._writing = asyncio.Lock()
         self._objects = ObjectTransfers()
+        self._groups = UploadGroups(self._upload_group)
         self._outage = "", 0.0  # the latest error of object storage, and when
 
     @property
@@ -84,6 +90,7 @@ class MasterLinks:
 
     def close(self) -> None:
         """End every connection."""
+        self._groups.close()
         for connection in self._connections.values():
             connection.close()
         self._objects.close()
@@ -134,6 +141,8 @@ class MasterLinks:
                     break
                 except TimeoutError:
                     raise TimedOut("the master has stopped sending a blob") from None
+                if len(piece) == CHUNK_BYTES:
+                    channel.widen(BLOB_WINDOW_BYTES)
                 yield piece
             last = await channel.result(BLOB_STALL_S)
         finally:
@@ -151,6 +160,24 @@ class MasterLinks:
         Goes on at another master where one has failed. Raises `Unavailable` when none takes it in time,
         and `DiskFull` as soon as all have refused it for lack of space, unless it `waits_for_space`.
         """
+        alone = partial(self._upload_alone, digest, path, waits_for_space=waits_for_space)
+        size = path.stat().st_size
+        if size > BLOB_SMALL_BYTES:
+            return await alone()
+        return await self._groups.upload(digest, path, size, alone=alone)
+
+    async def _upload_group(self, files: Files) -> Collection[Digest] | None:
+        address, connection = await self._next({})
+        time_s = _TAKES_S + BLOB_GROUP_BYTES_MAX / UPLOAD_BYTES_PER_S_MIN
+        try:
+            return await upload_group(
+                connection, files, timeout_s=time_s, question_s=_QUESTION_TIMEOUT_S
+            )
+        except Unavailable:
+            self._rest(address)
+            raise
+
+    async def _upload_alone(self, digest: Digest, path: Path, *, waits_for_space: bool) -> int:
         with path.open("rb") as stream:
             size = os.fstat(stream.fileno()).st_size
             time_s = _TAKES_S + size / UPLOAD_BYTES_PER_S_MIN

@@ -21,8 +21,8 @@ from typing import Any, Final
 import msgspec
 
 from titan.errors import TitanError
-from titan.exec.core_events import Event, ProcessEnded, ProcessStarted, StartFailed
-from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending
+from titan.exec.core_events import Event, ProcessEnded, ProcessStarted, SlotPassed, StartFailed
+from titan.exec.files.attempts import NOT_STORED, AttemptFiles, Ending, is_small
 from titan.exec.files.call_values import large_values
 from titan.exec.functions.idle import IdleProcesses, ProcessSet
 from titan.exec.functions.launcher import FunctionLauncher
@@ -309,6 +309,8 @@ class FunctionPool:
         )
         if value is not None:
             self._store(ended, value, digest=end.digest)
+            if is_small(value) and not self._orders[attempt].spec.resources:
+                self._feed(SlotPassed(attempt=attempt))  # the next results can share its upload
             return
         self._forget(attempt)
         self._feed(ended)

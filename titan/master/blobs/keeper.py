@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 
-from titan.errors import NotFound, TitanError, Unavailable
+from titan.errors import NotFound, ProtocolError, TitanError, Unavailable
 from titan.fsm.files.objects import belongs_on_masters
 from titan.fsm.kernel.events import AnyEvent, BlobForgotten, BlobPublished, StateReplaced
 from titan.fsm.state.model import Blob
@@ -36,6 +36,7 @@ from titan.master.objects.storage import ObjectStorage
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.spec.version_gates import Since
+from titan.wire.blob_transfer import is_group
 from titan.wire.channel import Channel, Stream
 from titan.wire.messages import BlobAt, BlobOffset, BlobStored, GetBlob, Message, Ok, PutBlob
 from titan.wire.object_http import BadObject
@@ -110,8 +111,11 @@ class BlobKeeper:
         `needs_proof`: the uploader must send the content even if it is stored here.
         """
         await self._replica.wait_applied(message.after, timeout_s=_APPLY_TIMEOUT_S)
-        if isinstance(channel, Channel) and message.size > CHANNEL_WINDOW_BYTES:
+        if isinstance(channel, Channel) and (message.more or message.size > CHANNEL_WINDOW_BYTES):
             channel.widen(BLOB_WINDOW_BYTES)
+        if message.more:
+            await self._put_group(message, aiter(channel), uploader=uploader)
+            return Ok()
         if message.replica:
             await self.uploads.receive(
                 message.digest,
@@ -125,14 +129,24 @@ class BlobKeeper:
             await verify_content(message, channel)
         blob = self._published(message.digest)
         if blob is not None and blob.holders and self.store.has(message.digest):
-            await self._publish_held(
-                message.digest, message.size, (), uploader
-            )  # for another lease
+            await self._publish_held([(message.digest, message.size)], (), uploader)  # a new lease
             return Ok()
         await self._take(
             message.digest, message.size, aiter(channel), offset=message.offset, uploader=uploader
         )
         return Ok()
+
+    async def _put_group(
+        self, message: PutBlob, pieces: AsyncIterator[bytes], *, uploader: str
+    ) -> None:
+        """All content is sent and verified, so it needs no other proof."""
+        blobs = ((message.digest, message.size), *message.more)
+        if self._replica.state.version < Since.BLOB_GROUPS or message.offset or not is_group(blobs):
+            raise ProtocolError("these blobs cannot share an upload")
+        if message.replica:
+            await self.uploads.receive_group(blobs, pieces, is_sealed=message.sealed)
+        else:
+            await self._take(*blobs[0], pieces, offset=0, uploader=uploader, more=message.more)
 
     async def keep(self, digest: Digest, data: bytes) -> None:
         """Store and publish a blob that this master has made itself."""
@@ -152,6 +166,7 @@ class BlobKeeper:
         *,
         offset: int,
         uploader: str = "",
+        more: tuple[tuple[Digest, int], ...] = (),
     ) -> None:
         growth = Growth()
         copies = BlobReplication(
@@ -159,24 +174,31 @@ class BlobKeeper:
             growth,
             digest=digest,
             size=size,
+            more=more,
             after=self._replica.state.index,
             may_ask=self._replica.state.version >= Since.RESUMABLE_UPLOADS,
             may_seal=self._replica.state.version >= Since.SEALED_REPLICAS,
         )
+        blobs = ((digest, size), *more)
         try:
-            async with self._storage.uploading(size - offset), copies:
-                await self.uploads.receive(digest, size, pieces, offset=offset, growth=growth)
+            async with self._storage.uploading(sum(one for _, one in blobs) - offset), copies:
+                if more:
+                    await self.uploads.receive_group(blobs, pieces, growth=growth)
+                else:
+                    await self.uploads.receive(digest, size, pieces, offset=offset, growth=growth)
                 others = await copies.enough()
         finally:
             growth.close()
-        await self._publish_held(digest, size, others, uploader)
+        await self._publish_held(blobs, others, uploader)
 
     async def _publish_held(
-        self, digest: Digest, size: int, others: Sequence[str], uploader: str
+        self, blobs: Sequence[tuple[Digest, int]], others: Sequence[str], uploader: str
     ) -> None:
+        (digest, size), *more = blobs
+        holders = (self._address, *others)
         await self._publish(
             BlobStored(
-                digest=digest, size=size, holders=(self._address, *others), uploader=uploader
+                digest=digest, size=size, holders=holders, uploader=uploader, more=tuple(more)
             )
         )
 

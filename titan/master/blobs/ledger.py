@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 
 from titan.api.base import Command
@@ -24,14 +26,17 @@ class BlobLedger:
         self._leadership = leadership
 
     async def stored(self, message: BlobStored) -> Ok:
-        """Commit that masters hold a blob."""
-        await self._commit(
+        """Commit that masters hold a blob. Those of a group share a log entry."""
+        commands = [
             PublishBlob(
-                digest=message.digest,
-                size=message.size,
-                holders=message.holders,
-                uploader=message.uploader,
+                digest=digest, size=size, holders=message.holders, uploader=message.uploader
             )
+            for digest, size in ((message.digest, message.size), *message.more)
+        ]
+        await (
+            asyncio.gather(*map(self._commit, commands))
+            if message.more
+            else self._commit(*commands)
         )
         return Ok()
 

@@ -34,6 +34,7 @@ class BlobReplication:
         digest: Digest,
         size: int,
         after: int,
+        more: tuple[tuple[Digest, int], ...] = (),
         may_ask: bool = True,
         may_seal: bool = False,
     ) -> None:
@@ -41,6 +42,7 @@ class BlobReplication:
         self._growth = growth
         self._digest = digest
         self._size = size
+        self._more = more  # the other blobs of its group
         self._after = after  # the other master must have applied this entry before it judges
         self._may_ask = may_ask  # whether every master knows how to go on behind what it has
         self._may_seal = may_seal  # whether every master knows `PutBlob.sealed`
@@ -96,6 +98,7 @@ class BlobReplication:
                 offset=start,
                 after=self._after if self._may_ask else 0,
                 sealed=is_sealed,
+                more=self._more,
             )
         )
         grace_s = 0.0
@@ -123,8 +126,8 @@ class BlobReplication:
         return None if answer.offset >= self._size and answer.is_whole else answer.offset
 
     async def _send(self, channel: Channel, start: int, *, is_sealed: bool) -> None:
-        at = start
-        while at < self._size:
+        at, end = start, self._size + sum(size for _, size in self._more)
+        while at < end:
             piece = await self._growth.read(at)
             await channel.send(piece)
             at += len(piece)

@@ -24,8 +24,8 @@ class Settling:
         self._slots = asyncio.Semaphore(BLOB_SYNC_BATCHES_AT_ONCE)
         self._open: _Batch | None = None
 
-    async def settle(self, blob: Received) -> None:
-        """Makes the blob durable under its digest. Raises `OSError`.
+    async def settle(self, *received: Received) -> None:
+        """Makes the blobs durable under their digests. Raises `OSError`.
 
         A cancellation takes effect afterwards, because a thread uses the file's descriptor.
         """
@@ -33,9 +33,10 @@ class Settling:
             blobs: list[Received] = []
             self._open = _Batch(blobs, asyncio.create_task(self._sync(blobs), name="sync blobs"))
         batch, place = self._open, len(self._open.blobs)
-        batch.blobs.append(blob)
-        if error := (await uninterrupted(batch.errors))[place]:
-            raise error
+        batch.blobs += received
+        for error in (await uninterrupted(batch.errors))[place : place + len(received)]:
+            if error:
+                raise error
 
     async def _sync(self, blobs: list[Received]) -> list[OSError | None]:
         async with self._slots:

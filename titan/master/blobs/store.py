@@ -23,6 +23,7 @@ from zlib_ng import zlib_ng
 from titan.errors import DiskFull, NotFound, UserError
 from titan.ids import Digest, is_digest
 from titan.limits import (
+    BLOB_BATCH_BYTES,
     BLOB_BLOCK_BYTES,
     BLOB_CACHED_BYTES_MAX,
     CHUNK_BYTES,
@@ -36,6 +37,7 @@ log = logging.getLogger(__name__)
 _SUM: Final = struct.Struct("<I")
 _SUMS_SUFFIX: Final = ".sums"
 _QUARANTINE: Final = "quarantine"
+_BLOCKS_AT_ONCE: Final = BLOB_BATCH_BYTES // BLOB_BLOCK_BYTES  # that a thread reads
 
 
 class BlobDamaged(NotFound):
@@ -49,7 +51,7 @@ class Received(NamedTuple):
     digest: Digest
     fd: int = -1
     sums: bytes = b""
-    content: bytes | bytearray = b""
+    content: Sequence[bytes] = ()
 
 
 class BlobStore:
@@ -69,13 +71,16 @@ class BlobStore:
 
     def path(self, digest: Digest) -> Path:
         """Where the blob is, or would be."""
+        return Path(self._name(digest))
+
+    def _name(self, digest: Digest) -> str:
         if not is_digest(digest):
             raise UserError(f"invalid digest {digest!r}: expected 64 hex digits")
-        return self._folder / digest[:2] / digest
+        return f"{self._folder}/{digest[:2]}/{digest}"
 
     def has(self, digest: Digest) -> bool:
         """Whether this master holds it."""
-        return self.path(digest).is_file()
+        return os.path.isfile(self._name(digest))  # noqa: PTH113 - a `Path` triples the cost
 
     def free_bytes(self) -> int:
         """Returns the free space of the store's disk."""
@@ -173,13 +178,16 @@ class BlobStore:
             size = os.fstat(fd).st_size
             end = min(size, offset + length) if length else size
             sums = await asyncio.to_thread(self._sums, path)
-            at = max(offset, 0)
+            at, ahead = max(offset, 0), list[bytes | None]()
             while at < end:
                 number = at // BLOB_BLOCK_BYTES
-                block = await undisturbed(_checked_block, fd, number, sums)
-                if block is None:
+                if not ahead:
+                    last = min((end - 1) // BLOB_BLOCK_BYTES, number + _BLOCKS_AT_ONCE - 1)
+                    ahead = await undisturbed(_checked_blocks, fd, range(number, last + 1), sums)
+                if (block := ahead.pop(0)) is None:
                     judged = await asyncio.to_thread(self._doubt, path, digest, number)
                     block, sums = judged
+                    ahead.clear()  # they were checked against the old sums
                 start = number * BLOB_BLOCK_BYTES
                 if start + len(block) <= at:  # shorter than it was when it was stored
                     raise self._put_aside(path, digest)
@@ -259,7 +267,7 @@ class BlockChecksums:
 
     def seal(self) -> bytes:
         """Equal for equal checksums; the stream is over."""
-        return hashlib.sha256(self.sums()).digest()
+        return seal_of([self])
 
     def sums(self) -> bytes:
         """The checksums of all blocks; the stream is over."""
@@ -270,6 +278,11 @@ class BlockChecksums:
     def _close_block(self) -> None:
         self._sums += _SUM.pack(self._crc)
         self._crc = self._in_block = 0
+
+
+def seal_of(streams: Sequence[BlockChecksums]) -> bytes:
+    """The seal of blobs that were sent together."""
+    return hashlib.sha256(b"".join(one.sums() for one in streams)).digest()
 
 
 def uncache(fd: int, *, start: int = 0) -> None:
@@ -283,7 +296,7 @@ def uncache(fd: int, *, start: int = 0) -> None:
 def _written(blob: Received, *, until: contextlib.ExitStack) -> Received:
     fd = os.open(blob.path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     until.callback(os.close, fd)
-    if os.write(fd, blob.content) != len(blob.content):
+    if os.writev(fd, blob.content) != sum(map(len, blob.content)):
         raise OSError(f"short write to {blob.path}")
     return blob._replace(fd=fd)
 
@@ -298,6 +311,10 @@ def _sync_folder(folder: Path) -> None:
 
 def _sums_of(path: Path) -> Path:
     return path.with_name(path.name + _SUMS_SUFFIX)
+
+
+def _checked_blocks(fd: int, numbers: range, sums: bytes) -> list[bytes | None]:
+    return [_checked_block(fd, number, sums) for number in numbers]
 
 
 def _checked_block(fd: int, number: int, sums: bytes) -> bytes | None:

@@ -14,14 +14,13 @@ import logging
 import os
 import time
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
 from titan.errors import Conflict, LimitExceeded, TimedOut
 from titan.ids import Digest, is_digest
 from titan.limits import (
-    BLOB_BATCH_BYTES,
     BLOB_BLOCK_BYTES,
     BLOB_SMALL_BYTES,
     BLOB_STALL_S,
@@ -33,14 +32,16 @@ from titan.limits import (
     PARTIALS_MAX,
 )
 from titan.master.blobs.settling import Settling
-from titan.master.blobs.store import BlobStore, BlockChecksums, Received, uncache
-from titan.wire.in_threads import undisturbed, uninterrupted
+from titan.master.blobs.store import BlobStore, BlockChecksums, Received, seal_of, uncache
+from titan.wire.in_threads import BatchWriter, undisturbed
 
 log = logging.getLogger(__name__)
 
 OFFSET_MISMATCH: Final = "offset_mismatch"
 DIGEST_MISMATCH: Final = "digest_mismatch"
-_BATCH_PIECES_MAX: Final = 64  # a sender may use tiny pieces
+_MERGED_PIECE_BYTES: Final = (
+    16 * 1024
+)  # a sender may use tiny ones, and `writev` takes 1,024 buffers
 
 
 class Growth:
@@ -61,10 +62,11 @@ class Growth:
         self._tail_at = self._size = written
         self._wake()
 
-    def set_content(self, content: bytes) -> None:
+    def set_content(self, pieces: Iterable[bytes]) -> None:
         """These are all the bytes, and there is no file yet."""
-        self._tail_at = self._size = 0
-        self.add(content, written=0)
+        self._tail.extend(pieces)
+        self._tail_at, self._size = 0, sum(map(len, self._tail))
+        self._wake()
 
     def close(self) -> None:
         """Nobody reads it any more."""
@@ -173,7 +175,9 @@ class Uploads:
                 return
             self._store.check_room(size - offset)
             if not offset and size <= BLOB_SMALL_BYTES:
-                await self._receive_small(digest, size, pieces, growth=growth, is_sealed=is_sealed)
+                await self._receive_small(
+                    [(digest, size)], pieces, growth=growth, is_sealed=is_sealed
+                )
                 return
             part = _Part(self.path(digest), offset, has_digest=not is_sealed)
             try:
@@ -187,33 +191,66 @@ class Uploads:
             finally:
                 part.close()
 
+    async def receive_group(
+        self,
+        blobs: Sequence[tuple[Digest, int]],
+        pieces: AsyncIterator[bytes],
+        *,
+        growth: Growth | None = None,
+        is_sealed: bool = False,
+    ) -> None:
+        """Store small, distinct blobs from one stream; none if one is wrong. Raises like `receive`."""
+        async with contextlib.AsyncExitStack() as locks:
+            for digest, _ in sorted(blobs):  # in one order, so that two groups cannot deadlock
+                await locks.enter_async_context(self._alone(digest))
+            self._store.check_room(sum(size for _, size in blobs))
+            await self._receive_small(blobs, pieces, growth=growth, is_sealed=is_sealed)
+
     async def _receive_small(
         self,
-        digest: Digest,
-        size: int,
+        blobs: Sequence[tuple[Digest, int]],
         pieces: AsyncIterator[bytes],
         *,
         growth: Growth | None,
         is_sealed: bool,
     ) -> None:
-        """Hashing it here is cheaper than a switch to a thread; the one that syncs it also writes it."""
-        content, seal = bytearray(), b""
-        while (piece := await _next(pieces)) is not None:
-            if len(content) == size and is_sealed:
-                seal = piece
-                break
-            content += piece
-            if len(content) > size:
-                raise _too_large(size)
-            self.received_bytes += len(piece)
-        summing = BlockChecksums(has_digest=not is_sealed)
-        summing.update(content)
-        if len(content) != size or not summing.matches(digest, seal=seal):
-            raise _mismatch(len(content), size)
+        """Hashing them here is cheaper than a switch to a thread; the one that syncs them also writes."""
+        received, sums = [], []
+        for digest, size in blobs:
+            summing = BlockChecksums(has_digest=not is_sealed)
+            content = await self._collect(pieces, size, summing)
+            if not is_sealed and summing.digest != digest:
+                raise _mismatch(size, size)
+            received.append(Received(self.path(digest), digest, content=content))
+            sums.append(summing)
+        total, seal = sum(size for _, size in blobs), seal_of(sums)
+        if is_sealed and await _next(pieces) != seal:
+            raise _mismatch(total, total)
+        while not is_sealed and (piece := await _next(pieces)) is not None:
+            if piece:
+                raise _too_large(total)
         if growth is not None:
-            growth.set_content(bytes(content))
-            growth.verify(summing.seal())
-        await self._settling.settle(Received(self.path(digest), digest, content=content))
+            growth.set_content(piece for one in received for piece in one.content)
+            growth.verify(seal)
+        await self._settling.settle(*(one for one in received if not self._store.has(one.digest)))
+
+    async def _collect(
+        self, pieces: AsyncIterator[bytes], size: int, summing: BlockChecksums
+    ) -> list[bytes]:
+        content, left = list[bytes](), size
+        while left:
+            if (piece := await _next(pieces)) is None:
+                raise _mismatch(size - left, size)
+            if len(piece) > left:
+                raise _too_large(size)
+            left -= len(piece)
+            self.received_bytes += len(piece)
+            summing.update(piece)
+            if content and len(content[-1]) < _MERGED_PIECE_BYTES:
+                content[-1] += piece
+            elif piece:
+                content.append(piece)
+        return content
 
     def _open(self, part: _Part, before: _Part | None) -> None:
         self._make_room()
@@ -230,7 +267,7 @@ class Uploads:
         self, part: _Part, pieces: AsyncIterator[bytes], *, size: int, growth: Growth | None
     ) -> bytes:
         """Append the stream, also what has come when it is cut off. Returns its seal, if it has one."""
-        writer, at = _Writer(part), part.size
+        writer, at = BatchWriter(part.append), part.size
         try:
             while (piece := await _next(pieces)) is not None:
                 if at == size and not part.has_digest:
@@ -310,38 +347,6 @@ async def _next(pieces: AsyncIterator[bytes]) -> bytes | None:
             return await anext(pieces, None)
     except TimeoutError:
         raise TimedOut("the sender of a blob has stopped sending") from None
-
-
-class _Writer:
-    """A thread appends one batch of pieces while the next one arrives."""
-
-    def __init__(self, part: _Part) -> None:
-        self._part = part
-        self._batch: list[bytes] = []
-        self._writing: asyncio.Future[None] | None = None
-
-    async def add(self, piece: bytes, *, is_last: bool) -> None:
-        self._batch.append(piece)
-        is_full = sum(map(len, self._batch)) >= BLOB_BATCH_BYTES
-        if is_last or is_full or len(self._batch) >= _BATCH_PIECES_MAX:
-            await self._start()
-
-    async def close(self) -> None:
-        """Write the rest. However this ends, no thread uses the file afterwards."""
-        await self._start()
-        await self._wait()
-
-    async def _wait(self) -> None:
-        if self._writing is not None:
-            await uninterrupted(self._writing)  # a failure stays, so nothing is written after a gap
-
-    async def _start(self) -> None:
-        await self._wait()
-        if self._batch:
-            batch, self._batch = self._batch, []
-            self._writing = asyncio.get_running_loop().run_in_executor(
-                None, self._part.append, batch
-            )
 
 
 class _Part:

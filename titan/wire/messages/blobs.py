@@ -46,6 +46,9 @@ class PutBlob(Message, frozen=True, kw_only=True, tag="blob.put"):
 
     `sealed`: a replica from its first byte. One more piece follows once the sender has verified the digest:
     the seal of the blob's block checksums. The receiver compares that instead of hashing the blob again.
+
+    `more`: the digests and sizes of further blobs whose bytes follow; no piece spans two of them. All
+    blobs of such a group are small, distinct and sent whole.
     """
 
     digest: Digest
@@ -54,6 +57,7 @@ class PutBlob(Message, frozen=True, kw_only=True, tag="blob.put"):
     offset: int = 0
     after: int = 0
     sealed: bool = False
+    more: tuple[tuple[Digest, int], ...] = ()
 
 
 class BlobStored(Message, frozen=True, kw_only=True, tag="blob.stored"):
@@ -63,6 +67,7 @@ class BlobStored(Message, frozen=True, kw_only=True, tag="blob.stored"):
     size: int
     holders: tuple[str, ...]
     uploader: str = ""
+    more: tuple[tuple[Digest, int], ...] = ()  # as in `PutBlob`
 
 
 class GetBlob(Message, frozen=True, kw_only=True, tag="blob.get"):
