@@ -41,6 +41,7 @@ from titan.master.leader.leadership import Leadership
 from titan.master.leader.proposer import Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSessions
 from titan.master.membership.members import Joining
+from titan.master.objects.upkeep import ObjectCollector
 from titan.master.state.replica import Replica
 
 
@@ -282,6 +283,12 @@ def stale_routes() -> None:
     StableAddresses.on_routes = lambda _self, _table: None  # type: ignore[method-assign, assignment]
 
 
+def eager_sweeps() -> None:
+    """Leaders that take every object in a bucket for an abandoned upload."""
+    open_runs.FIRST_SEED = 0
+    ObjectCollector._is_orphan = lambda _self, _store, key: "titan-" not in key
+
+
 BREAKS: Final[dict[str, Callable[[], None]]] = {
     one.__name__.replace("_", "-"): one
     for one in (
@@ -308,6 +315,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         shared_volumes,
         empty_volumes,
         stale_routes,
+        eager_sweeps,
     )
 }
 

@@ -77,6 +77,7 @@ def run_seed(
     if not world.violations:
         world.workload.is_stopping = True
         world.faults.heal()
+        world.workload.storage.heal()
         healed_at = world.loop.now
         _open_workers(world)
         world.as_admin(lambda client: world.workload.look_at_everything("admin", client))

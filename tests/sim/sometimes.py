@@ -40,7 +40,7 @@ HAPPENED: Final = (
     "replica routed", "volume handed over", "volume restored",
     "future resolved", "open run abandoned", "item emitted", "stream read", "stream changed",
     "launch queued", "launch joined", "launch refused", "orphan ended",
-    "transient result recomputed",
+    "transient result recomputed", "bucket down", "blob in a bucket", "object deleted",
 )  # fmt: skip  # what is rarer is counted, and reported, but comes in some hundreds of seeds only by luck
 
 

@@ -54,7 +54,9 @@ def unsettled(world: World) -> str:
     for master in live:
         assert master.master is not None
         if lacking := [
-            digest[:8] for digest in state.blobs if not master.master._blobs.store.has(digest)
+            digest[:8]
+            for digest, blob in state.blobs.items()
+            if blob.holders and not master.master._blobs.store.has(digest)
         ]:
             return f"{master.name} has not got the blobs {lacking}"
     if state.attempts:
@@ -73,6 +75,7 @@ def unsettled(world: World) -> str:
         or workload.messages.waiting(state)
         or workload.transient.waiting(state)
         or workload.open_runs.waiting(state)
+        or workload.storage.waiting(state)
         or workload.pools.waiting(state)
         or workload.happenings.waiting(state)
     )
@@ -152,6 +155,7 @@ def judge(world: World) -> None:
         *workload.open_runs.judge(state),
         *workload.rollouts.judge(state),
         *workload.volumes.judge(),
+        *workload.storage.judge(state),
         *workload.people.judge(state),
         *workload.secrecy.judge(),
         *workload.messages.judge(seen_from(state, "default")),

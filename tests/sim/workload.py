@@ -24,6 +24,7 @@ from tests.sim.ranks import Ranks
 from tests.sim.rollouts import Rollouts
 from tests.sim.secrecy import Secrecy
 from tests.sim.sharing import Sharing
+from tests.sim.storage import Storage
 from tests.sim.tenants import Tenants
 from tests.sim.transient import TransientRuns
 from tests.sim.volumes import Volumes
@@ -85,6 +86,7 @@ class Workload:
         self.rollouts = Rollouts(world)
         self.pools = Pools(world)
         self.volumes = Volumes(world)
+        self.storage = Storage(world)
         self.messages = Messages(world)
         self.happenings = Happenings(world)
 
@@ -124,6 +126,7 @@ class Workload:
         await self.rollouts.tend(name, client)
         await self.pools.tend(name, client)
         await self.volumes.tend(name, client)
+        await self.storage.tend(name, client)
         await self.people.tend(name, client)
         if self.messages.is_next():
             await self.messages.tend(name, client)

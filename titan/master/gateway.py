@@ -571,9 +571,9 @@ class Gateway:
         match message:
             case GetBlob():
                 await self.files.check_read(message.digest, by)
-                state = self._replica.state
-                if state.object_stores and message.digest not in state.blobs and not forwarded:
-                    await self.catch_up(forwarded=False)  # no copy has preceded its record
+                is_known = message.digest in self._replica.state.blobs
+                if not (is_known or forwarded or self._blobs.store.has(message.digest)):
+                    await self.catch_up(forwarded=False)  # its upload may be acknowledged already
                 return await self._blobs.get(message, channel, may_fetch=not forwarded)
             case WatchRun():
                 await self.catch_up(forwarded=forwarded)
