@@ -169,7 +169,9 @@ def _with_data(name: str, work: str, target: str, *sides: Side, mib: int) -> Cas
             Figure(key="s", title="duration", unit="s"),
             Figure(key="masters_mib", title="left on the masters", unit="MiB", digits=0),
         ),
-        sizes={"mib": mib},
+        # A virtual machine returns free memory to its host within seconds, and then pays up to 30 times
+        # as much to use it. Without a rest, a side that starts quickly reuses what the last one freed.
+        sizes={"mib": mib, "rest_s": 5},
         quick={"mib": mib // 5},
         sides=(
             *_sides(name, "data", *(() if name == "W4" else ("ray", "dask"))),
@@ -429,7 +431,7 @@ def varied(case: Case, *, tls: bool, transient: bool, scale: int, sides: str) ->
         case = replace(
             case,
             sides=(*case.sides, *more),
-            sizes={"mib": case.sizes["mib"] * scale},
+            sizes={**case.sizes, "mib": case.sizes["mib"] * scale},
             quick={"mib": case.quick["mib"] * scale},
         )
     if not sides:

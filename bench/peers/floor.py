@@ -53,6 +53,7 @@ def _functions(workload: arrays.Workload) -> program.Measure:
 
 def files(sizes: arrays.Sizes) -> program.Figures:
     with TemporaryDirectory() as folder:
+        time.sleep(sizes.get("rest_s", 0))
         start = time.perf_counter()
         for n, command in enumerate(file_chain.commands(sizes["mib"])):
             subprocess.run(command, shell=True, cwd=folder, check=True)
@@ -63,6 +64,7 @@ def files(sizes: arrays.Sizes) -> program.Figures:
 def shell(sizes: arrays.Sizes) -> program.Figures:
     lines = [f"{line}; sync f{n}" for n, line in enumerate(file_chain.commands(sizes["mib"]))]
     with TemporaryDirectory() as folder:
+        time.sleep(sizes.get("rest_s", 0))
         start = time.perf_counter()
         subprocess.run("; ".join(lines), shell=True, cwd=folder, check=True)
         return {"s": time.perf_counter() - start}

@@ -61,6 +61,7 @@ def _files(client: TitanClient, sizes: Sizes) -> float:
         )
         for n, command in enumerate(commands)
     ]
+    time.sleep(sizes.get("rest_s", 0))
     start = time.perf_counter()
     run = client.submit_dag("files", jobs)
     assert run.wait(PATIENCE_S) == "COMPLETED", client.list_jobs(run.id)
@@ -77,7 +78,7 @@ def _masters_mib(cluster: BenchCluster) -> float:
 
 def _figures(cluster: BenchCluster, case: Case, sizes: Sizes) -> program.Figures:
     with TitanClient(cluster.addresses) as client:
-        _calls(client, arrays.warm_up, sizes)
+        _calls(client, arrays.warm_up, {**sizes, "rest_s": 0})
         before = _masters_mib(cluster)
         took_s = case(client, sizes)
     left = -1.0

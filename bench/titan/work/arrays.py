@@ -74,6 +74,7 @@ WORKLOADS: Mapping[str, Workload] = {"W1": chain, "W2": broadcast, "W3": fan_in}
 
 def seconds(run: Callable[[Workload, Sizes], Graph], workload: Workload, sizes: Sizes) -> float:
     """Times a workload and checks it. `run` returns the results in place of the futures."""
+    time.sleep(sizes.get("rest_s", 0))
     start = time.perf_counter()
     results, correct = run(workload, sizes)
     took_s = time.perf_counter() - start
