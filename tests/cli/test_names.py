@@ -19,6 +19,8 @@ from titan.api.runs import CancelRun, SubmitRun
 from titan.cli.main import cli
 from titan.errors import UserError
 from titan.sdk.transport.retry import Transport
+from titan.spec.call_values import encode_argument, encode_call
+from titan.spec.model import Call
 
 # ruff: noqa: F811  the fixture
 
@@ -139,6 +141,22 @@ def test_a_bare_job_name_means_the_latest_run_as_in_released_versions(
     submit(cluster, OTHER)
     assert titan("cancel", "a").code == 0
     assert ["CANCELLED" in titan("status", run, "a").out for run in (RUN, OTHER)] == [False, True]
+
+
+def test_the_item_of_a_fan_out_names_its_job(cluster: FakeCluster, titan: Titan) -> None:
+    def call(name: str, item: str):
+        args = encode_call([encode_argument(item, "")], {})
+        return job(name, argv=(), shell=b"", call=Call("m", "f", args))
+
+    items = ("img/cat.png", "twice", "twice", "f-0")
+    jobs = tuple(call(f"f-{n}", item) for n, item in enumerate(items))
+    cluster.propose(SubmitRun(run=OTHER, name="photos", jobs=jobs))
+    said = titan("cancel", "photos", "twice")
+    assert (said.code, f"{OTHER}/f-1" in said.err, f"{OTHER}/f-2" in said.err) == (5, True, True)
+    assert titan("cancel", OTHER, "img/cat.png").code == 0
+    assert "CANCELLED" in titan("status", OTHER, "f-0").out  # an id comes before an item
+    assert "CANCELLED" not in titan("status", OTHER, "f-3").out
+    assert titan("status", OTHER, "dog.png").code == 4
 
 
 def test_a_job_comes_before_a_pipeline_of_its_name(cluster: FakeCluster, titan: Titan) -> None:

@@ -72,7 +72,8 @@ async def test_two_teams_use_the_same_names_through_a_failover(
         assert "secret of research" in await say(assistant, "store_get", key="got")
 
     monkeypatch.setenv("TITAN_NAMESPACE", "research")
-    assert "it is in the namespace default" in str(await titan("status", run, *at))
+    for name in (run, run[-6:]):
+        assert "it is in the namespace default" in str(await titan("status", name, *at))
     paused = (await titan("pause", "--all", *at))[1]
     assert paused.startswith("everything in research is paused")
     assert paused.endswith("titan resume --all --namespace research\n")

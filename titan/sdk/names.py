@@ -1,17 +1,21 @@
 """The resolver for the runs and jobs that people type, shared by all commands and MCP tools.
 
 A run is its id, an abbreviation of it, or a pipeline's name. A job without a run belongs to the newest
-run that has it. What matches nothing is returned unchanged, and the request that uses it is refused.
+run that has it; with a run, it may also be the item of a fan-out. What matches nothing is returned
+unchanged, and the request that uses it is refused.
 """
 
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from titan.api.names import Candidate, MatchName, NameMatches, abbreviates
-from titan.errors import Conflict, NotFound, UserError
+from titan.api.names import SHORT_ID_CHARS, Candidate, MatchName, NameMatches, abbreviates
+from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan.errors import Conflict, NotFound, TitanError, UserError
 from titan.ids import is_run_id, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, NAME_CANDIDATES_MAX
 from titan.spec.gates import gate_id
@@ -22,6 +26,8 @@ if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.services import ServicesApi
     from titan.sdk.views import ViewsApi
+
+_SHORT_ID: Final = re.compile(rf"(?=.{{{SHORT_ID_CHARS}}})(r-)?[0-9a-z]+")
 
 
 class Pick(enum.Enum):
@@ -51,7 +57,7 @@ class Target(NamedTuple):
 def is_settled(target: Target, *, may_be_run: bool) -> bool:
     """Whether `resolve` would return the target without asking the cluster."""
     if target.run or not target.job:
-        return not target.run or is_run_id(target.run)
+        return not target.run or (is_run_id(target.run) and not target.job)
     return not may_be_run
 
 
@@ -59,7 +65,8 @@ async def resolve_run(client: ViewsApi, text: str, *, pick: Pick = Pick.NEWEST) 
     """The id of the run. Raises `Conflict` with the candidates if the text is ambiguous."""
     if not text or is_run_id(text):
         return text
-    return _run_of(text, await _matches(client, text), pick=pick) or text
+    found = await _matches(client, text)
+    return _run_of(text, found, pick=pick) or await _run_elsewhere(client, text) or text
 
 
 async def resolve(
@@ -72,15 +79,45 @@ async def resolve(
     if is_settled(target, may_be_run=may_be_run):
         return target
     if target.run:
-        if run := _run_of(target.run, await _matches(client, target.run), pick=pick):
-            return Target(run, target.job)
-        if may_be_run and target.job:  # a pipeline's name may contain a slash
-            run = _run_of(str(target), await _matches(client, str(target)), pick=pick)
-        return Target(run, "") if run else target
-    text = target.job
+        if (run := await resolve_run(client, target.run, pick=pick)) != target.run or is_run_id(
+            run
+        ):
+            return Target(run, target.job and await _job_of(client, run, target.job))
+        if not (may_be_run and target.job):
+            return target
+    text = str(target)  # a pipeline's name may contain a slash
     found = await _matches(client, text)
-    run = "" if found.by_job else _run_of(text, found, pick=pick)
+    if found.by_job:
+        return target
+    run = _run_of(text, found, pick=pick) or await _run_elsewhere(client, text)
     return Target(run, "") if run else target
+
+
+async def _job_of(client: ViewsApi, run: str, text: str) -> str:
+    """The text, unless the run has no such job but an item of that name: then the item's job."""
+    try:
+        await client.get_job(text, run)
+    except NotFound:
+        with suppress(NotFound):
+            found = [job for job in await client.list_jobs(run) if job.item == text]
+            if len(found) > 1:
+                lines = [f"{Target(run, job.id)}  {job.state}" for job in found]
+                raise _ambiguous(f"{text!r} is the item of several jobs", lines) from None
+            return found[0].id if found else text
+    return text
+
+
+async def _run_elsewhere(client: ViewsApi, text: str) -> str:
+    """The full id for a short one of another namespace, so that the refusal names that namespace."""
+    if not _SHORT_ID.fullmatch(text):
+        return ""
+    with suppress(TitanError):  # an older master, or a caller that is confined to its namespace
+        names = [one.name for one in await client._read(ListNamespaces(), list[NamespaceView])]
+        for name in (one for one in names if one != client.namespace):
+            found = await client._read(MatchName(text=text), NameMatches, namespace=name)
+            if len(found.by_id) == 1:
+                return found.by_id[0].run
+    return ""
 
 
 async def resolve_gate(client: AsyncClient, target: Target) -> Target:

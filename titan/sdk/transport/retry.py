@@ -171,8 +171,9 @@ class Transport:
 
     def scoped(self, message: Message, connection: Connection) -> Message:
         """The request in the client's namespace. Raises `Conflict` for a master that would ignore that."""
-        namespace = self.namespace
-        if not namespace or not isinstance(message, Scoped):
+        if not isinstance(message, Scoped) or not (
+            namespace := message.namespace or self.namespace
+        ):
             return message
         if namespace != DEFAULT_NAMESPACE and not connection.welcome.has_namespaces:
             raise Conflict(

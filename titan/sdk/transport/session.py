@@ -156,11 +156,15 @@ class ClientCore:
             raise refused
         return done.value
 
-    async def _read(self, query: Query, answer: type[T]) -> T:
-        """Ask one question, linearizable; `answer` is the type of the view."""
+    async def _read(self, query: Query, answer: type[T], *, namespace: str = "") -> T:
+        """Ask one question, linearizable; `answer` is the type of the view. "": its own namespace."""
         rows: list[Any] = []
         while True:
-            asked = Read(query=msgspec.msgpack.encode(query), may_cut=query.cursor is not None)
+            asked = Read(
+                query=msgspec.msgpack.encode(query),
+                may_cut=query.cursor is not None,
+                namespace=namespace,
+            )
             try:
                 done = _expect(await self._transport.call(asked), ReadDone)
             except ReplyTooLarge:
