@@ -50,16 +50,18 @@ export function Version({ view }: { readonly view: RunView }) {
   return view.pipeline_version > 0 && <Link href={`${pipelinePath(view.pipeline)}?tab=versions`}>version {view.pipeline_version}</Link>;
 }
 
-export function Parameters({ parameters, most }: { readonly parameters: RunView["parameters"] | undefined; readonly most: number }) {
+export function Parameters({ parameters, most, chars = Infinity }: { readonly parameters: RunView["parameters"] | undefined; readonly most: number; readonly chars?: number }) {
   const pairs = Object.entries(parameters ?? {}).slice(0, most);
   if (pairs.length === 0) return null;
   return (
     <span className="tags" role="group" aria-label="Parameters">
       {pairs.map(([name, value]) => {
         const term = labelTerm(name, String(value));
+        const text = name === SCHEDULED_TIME && typeof value === "number" ? `for ${sortableTime(value)}` : `${name}=${String(value)}`;
+        const letters = Array.from(text);
         return (
           <Link key={name} className="tag is-parameter" href={runsPath({ filter: term })} title={`Runs with ${term}`}>
-            {name === SCHEDULED_TIME && typeof value === "number" ? `for ${sortableTime(value)}` : `${name}=${String(value)}`}
+            {letters.length > chars ? `${letters.slice(0, chars - 1).join("")}…` : text}
           </Link>
         );
       })}
