@@ -19,7 +19,7 @@ from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule
 from titan.cli.local import quiet_ports
 from titan.master.http.identities import COOKIE
-from titan.sdk import AsyncClient
+from titan.sdk import AsyncClient, TitanJob
 from titan.spec.model import JobSpec, ScheduleSpec
 
 pytestmark = [
@@ -140,8 +140,10 @@ async def report_twice(folder: Path, address: str) -> str:
     """Two runs with results, in the namespace `research`. Returns the second."""
     jobs = [results.reporting_job(folder / "files")]
     path = folder / "sales.yaml"
-    path.write_text(json.dumps({"name": "sales", "project": False, "jobs": jobs}))
+    declared = {"name": "sales", "project": False, "parameters": {"region": "apac"}, "jobs": jobs}
+    path.write_text(json.dumps(declared))
     async with AsyncClient(address, namespace="research") as research:
+        await research.submit_job(TitanJob("breaks", command="exit 3", retries=0))
         for _ in range(2):
             run = await research.submit_yaml(path)
             await run.wait(60)
@@ -155,6 +157,9 @@ async def results_outlive_their_master(page, folder: Path) -> None:
     for _ in range(2):  # close and open: a new frame, from another master
         await page.get_by_role("button", name="probe.html").click()
     await results.html_is_sandboxed(page)
+    await page.get_by_role("group", name="Parameters").get_by_text("region=apac").wait_for()
+    await page.get_by_role("link", name="Home").click()
+    await page.locator(".needs").get_by_text("exit code 3").wait_for()
 
 
 async def invite_and_remove(page, client) -> str:

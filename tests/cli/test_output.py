@@ -174,6 +174,17 @@ def test_on_a_terminal_the_picture_shows_what_runs() -> None:
     assert "attempt 2" in text
 
 
+def test_a_question_erases_the_picture_and_is_not_erased_by_it() -> None:
+    sink, erase_previous_line = io.StringIO(), "\x1b[1A\x1b[2K"
+    with LiveProgress(Console(file=sink, width=120, force_terminal=True), names={}) as shown:
+        shown.update(run_view(RUNNING=1), [job_view("a", "RUNNING")])
+        with shown.held():
+            assert sink.getvalue().endswith(erase_previous_line * 3)
+            asked = sink.tell()
+        shown.say("next")
+    assert erase_previous_line not in sink.getvalue()[asked:].partition("next")[0]
+
+
 def test_parameters_take_the_type_of_their_default(tmp_path: Path) -> None:
     path = tmp_path / "p.yaml"
     path.write_text(

@@ -145,6 +145,24 @@ async def _reads_outputs_and_controls_runs_schedules_and_services(
     assert "is cancelled" in await say(client, "cancel_run", run=first.id[-6:])
     await say(client, "control_service", name="web", action="stop")
     assert await say(client, "list_services") == "no services"
+    await _restarts_and_rolls_back_a_service(client, cluster)
+
+
+async def _restarts_and_rolls_back_a_service(client: Client, cluster: Cluster) -> None:
+    path, seen = cluster.data / "service.yaml", cluster.data / "versions"
+    for version in (1, 2):
+        command = f"echo {version} >> {seen}; exec {sys.executable} -m http.server $TITAN_PORT"
+        jobs = [{"id": "api", "type": "service", "port": 0, "command": command}]
+        path.write_text(json.dumps({"project": False, "jobs": jobs}))
+        await cluster.client.deploy_services(path)
+    for action in ("restart", "rollback"):
+        assert "is healthy" in await say(client, "control_service", name="api", action=action)
+
+    async def versions() -> list[str]:
+        return seen.read_text().split()
+
+    await cluster.wait_until(versions, lambda found: found == list("1221"), timeout_s=20)
+    await say(client, "control_service", name="api", action="stop")
 
 
 async def _run(client: Client, **wanted: Any) -> str:
@@ -267,6 +285,17 @@ async def test_an_assistant_works_with_a_cluster(single: Cluster) -> None:
     await the_tools_of_titan_v1_mean_what_they_did(single)
     await saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(single)
     await over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(single)
+    await read_only_it_has_no_tool_that_changes_anything(single)
+
+
+async def read_only_it_has_no_tool_that_changes_anything(single: Cluster) -> None:
+    async with Client(served(single, "--read-only")) as client:
+        tools = (await client.list_tools()).tools
+        assert all(one.annotations.read_only_hint for one in tools)
+        run = await single.client.submit_job(TitanJob("open", job_type="gate"))
+        await refused(client, "cancel_run", run=run.id)
+        await refused(client, "approve_hitl_gate", gate_id="open", run_id=run.id)
+        assert not (await single.client.get_run(run.id)).over
 
 
 async def _approves_only_what_it_has_listed(client: Client, cluster: Cluster) -> None:

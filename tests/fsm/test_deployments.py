@@ -131,8 +131,8 @@ def test_a_version_that_found_no_room_says_so(machine: MachineDriver) -> None:
     new = deploy(machine, 2, resources={"gpus": 1})
     machine.wait(WAIT_MS)
     assert machine.view(new, "web").reason == (
-        "it was not healthy in time: waiting for a worker with GENERAL and 1 gpus, 1 "
-        f"slots; the version of run {old} stays"
+        "it was not healthy in time: waiting for a worker with GENERAL and 1 gpu, 1 "
+        f"slot; the version of run {old} stays"
     )
 
 

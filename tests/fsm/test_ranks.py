@@ -167,7 +167,7 @@ def test_only_rank_0_stores_artifacts_and_optional_inputs_stay_optional(machine)
 def test_a_request_that_cannot_fit_says_so(machine):
     run = machine.submit([job("train", nodes=4, resources={"gpus": 1})])
     reason = machine.view(run, "train").reason
-    assert reason == "needs 4 workers with GENERAL, 1 gpus, but the cluster has 3"
+    assert reason == "needs 4 workers with GENERAL, 1 gpu, but the cluster has 3"
 
 
 def test_a_loopback_address_for_ranks_on_other_machines_is_named(machine):

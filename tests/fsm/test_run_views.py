@@ -13,7 +13,7 @@ import pytest
 from tests.fsm.driver import MachineDriver, call, job
 from tests.fsm.test_foreach import split
 from titan.api.activity import SearchRuns
-from titan.api.fanouts import failures, items_of, with_item
+from titan.api.fanouts import failures, finished_of, items_of, with_item
 from titan.api.jobs import ListJobs
 from titan.api.origins import origin_words, parameter_words
 from titan.api.pipelines import SavePipeline, SubmitSaved
@@ -21,6 +21,7 @@ from titan.api.runs import GetRun, ListRuns, RetryJob
 from titan.api.schedules import BackfillSchedule, FireSchedule, SetSchedule
 from titan.cli.job_table import print_folded
 from titan.errors import NotFound, UserError
+from titan.fsm.budgets.views import _counts
 from titan.fsm.views import read
 from titan.ids import JobId, RunId, new_run_id
 from titan.limits import FOLDED_CALLS_MIN, SHOWN_VALUE_CHARS_MAX
@@ -135,6 +136,7 @@ async def test_a_foreach_is_one_row_and_two_failures_are_two(
     machine.wait(0)
     view, jobs = machine.run_view(run), read(machine.state, ListJobs(run=run))
     assert (view.jobs["FAILED"], view.counts) == (3, {"COMPLETED": 2, "FAILED": 2})
+    assert (finished_of(view), _counts([machine.run(run)])) == ((4, 4), view.counts)
     names = ['each.1 ("file=b.jpg, password=***")', "each.2 ([3])"]
     assert list(map(with_item, failures(jobs))) == names
     assert [one.id for one in items_of(jobs, group="each", text="JPG")] == ["each.1", "each.0"]

@@ -51,9 +51,9 @@ def test_a_ready_job_says_what_is_missing(machine: MachineDriver) -> None:
     assert machine.view(run, "g").reason == "waiting for a worker with GPU"
     assert machine.view(run, "a").reason == "waiting for a worker with GENERAL"
     machine.join("w1", capabilities=("GENERAL", "GPU"), resources={"gpus": 1})
-    assert machine.view(run, "g").reason == "waiting for a worker with GPU and 2 gpus, 1 slots"
+    assert machine.view(run, "g").reason == "waiting for a worker with GPU and 2 gpus, 1 slot"
     machine.join("w1", capabilities=("GENERAL", "GPU"), resources={"gpus": 2})
-    assert machine.view(run, "g").reason == "waiting for 2 gpus, 1 slots to be free"
+    assert machine.view(run, "g").reason == "waiting for 2 gpus, 1 slot to be free"
     assert machine.view(run, "a").reason == "waiting for a slot"
     assert machine.view(run, "z").reason == "waiting for a slot"
     machine.do(SetWorkerMode(worker=WorkerId("w1"), mode="cordoned"))

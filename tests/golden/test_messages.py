@@ -31,7 +31,7 @@ def templates_in(node: ast.AST, *, in_function: bool = False) -> Iterator[str]:
 
 def test_every_template_has_a_pinned_original_and_every_original_is_used() -> None:
     sources = [path.read_text() for path in (ROOT / "titan").rglob("*.py")]
-    trees = [ast.parse(source) for source in sources if "import msg\n" in source]
+    trees = [ast.parse(source) for source in sources if "messages import" in source]
     assert {template for tree in trees for template in templates_in(tree)} == set(V6_TEXTS)
     assert set(V6_TEXTS.values()) <= set(json.loads((FOLDER / "messages.json").read_text()))
     assert [new for new, old in V6_TEXTS.items() if new.count("{}") != old.count("{}")] == []

@@ -17,6 +17,7 @@ from titan.limits import FOLDED_CALLS_MIN
 
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
+    from titan.api.runs import RunView
 
 CALLS: Final = "()"  # ends the name of a group of calls, which therefore is no job's id
 FAILED: Final = ("FAILED", "DEAD")
@@ -80,6 +81,12 @@ def failures(jobs: Sequence[JobView]) -> list[JobView]:
     failed = [job for job in jobs if job.state in FAILED]
     groups = {job.group for job in failed}
     return [job for job in failed if job.id not in groups]
+
+
+def finished_of(run: RunView) -> tuple[int, int]:
+    """How many jobs have finished, and of how many. A foreach job counts as its instances."""
+    counts = run.counts or run.jobs
+    return sum(n for state, n in counts.items() if JobState(state).is_over), sum(counts.values())
 
 
 def items_of(jobs: Sequence[JobView], *, group: str = "", text: str = "") -> list[JobView]:

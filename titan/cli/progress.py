@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final, Protocol
 
 from titan.api.attempts import begun
-from titan.api.fanouts import with_item
+from titan.api.fanouts import finished_of, with_item
 from titan.cli import output
 from titan.cli.text import Styled, Text, is_screen, pieces
 
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from titan.api.runs import RunView
 
 SHOWN_JOBS_MAX: Final = 12  # running ones in the live picture
-_OVER: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 _REFRESH_PER_S: Final = 8
 
 
@@ -82,13 +81,13 @@ class LineProgress:
 
     def update(self, run: RunView, changed: Iterable[JobView]) -> None:
         """Print what changed; jobs that only wait are left out."""
-        over = sum(run.jobs.get(state, 0) for state in _OVER)
+        over, total = finished_of(run)
         for job in changed:
             now = (job.state, begun(job))
             if job.state == "PENDING" or self._shown.get(job.id) == now:
                 continue
             self._shown[job.id] = now
-            done = Styled(f"  ({over} of {sum(run.jobs.values())})", "dim")
+            done = Styled(f"  ({over} of {total})", "dim")
             self.say(job_line(job, self._names), done)
 
     def say(self, *parts: Text) -> None:
@@ -152,11 +151,13 @@ class LiveProgress:
     def held(self) -> Iterator[None]:
         """No picture is drawn."""
         assert self._live is not None
+        self._live.transient = True  # erase it: a frame that stays would look current
         self._live.stop()
+        self._live.transient = False
         try:
             yield
         finally:
-            self._live.start()
+            self.__enter__()  # a new one: the old one would erase as many lines as its last frame had
 
     def _picture(self) -> RenderableType:
         from rich.console import Group
@@ -165,8 +166,7 @@ class LiveProgress:
 
         if self._run is None:
             return _rich(Styled("waiting for the cluster …", "dim"))
-        total = sum(self._run.jobs.values())
-        over = sum(self._run.jobs.get(state, 0) for state in _OVER)
+        over, total = finished_of(self._run)
         head = Table.grid(padding=(0, 2))
         head.add_row(
             _rich(Styled(self._run.name, "bold")),

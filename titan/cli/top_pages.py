@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.api.attempts import begun
+from titan.api.fanouts import finished_of
 from titan.cli import attention as needs
 from titan.cli import output
 from titan.cli.progress import standing
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from titan.api.workers import WorkerView
 
 Line = list[Styled]
-_OVER: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 _BAD: Final = ("FAILED", "DEAD")
 _BAR_COLUMNS: Final = 10
 _QUEUES_MAX: Final = 4
@@ -210,7 +210,7 @@ def _attention(found: Attention, *, width: int | None, room: int | None) -> list
 
 
 def _run_row(run: RunView, *, is_chosen: bool) -> Sequence[Text]:
-    total, over = sum(run.jobs.values()), sum(run.jobs.get(state, 0) for state in _OVER)
+    over, total = finished_of(run)
     failed = _failed(run)
     filled = _BAR_COLUMNS * over // total if total else 0
     return (

@@ -9,7 +9,16 @@ from typing import TYPE_CHECKING, Final
 from mcp.server.mcpserver import Context
 
 from titan.api.attempts import begun
-from titan.api.fanouts import FAILED, FanOut, failures, folded, items_of, urgency, with_item
+from titan.api.fanouts import (
+    FAILED,
+    FanOut,
+    failures,
+    finished_of,
+    folded,
+    items_of,
+    urgency,
+    with_item,
+)
 from titan.api.origins import origin_words, parameter_words
 from titan.mcp import answers
 from titan.mcp.service import Tools, tool
@@ -124,18 +133,11 @@ class RunTools(Tools):
         try:
             async with asyncio.timeout(min(timeout_s, _WAIT_S_MAX)):
                 async for change in self.client.watch_run(run, jobs=False):
-                    done, count = _progress(change.run)
+                    done, count = finished_of(change.run)
                     await context.report_progress(done, count, f"{done} of {count} jobs have ended")
         except TimeoutError:
             pass  # it goes on, and the answer says so
         return _run_line(await self.client.get_run(run))
-
-
-def _progress(run: RunView) -> tuple[int, int]:
-    live = ("PENDING", "RUNNING", "WAITING")
-    return sum(many for state, many in run.jobs.items() if state not in live), sum(
-        run.jobs.values()
-    )
 
 
 def _run_line(run: RunView) -> str:

@@ -28,11 +28,12 @@ from titan.sched.fleet import pinned_load
 from titan.sched.lane import Lane
 from titan.sched.lineage import tasks_above
 from titan.sched.planner import Planner
-from titan.sched.remedies import amount_of, amounts, candidates
+from titan.sched.remedies import amounts, candidates
 from titan.sched.volumes import is_tied
 from titan.sched.what_if import WhatIf
 from titan.sched.worker_load import WorkerLoad
 from titan.spec.foreign_words import own_resource
+from titan.spec.messages import amount_of
 
 _FILTERS = ("", "slots", "room", "closed", "size", "policy", "tags")  # closest match first
 

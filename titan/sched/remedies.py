@@ -19,6 +19,7 @@ from titan.sched.lane import LaneKey
 from titan.sched.priority_line import ReadyJob
 from titan.sched.worker_load import WorkerLoad
 from titan.spec.gpu_shares import taken, with_parts
+from titan.spec.messages import amount_of
 from titan.spec.model import DEFAULT_CAPABILITY
 
 SEATS_TRIED_MAX = 3  # workers of one kind of trouble; the others are no closer
@@ -219,12 +220,6 @@ def _newcomer(need: Need, *, slots: int, resources: dict[str, int], first: int) 
 
 def _tags(need: Need) -> tuple[str, ...]:
     return tuple(dict.fromkeys((DEFAULT_CAPABILITY, *need.requirement)))
-
-
-def amount_of(amount: int, resource: str) -> str:
-    """`1 gpu`, `2 gpus`, `1 licenses`: only Titan's own resources have a known singular."""
-    is_single = amount == 1 and resource in ("gpus", "slots")
-    return f"{amount} {resource.removesuffix('s') if is_single else resource}"
 
 
 def amounts(need: Need) -> str:

@@ -18,6 +18,7 @@ from titan.sched.lane import Lane
 from titan.sched.planner import Planner
 from titan.sched.priority_line import ReadyJob
 from titan.sched.throttle import team_of
+from titan.spec.messages import amount_of
 
 
 def unserved(state: State, planner: Planner) -> dict[str, ReadyJob]:
@@ -88,4 +89,4 @@ def _amounts(need: Need) -> Iterator[str]:
     if need.slots > 1:
         yield f"{need.slots} slots"
     for name, amount in need.others:
-        yield f"{amount} {name}"
+        yield amount_of(amount, name)

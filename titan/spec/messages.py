@@ -17,3 +17,9 @@ def msg(template: str, /, *values: object) -> str:
     """
     first, *rest = (V6_TEXTS[template] if portable.is_legacy() else template).split("{}")
     return first + "".join(f"{value}{text}" for value, text in zip(values, rest, strict=True))
+
+
+def amount_of(amount: int, resource: str) -> str:
+    """`1 gpu`, `2 gpus`, `1 licenses`: only Titan's own resources have a known singular."""
+    is_single = amount == 1 and resource in ("gpus", "slots") and not portable.is_legacy()
+    return f"{amount} {resource.removesuffix('s') if is_single else resource}"

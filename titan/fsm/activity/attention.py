@@ -26,6 +26,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.budgets.views import budget_view
 from titan.fsm.channels import views as channels
 from titan.fsm.gates.views import gate_view
+from titan.fsm.jobs.items import counts_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.services.replicas import name_of
@@ -254,8 +255,10 @@ def _failures(state: State, *, now_ms: int) -> Iterator[Finding]:
 def _failure(runs: list[Run], _view: State) -> Details:
     run, job = runs[0], first_failed_job(runs[0])
     if job is None:
-        failed = sum(run.counts.get(one, 0) for one in (JobState.FAILED, JobState.DEAD))
-        details = _of_job(run, JobId(""), cause=f"{failed} of {len(run.jobs)} jobs failed", verb="")
+        counts = counts_of(run)
+        failed = sum(counts.get(one.value, 0) for one in (JobState.FAILED, JobState.DEAD))
+        cause = f"{failed} of {sum(counts.values())} jobs failed"
+        details = _of_job(run, JobId(""), cause=cause, verb="")
     else:
         details = _of_job(run, job.id, cause=f"{job.id}: {job.reason or 'failed'}", verb="")
     return details._replace(subject=run.name, command=("rerun", run.id), repeats=len(runs))

@@ -18,6 +18,7 @@ from titan.api.budgets import (
 from titan.api.states import JobState, RunState
 from titan.errors import NotFound
 from titan.fsm.budgets import debits as budgets
+from titan.fsm.jobs.items import counts_of
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget, Spent
 from titan.limits import LIST_PAGE_MAX
@@ -141,11 +142,11 @@ def _agent_run(
 
 def _counts(runs: Iterable[Run]) -> dict[str, int]:
     """How many jobs are in which state, in the order of the states, no zeroes."""
-    counts = dict.fromkeys(JobState, 0)
+    counts = {state.value: 0 for state in JobState}
     for run in runs:
-        for state, count in run.counts.items():
+        for state, count in counts_of(run).items():
             counts[state] += count
-    return {state.value: count for state, count in counts.items() if count}
+    return {state: count for state, count in counts.items() if count}
 
 
 def _page(limit: int) -> int:

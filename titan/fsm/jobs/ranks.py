@@ -15,6 +15,7 @@ from titan.api.states import AttemptRecord, RankRecord
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Attempt, Demand, Job, State
 from titan.ids import AttemptId
+from titan.spec.messages import amount_of
 
 PEER_ENDED: Final = "peer_ended"  # the cause of a rank that was stopped because another one ended
 RANKS_RUNNING: Final = Rejected("ranks_running", "rank 0 completes after all other ranks")
@@ -94,7 +95,9 @@ def scaled(demand: Demand, nodes: int) -> Demand:
 
 def too_few_words(demand: Demand, *, nodes: int, found: int) -> str:
     """The reason of a job for which too few workers would do even if they were idle."""
-    amounts = [f"{n} {name}" for name, n in demand.resources if n and (name, n) != ("slots", 1)]
+    amounts = [
+        amount_of(n, name) for name, n in demand.resources if n and (name, n) != ("slots", 1)
+    ]
     each = ", ".join((" and ".join(demand.requirement), *amounts))
     return f"needs {nodes} workers with {each}, but the cluster has {found or 'none'}"
 

@@ -27,7 +27,7 @@ from titan.fsm.volumes import placement as volumes
 from titan.fsm.waits.awaited import listed, waits_of
 from titan.fsm.workers.policies import allows, traits_of
 from titan.spec.gpu_shares import taken
-from titan.spec.messages import msg
+from titan.spec.messages import amount_of, msg
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 from titan.spec.worker_policy import JobTraits
@@ -174,14 +174,14 @@ def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str
     capable = [one for one in capable if allows(one, traits)]
     if not capable:
         return "waiting for a worker of a newer release"
-    amounts = [f"{amount} {name}" for name, amount in demand.resources if amount]
+    amounts = [amount_of(amount, name) for name, amount in demand.resources if amount]
     if not any(_could_ever_fit(worker, demand) for worker in capable):
         return msg("waiting for a worker with {} and {}", tags, ", ".join(amounts))
     if any(one.ends_ms and _has_room(state, one, demand) for one in capable):
         return "waiting for a slot on a worker with enough time left"
     if state.version >= Since.RESERVATIONS and _is_passed_over(state, capable, demand):
         return "waiting for its turn on a worker"
-    if amounts not in ([], ["1 slots"]):
+    if amounts not in ([], ["1 slot"], ["1 slots"]):
         return msg("waiting for {} to be free", ", ".join(amounts))
     return msg("waiting for a slot")
 
