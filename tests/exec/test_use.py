@@ -46,7 +46,7 @@ MARK = 'open("mark", "w")\n'
     [
         python(BUSY + HOLDS),
         # Nobody waits for it, and it ends before the job does.
-        f"({python(BUSY + HOLDS)}; touch mark) & {UNTIL_MARK}",
+        f"({python(BUSY + HOLDS)} & echo $! > pid); while kill -0 $(cat pid); do sleep 0.02; done",
         # It is still there when the job ends, and is killed.
         f"{python(HOLDS + BUSY + MARK + BUSY + BUSY)} & {UNTIL_MARK}",
     ],
