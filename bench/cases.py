@@ -172,7 +172,7 @@ def _with_data(name: str, work: str, target: str, *sides: Side, mib: int) -> Cas
         # A virtual machine returns free memory to its host within seconds, and then pays up to 30 times
         # as much to use it. Without a rest, a side that starts quickly reuses what the last one freed.
         sizes={"mib": mib, "rest_s": 5},
-        quick={"mib": mib // 5},
+        quick={"mib": mib // 5, "rest_s": 0},
         sides=(
             *_sides(name, "data", *(() if name == "W4" else ("ray", "dask"))),
             Side(name="baseline", system=TITAN, program="bench.peers.floor", case=name),
@@ -432,7 +432,7 @@ def varied(case: Case, *, tls: bool, transient: bool, scale: int, sides: str) ->
             case,
             sides=(*case.sides, *more),
             sizes={**case.sizes, "mib": case.sizes["mib"] * scale},
-            quick={"mib": case.quick["mib"] * scale},
+            quick={**case.quick, "mib": case.quick["mib"] * scale},
         )
     if not sides:
         return case
