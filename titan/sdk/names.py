@@ -79,9 +79,8 @@ async def resolve(
     if is_settled(target, may_be_run=may_be_run):
         return target
     if target.run:
-        if (run := await resolve_run(client, target.run, pick=pick)) != target.run or is_run_id(
-            run
-        ):
+        run = await resolve_run(client, target.run, pick=pick)
+        if run != target.run or is_run_id(run):
             return Target(run, target.job and await _job_of(client, run, target.job))
         if not (may_be_run and target.job):
             return target

@@ -33,11 +33,10 @@ class BlobLedger:
             )
             for digest, size in ((message.digest, message.size), *message.more)
         ]
-        await (
-            asyncio.gather(*map(self._commit, commands))
-            if message.more
-            else self._commit(*commands)
-        )
+        if message.more:
+            await asyncio.gather(*map(self._commit, commands))
+        else:
+            await self._commit(commands[0])  # without a task
         return Ok()
 
     async def record(self, message: ObjectStored | ObjectDamaged) -> Ok:

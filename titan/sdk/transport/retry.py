@@ -170,10 +170,10 @@ class Transport:
         return (namespace_of_process() if self._follows_job else self._namespace) or self._home
 
     def scoped(self, message: Message, connection: Connection) -> Message:
-        """The request in the client's namespace. Raises `Conflict` for a master that would ignore that."""
-        if not isinstance(message, Scoped) or not (
-            namespace := message.namespace or self.namespace
-        ):
+        """The request in its own namespace, else the client's. Raises `Conflict` for an old master."""
+        if not isinstance(message, Scoped):
+            return message
+        if not (namespace := message.namespace or self.namespace):
             return message
         if namespace != DEFAULT_NAMESPACE and not connection.welcome.has_namespaces:
             raise Conflict(
