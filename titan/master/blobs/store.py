@@ -80,7 +80,7 @@ class BlobStore:
 
     def has(self, digest: Digest) -> bool:
         """Whether this master holds it."""
-        return os.path.isfile(self._name(digest))  # noqa: PTH113 - a `Path` triples the cost
+        return os.path.isfile(self._name(digest))  # noqa: PTH113 - hot path: no `Path` objects
 
     def free_bytes(self) -> int:
         """Returns the free space of the store's disk."""
