@@ -216,15 +216,15 @@ class Replication:
 
     def has_backlog(self) -> bool:
         """Whether a connected follower lacks something that its window has room for."""
-        connected = self._core.connected_peers
-        return any(
-            address in connected
-            and (
-                peer.transfer is not None or self._core.next_index(address) <= self._log.last_index
-            )
-            and peer.in_flight_bytes < limits.PEER_WINDOW_BYTES
-            for address, peer in self._peers.items()
-        )
+        core, last_index = self._core, self._log.last_index
+        for address, peer in self._peers.items():  # asked after every message, so without `any`
+            if (
+                address in core.connected_peers
+                and (peer.transfer is not None or core.next_index(address) <= last_index)
+                and peer.in_flight_bytes < limits.PEER_WINDOW_BYTES
+            ):
+                return True
+        return False
 
     def reset_reign(self) -> None:
         """A new leadership begins: answers from before it mean nothing."""

@@ -179,7 +179,7 @@ class Runner:
         )
 
     def _feed(self, event: Event) -> None:
-        if isinstance(event, ProcessEnded | StartFailed):
+        if isinstance(event, (ProcessEnded, StartFailed)):
             self.sessions.job_ended(event.attempt)
         self._feed_core(event)
 

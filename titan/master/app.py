@@ -688,7 +688,7 @@ class Master:
 
         def changed(_index: int, events: Sequence[AnyEvent]) -> None:
             security.jobs.after(events)
-            if any(isinstance(event, TrustChanged | StateReplaced) for event in events):
+            if any(isinstance(event, (TrustChanged, StateReplaced)) for event in events):
                 asyncio.get_running_loop().call_soon(security.review, listener.connections)
 
         return changed
@@ -697,7 +697,7 @@ class Master:
         named = self._replica.state.cluster_id
         if named == self._identity.cluster_id or not named:
             return
-        if events and not any(isinstance(event, EpochOpened | StateReplaced) for event in events):
+        if events and not any(isinstance(event, (EpochOpened, StateReplaced)) for event in events):
             return
         self._identity.cluster_id = named
         save_identity(self._config.data_dir, self._identity)

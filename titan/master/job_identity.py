@@ -69,7 +69,7 @@ class JobIdentities:
         if not self._connections:
             return
         for event in events:
-            if isinstance(event, AttemptFinished | AttemptRevoked):
+            if isinstance(event, (AttemptFinished, AttemptRevoked)):
                 for connection in self._connections.pop(event.attempt, ()):
                     loop = asyncio.get_running_loop()
                     may_return = adoption.is_undecided(self._state(), event.attempt)

@@ -31,7 +31,7 @@ class FleetObserver:
     def observe(self, events: Iterable[AnyEvent]) -> None:
         """Whoever was given work between two looks was not idle, however short it was."""
         for event in events:
-            if isinstance(event, AttemptAssigned):
+            if type(event) is AttemptAssigned:
                 self._idle_since_ms.pop(event.worker, None)
 
     def look(self, state: State, planner: Planner, *, now_ms: int) -> Situation:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import getpass
+import functools
 import os
+import pwd
 import socket
 import sys
 from collections.abc import Mapping
@@ -18,11 +19,19 @@ from titan.spec.model import Concurrency, Scalar
 from titan.spec.notify import Rules, read_notify
 from titan.spec.sharing import read_concurrency
 
+_USER_VARIABLES = ("LOGNAME", "USER", "LNAME", "USERNAME")  # as `getpass.getuser` reads them
+
 
 def owner() -> str:
     """The user of this process; "" for a user id without a name."""
+    return next(filter(None, map(os.environ.get, _USER_VARIABLES)), None) or _name_of(os.getuid())
+
+
+@functools.cache
+def _name_of(uid: int) -> str:
+    """Cached, because the user database may be a network service."""
     try:
-        return getpass.getuser()
+        return pwd.getpwuid(uid).pw_name
     except (KeyError, OSError):
         return ""
 

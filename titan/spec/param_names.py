@@ -17,6 +17,8 @@ def shell_name(name: str) -> str:
 
 def variables(texts: Mapping[str, str]) -> dict[str, str]:
     """Every parameter under its own name, and under the one for shells unless that may mean another."""
+    if not texts:
+        return {}
     count = Counter(map(shell_name, texts))
     more = {shell_name(name): text for name, text in texts.items() if count[shell_name(name)] == 1}
     return {f"TITAN_PARAM_{name}": text for name, text in {**more, **texts}.items()}

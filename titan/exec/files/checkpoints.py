@@ -9,6 +9,7 @@ is copied is left for the next look.
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import os
 import shutil
@@ -40,7 +41,6 @@ class _Watched:
 
     def __init__(self, folder: Path, *, attempt: AttemptId, user: JobUser | None) -> None:
         self.folder = folder
-        self._home = folder.parent.resolve() / folder.name  # the job cannot replace the parent
         self.published: Look = {}
         self._attempt = attempt
         self._user = user
@@ -48,6 +48,10 @@ class _Watched:
         self.busy = asyncio.Lock()
         self.with_metadata = False  # whether the cluster stores modification times
         self.complaint = ""  # what the log was told last
+
+    @functools.cached_property
+    def _home(self) -> Path:
+        return self.folder.parent.resolve() / self.folder.name  # the job cannot replace the parent
 
     def acting(self) -> AbstractContextManager[None]:
         """Read with the rights of the job, which can put anything in the place of what was seen."""

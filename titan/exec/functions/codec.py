@@ -105,7 +105,7 @@ class Functions:
             result = target.function(*args, **kwargs)
         if isinstance(result, CoroutineType):
             result = run_coroutine(result)
-        elif isinstance(result, GeneratorType | AsyncGeneratorType):
+        elif isinstance(result, (GeneratorType, AsyncGeneratorType)):
             return _encoded(_streamed(result, order), order)
         data = _encoded(result, order)
         if order.serializer != "pickle" and target.returns is not None and not is_plain(result):

@@ -291,7 +291,7 @@ class FunctionPool:
         if end.log_bytes:
             process.next_output()
         self._release(process, end, is_out_of_memory=bool(verdict.cause))
-        if not detail and is_disk_full(process.output.parent):
+        if not detail and is_disk_full(self._starter.folder):
             detail = OUTPUT_CUT
         ended = ProcessEnded(
             attempt=attempt,
@@ -325,8 +325,8 @@ class FunctionPool:
             reason = "it ran out of memory"
         elif process.workspace.is_retired:
             reason = "`titan exec` ran in its folder"
-        elif self._starter.has_installs(process):
-            reason = "a call installed or removed a package"
+        elif end.duration_us >= SHORT_US and self._starter.has_installs(process):
+            reason = "a call installed or removed a package"  # no installer is faster than that
         else:
             reason = end.last_because
         if reason:

@@ -135,6 +135,8 @@ class Layer:
 
     def remove_project(self) -> bool:
         """Undo `adding`. Returns whether the layer can be reused."""
+        if not self._added:
+            return True
         folders = {path.parent for path in self._added}
         if not _are_unchanged({str(one): self._folders[str(one)] for one in folders}):
             return False
@@ -432,6 +434,10 @@ def _holds(path: Path, content: bytes) -> bool:
 
 def _are_unchanged(folders: dict[str, tuple[int, int]]) -> bool:
     try:
-        return all(_times(path) == was for path, was in folders.items())
+        for path, (mtime_ns, ctime_ns) in folders.items():  # for each job, so without `_times`
+            seen = os.lstat(path)
+            if seen.st_ctime_ns != ctime_ns or seen.st_mtime_ns != mtime_ns:
+                return False
     except OSError:
         return False
+    return True

@@ -13,7 +13,7 @@ from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, Worker
 
 
 class Event(msgspec.Struct, frozen=True, tag_field="!"):
-    """Base of every fact."""
+    """Base of every fact. Kinds have no subclasses, so hot loops use the faster `type(event) is`."""
 
 
 class RunSubmitted(Event, frozen=True, tag="run.submitted"):

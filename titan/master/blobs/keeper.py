@@ -298,11 +298,12 @@ class BlobKeeper:
 
     def _on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
         for event in events:
-            if isinstance(event, BlobPublished | BlobForgotten):
+            if type(event) is BlobPublished:
                 self._want(event.digest)
-                if isinstance(event, BlobPublished):
-                    self._storage.published(event.size)
-            elif isinstance(event, StateReplaced):
+                self._storage.published(event.size)
+            elif type(event) is BlobForgotten:
+                self._want(event.digest)
+            elif type(event) is StateReplaced:
                 self._want_everything()
 
     def _want_everything(self) -> None:

@@ -196,23 +196,23 @@ class Leadership:
             # ours to send, least of all to workers that still sit on our connections.
             self.is_on = False
             return
-        revoked = [event for event in events if isinstance(event, AttemptRevoked)]
+        revoked = [event for event in events if type(event) is AttemptRevoked]
         for gone in reversed(revoked):  # what waits on a worker before what runs: it would begin
             if gone.cause != "retracted":
                 self.sessions.kill(gone.attempt, gone.worker, reason=gone.cause)
         for event in events:
-            if isinstance(event, AttemptAssigned):
+            if type(event) is AttemptAssigned:
                 self.sessions.run(event.attempt, event.worker)
-            elif isinstance(event, LoanChanged):
+            elif type(event) is LoanChanged:
                 self.sessions.tell_of_loan(event.attempt)
-            elif isinstance(event, WorkerChanged):
+            elif type(event) is WorkerChanged:
                 self.sessions.close_if_offline(event.worker)
                 self.sessions.tell_whether_to_leave(event.worker)
-            elif isinstance(event, WorkerExpired) and self.leases is not None:
+            elif type(event) is WorkerExpired and self.leases is not None:
                 self.leases.forget(event.worker)
                 self.stopping.discard(event.worker)
                 self.sessions.close_if_offline(event.worker)
-            elif isinstance(event, TeamChanged):
+            elif type(event) is TeamChanged:
                 self.fleet.outdate()
         if events:
             self.autoscaler.observe(events)

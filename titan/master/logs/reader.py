@@ -102,7 +102,7 @@ class LogReader:
         if not self._waiting:
             return
         for event in events:
-            if isinstance(event, JobChanged | AttemptAssigned):
+            if isinstance(event, (JobChanged, AttemptAssigned)):
                 self._wake(event.run, event.job)
             elif isinstance(event, JobsChanged):
                 for run, job in [key for key in self._waiting if key[0] == event.run]:

@@ -54,6 +54,7 @@ class JobFigures:
         self._leads = leads
         self._pulse = pulse
         self._pipelines = Names(METRIC_NAMES_MAX)
+        self._labelled: tuple[RunId, str] | None = None  # the last run, and its pipeline
         self._requirements = Names(METRIC_NAMES_MAX)
         self._jobs: Counter[tuple[str, str]] = Counter()
         self._runs: Counter[tuple[str, str]] = Counter()
@@ -77,36 +78,38 @@ class JobFigures:
         if self._leads():
             self._commits.add(max(0, age_ms) / 1000)
             beat.committed(max(0, age_ms))
+        self._labelled = None  # a later run may have the same id
         for event in events:
-            if isinstance(event, JobChanged):
+            if type(event) is JobChanged:
                 if event.state in _OVER:
                     self._jobs[self._pipeline(state, event.run), event.state] += 1
-            elif isinstance(event, AttemptAssigned):
+            elif type(event) is AttemptAssigned:
                 wait_ms = waited_ms(state, event)
                 if wait_ms is not None:
                     beat.waited(wait_ms)
                     self._waited(state, event, wait_ms)
-            elif isinstance(event, AttemptFinished):
+            elif type(event) is AttemptFinished:
                 beat.attempts += 1
                 beat.failed += event.exit_code != 0
                 self._took.add(event.duration_us / 1_000_000)
                 if event.memory_mb:
                     self._used(state, event)
-            elif isinstance(event, AttemptRevoked):
+            elif type(event) is AttemptRevoked:
                 self._revoked[event.cause] += 1
-            elif isinstance(event, RunSubmitted):
+            elif type(event) is RunSubmitted:
                 beat.runs_begun += 1
                 for ended in _RUN_ENDS:  # counters begin with 0: Prometheus sees no increase else
                     self._runs[self._pipeline(state, event.run), ended] += 0
-            elif isinstance(event, RunChanged) and event.over:
+            elif type(event) is RunChanged and event.over:
                 beat.runs_ended += 1
                 self._runs[self._pipeline(state, event.run), event.state] += 1
 
     def _pipeline(self, state: State, name: RunId) -> str:
-        run = state.runs.get(name)
-        return self._pipelines.known(
-            "" if run is None else qualified(run.namespace, run.pipeline or run.name)
-        )
+        if self._labelled is None or self._labelled[0] != name:
+            run = state.runs.get(name)
+            label = "" if run is None else qualified(run.namespace, run.pipeline or run.name)
+            self._labelled = name, self._pipelines.known(label)
+        return self._labelled[1]
 
     def _used(self, state: State, event: AttemptFinished) -> None:
         pipeline = self._pipeline(state, event.run)

@@ -97,9 +97,11 @@ def waited_ms(state: State, event: AttemptAssigned) -> int | None:
 def ready_ms(state: State, run: Run, job: Job) -> int | None:
     """When nothing but a worker was missing to a job that never ran before; None where that cannot be told
     at little cost."""
-    if len(job.parents) > _PARENTS_MAX or (not job.parents and run.id in state.histories):
+    if not job.parents:
+        return None if run.id in state.histories else run.created_ms or None
+    if len(job.parents) > _PARENTS_MAX:
         return None
-    ended_ms = max((_released_ms(run, name) for name in job.parents), default=run.created_ms)
+    ended_ms = max([_released_ms(run, name) for name in job.parents])
     if not ended_ms:
         return None
     history = state.histories.get(run.id)

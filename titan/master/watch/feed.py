@@ -50,7 +50,7 @@ Id = tuple[str, ...]
 FACT: Final[Id] = ("fact",)  # something happened
 INDEX: Final[Id] = ("index",)  # something that is on no stream: whoever shows it asks again
 EVERYTHING: Final[Id] = ("everything",)  # a snapshot replaced the state
-_OF_MANY: Final = (JobsChanged, JobsReady)
+
 _EVENT_BYTES: Final = 100
 _NAME_BYTES: Final = 16
 
@@ -123,6 +123,7 @@ class Feed:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._kept: deque[tuple[int, int, Sequence[AnyEvent]]] = deque()
+        self._weights: deque[int] = deque()  # of the same entries
         self._bytes_kept = 0
         self._oldest = replica.state.index  # changes after this index are kept
         self._followers: dict[Follower, None] = {}
@@ -179,11 +180,11 @@ class Feed:
         if self._replica.state.namespaces:
             self._has_namespaces = True
         self._kept.append((index, self._replica.state.now_ms, events))
-        self._bytes_kept += _weight(events)
+        self._weights.append(_weight(events))
+        self._bytes_kept += self._weights[-1]
         while len(self._kept) > FEED_ENTRIES_KEPT or self._bytes_kept > FEED_BYTES_KEPT:
-            at, _, dropped = self._kept.popleft()
-            self._bytes_kept -= _weight(dropped)
-            self._oldest = at
+            self._oldest = self._kept.popleft()[0]
+            self._bytes_kept -= self._weights.popleft()
         changes: dict[str, list[Id]] = {}
         for follower in self._followers:
             namespace = follower.interest.namespace
@@ -203,6 +204,7 @@ class Feed:
 
     def _start_anew(self, index: int) -> None:
         self._kept.clear()
+        self._weights.clear()
         self._bytes_kept, self._oldest = 0, index
         for follower in self._followers:
             follower.touch([EVERYTHING])
@@ -210,7 +212,9 @@ class Feed:
 
 def _weight(events: Sequence[AnyEvent]) -> int:
     """About the bytes that they keep alive; the names in them are the state's own."""
-    names = sum([len(one.jobs) for one in events if isinstance(one, _OF_MANY)])
+    names = sum(
+        [len(one.jobs) for one in events if type(one) is JobsChanged or type(one) is JobsReady]
+    )
     return _EVENT_BYTES * len(events) + _NAME_BYTES * names
 
 

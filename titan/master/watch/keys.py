@@ -38,12 +38,12 @@ class KeyWatches:
 
     def on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
         """An entry was applied, or a snapshot has replaced the state."""
-        if any(isinstance(event, StateReplaced) for event in events):
+        if events and type(events[0]) is StateReplaced:
             self._history.begin_at(index)
             for watcher in self._prefixes:
                 watcher.wake.set()
             return
-        keys = [event.key for event in events if isinstance(event, KeyChanged)]
+        keys = [event.key for event in events if type(event) is KeyChanged]
         if not keys:
             return
         self._history.add(index, keys, self._replica.state)

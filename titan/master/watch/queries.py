@@ -97,11 +97,11 @@ def _topics_of(events: Sequence[AnyEvent]) -> Iterator[Topic]:
             yield "key", event.key
         elif isinstance(event, LockChanged):
             yield "claim", event.claim  # not the lock: thousands may wait for it
-        elif isinstance(event, LoanChanged | AttemptFinished | AttemptRevoked):
+        elif isinstance(event, (LoanChanged, AttemptFinished, AttemptRevoked)):
             yield "loan", str(event.attempt)
         elif isinstance(event, MailChanged):
             yield "mail", f"{event.run}/{event.job}"
-        elif isinstance(event, JobChanged | ProgressReported):
+        elif isinstance(event, (JobChanged, ProgressReported)):
             yield event.run, event.job
         elif isinstance(event, JobsChanged):
             yield from ((event.run, job) for job in event.jobs)

@@ -63,16 +63,16 @@ class RunWatches:
         self.follows.on_applied(events)
         if self._narrow:
             self._touch_narrow(events)
-        for event in events:
-            if isinstance(event, StateReplaced):
-                self._touch_all()
-            elif isinstance(event, JobChanged | ProgressReported | LoanChanged):
+        if events and isinstance(events[0], StateReplaced):  # it comes alone
+            self._touch_all()
+        for event in events if self._runs else ():
+            if isinstance(event, (JobChanged, ProgressReported, LoanChanged)):
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch(event.job)
             elif isinstance(event, JobsChanged):
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch_all(event.jobs)
-            elif isinstance(event, RunChanged | RunSubmitted):
+            elif isinstance(event, (RunChanged, RunSubmitted)):
                 over = isinstance(event, RunChanged) and event.over
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch("", over=over)

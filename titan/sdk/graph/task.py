@@ -299,10 +299,15 @@ class Task(Generic[P, R]):
         """Decodes a job's output. Raises `TypeError` if it does not match the return annotation."""
         return cast("R", self._typed(data, is_item=False))
 
+    @functools.cached_property
+    def _returns(self) -> Any:
+        from titan.spec.call_types import hints_of
+
+        return hints_of(self.__wrapped__).get("return", Any)
+
     def _typed(self, data: Readable, *, is_item: bool) -> Any:
         from titan.spec.call_annotations import as_type
         from titan.spec.call_buffers import has_prefix
-        from titan.spec.call_types import hints_of
         from titan.spec.call_values import PICKLED, decode_result
 
         if self.is_pickled and has_prefix(data, PICKLED):
@@ -310,7 +315,7 @@ class Task(Generic[P, R]):
             from titan.spec.call_pickles import load_result
 
             return load_result(data, modules=modules_here())
-        hint = hints_of(self.__wrapped__).get("return", Any)
+        hint = self._returns
         if self.is_generator:
             hint = next(iter(get_args(hint)), Any)
             hint = hint if is_item or hint is Any else list[hint]  # type: ignore[valid-type]
