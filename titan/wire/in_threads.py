@@ -46,12 +46,12 @@ async def uninterrupted(running: asyncio.Future[T]) -> T:
 
 
 class BatchWriter:
-    """A thread appends one batch of pieces while the next one arrives."""
+    """Passes one batch of pieces to the consumers, each in a thread, while the next one arrives."""
 
-    def __init__(self, append: Callable[[list[bytes]], None]) -> None:
-        self._append = append
+    def __init__(self, *consumers: Callable[[list[bytes]], None]) -> None:
+        self._consumers = consumers
         self._batch: list[bytes] = []
-        self._writing: asyncio.Future[None] | None = None
+        self._writing: asyncio.Future[list[BaseException | None]] | None = None
 
     async def add(self, piece: bytes, *, is_last: bool = False) -> None:
         """Waits while the previous batch is being written, and raises its error."""
@@ -67,15 +67,20 @@ class BatchWriter:
 
     async def _wait(self) -> None:
         if self._writing is not None:
-            await uninterrupted(self._writing)  # a failure stays, so nothing is written after a gap
+            errors = await uninterrupted(self._writing)
+            for error in filter(None, errors):
+                raise error  # a failure stays, so nothing is written after a gap
 
     async def _start(self) -> None:
         await self._wait()
         if self._batch:
             batch, self._batch = self._batch, []
-            self._writing = asyncio.get_running_loop().run_in_executor(None, self._append, batch)
+            start = asyncio.get_running_loop().run_in_executor
+            running = [start(None, consumer, batch) for consumer in self._consumers]
+            self._writing = asyncio.gather(*running, return_exceptions=True)
 
 
+@functools.cache
 def keep_transfer_buffers() -> None:
     """glibc returns freed memory to the kernel at once, so each piece of a blob would fault its pages in
     again. Freeing one larger block raises that threshold (mallopt(3)); the block is never touched."""

@@ -30,6 +30,7 @@ from titan.limits import (
     DISK_RESERVE_BYTES,
     QUARANTINE_FILES_MAX,
 )
+from titan.master.blobs.direct_io import write_at
 from titan.wire.in_threads import undisturbed
 
 log = logging.getLogger(__name__)
@@ -286,8 +287,8 @@ def seal_of(streams: Sequence[BlockChecksums]) -> bytes:
 
 
 def uncache(fd: int, *, start: int = 0) -> None:
-    """Drop synced data from the page cache, and start writing the rest. Most replicas are never read, and
-    reusing their pages is several times cheaper than filling the memory with them."""
+    """Drop synced data from the page cache, and start writing the rest: what `direct_io.py` could not
+    keep out of it."""
     if hasattr(os, "posix_fadvise"):
         with contextlib.suppress(OSError):  # only advice
             os.posix_fadvise(fd, max(0, start), 0, os.POSIX_FADV_DONTNEED)
@@ -296,8 +297,7 @@ def uncache(fd: int, *, start: int = 0) -> None:
 def _written(blob: Received, *, until: contextlib.ExitStack) -> Received:
     fd = os.open(blob.path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     until.callback(os.close, fd)
-    if os.writev(fd, blob.content) != sum(map(len, blob.content)):
-        raise OSError(f"short write to {blob.path}")
+    write_at(fd, blob.content, offset=0)
     return blob._replace(fd=fd)
 
 

@@ -31,6 +31,7 @@ from titan.limits import (
     PARTIALS_IDLE_BYTES_MAX,
     PARTIALS_MAX,
 )
+from titan.master.blobs.direct_io import write_at
 from titan.master.blobs.settling import Settling
 from titan.master.blobs.store import BlobStore, BlockChecksums, Received, seal_of, uncache
 from titan.wire.in_threads import BatchWriter, undisturbed
@@ -39,9 +40,7 @@ log = logging.getLogger(__name__)
 
 OFFSET_MISMATCH: Final = "offset_mismatch"
 DIGEST_MISMATCH: Final = "digest_mismatch"
-_MERGED_PIECE_BYTES: Final = (
-    16 * 1024
-)  # a sender may use tiny ones, and `writev` takes 1,024 buffers
+_MERGED_PIECE_BYTES: Final = 16 * 1024  # a sender may use tiny ones, and each costs an object
 
 
 class Growth:
@@ -267,7 +266,7 @@ class Uploads:
         self, part: _Part, pieces: AsyncIterator[bytes], *, size: int, growth: Growth | None
     ) -> bytes:
         """Append the stream, also what has come when it is cut off. Returns its seal, if it has one."""
-        writer, at = BatchWriter(part.append), part.size
+        writer, at = BatchWriter(part.append, part.add_to_sums), part.size
         try:
             while (piece := await _next(pieces)) is not None:
                 if at == size and not part.has_digest:
@@ -359,7 +358,7 @@ class _Part:
         self.has_digest = has_digest
         self.summing = BlockChecksums(has_digest=has_digest)
         self.fd = -1
-        self._synced = offset
+        self._synced = self._summed = offset
         self._left_ns = 0  # the time of the file when it was closed
 
     def open(self, before: _Part | None) -> None:
@@ -374,24 +373,31 @@ class _Part:
         if there > self.size:
             os.ftruncate(self.fd, self.size)
         now = (self.size, seen.st_ctime_ns, self.has_digest)
-        if before is not None and (before.size, before._left_ns, before.has_digest) == now:
+        if before is not None and (before._summed, before._left_ns, before.has_digest) == now:
             self.summing = before.summing
             return
         for at in range(0, self.size, BLOB_BLOCK_BYTES):
             length = min(BLOB_BLOCK_BYTES, self.size - at)
             self.summing.update(os.pread(self.fd, length, at))
 
+    def add_to_sums(self, pieces: list[bytes]) -> None:
+        """Hash bytes while another thread appends them, which mostly waits for the disk. Blocks."""
+        for piece in pieces:
+            self.summing.update(piece)
+            self._summed += len(piece)
+
     def append(self, pieces: list[bytes]) -> None:
         """Add bytes. Blocks."""
-        for piece in pieces:
-            self._write(piece)
+        first, end = 0, self.size
+        for count, piece in enumerate(pieces, start=1):
+            end += len(piece)
+            if count == len(pieces) or end - self._synced >= BLOB_UNSYNCED_BYTES:
+                self._write(pieces[first:count])
+                first = count
 
-    def _write(self, piece: bytes) -> None:
-        written = os.pwrite(self.fd, piece, self.size)
-        if written != len(piece):
-            raise OSError(f"short write to {self.path}: {written} of {len(piece)} bytes")
-        self.summing.update(piece)
-        self.size += written
+    def _write(self, pieces: list[bytes]) -> None:
+        write_at(self.fd, pieces, offset=self.size)
+        self.size += sum(map(len, pieces))
         if self.size - self._synced >= BLOB_UNSYNCED_BYTES:
             os.fdatasync(self.fd)
             uncache(self.fd, start=self._synced - BLOB_UNSYNCED_BYTES)
