@@ -24,9 +24,9 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="smaller sizes; nothing is written")
     parser.add_argument("--python", default="", help="for all sides; default: an optimised one")
     parser.add_argument("--sides", default="", help="only these sides beside Titan, with commas")
-    parser.add_argument("--tls", action="store_true", help="W1 to W4: also with TLS")
+    parser.add_argument("--tls", action="store_true", help="W1 to W5: also with TLS")
     parser.add_argument("--transient", action="store_true", help="W1 to W4: also transient")
-    parser.add_argument("--scale", type=int, default=1, help="W1 to W4: times as much data")
+    parser.add_argument("--scale", type=int, default=1, help="W1 to W5: times as much data")
     parser.add_argument("--graphs", type=Path, help="W6: recorded graphs; see bench/graphs.py")
     options = parser.parse_args()
     try:

@@ -425,14 +425,21 @@ def chosen(only: str) -> tuple[Case, ...]:
 def varied(case: Case, *, tls: bool, transient: bool, scale: int, sides: str) -> Case:
     """The case with the options of the command line. All but `sides` apply only to data workloads."""
     own = case.sides[0]
+    more = [replace(own, name="with TLS", sizes={"is_safe": True})] if tls else []
     if own.program == "bench.titan.data":
-        more = [replace(own, name="with TLS", sizes={"is_safe": True})] if tls else []
         more += [replace(own, name="transient", sizes={"transient": True})] if transient else []
         case = replace(
             case,
             sides=(*case.sides, *more),
             sizes={**case.sizes, "mib": case.sizes["mib"] * scale},
             quick={**case.quick, "mib": case.quick["mib"] * scale},
+        )
+    elif own.program == "bench.titan.projects":
+        case = replace(
+            case,
+            sides=(*case.sides, *more),
+            sizes={"files": case.sizes["files"] * scale},
+            quick={"files": case.quick["files"] * scale},
         )
     if not sides:
         return case

@@ -88,10 +88,7 @@ TITAN_DURABILITY = "Synced to disk on a majority of three masters"
 def python_of(name: str, base: Python) -> Path:
     """The interpreter that runs a side's programs, made ready. Raises `Missing`."""
     if name == TITAN:
-        pins = f"--constraint={ROOT / 'constraints.txt'}"
-        python = environment(titan_environment(), (pins, f"--editable={ROOT}", "numpy"), base=base)
-        _run(str(python), "-m", "compileall", "-q", str(ROOT / "titan"))  # as pip does for peers
-        return python
+        return titan_python(ROOT, base)
     python = environment(name, PEERS[name].requirements, base=base)
     for program, package in PEERS[name].programs:
         if shutil.which(program) is None and not python.with_name(program).exists():
@@ -99,12 +96,20 @@ def python_of(name: str, base: Python) -> Path:
     return python
 
 
-def titan_environment() -> str:
-    """The name of this checkout's environment. Function processes import the Titan that is installed there,
+def titan_python(checkout: Path, base: Python) -> Path:
+    """The same for a checkout of Titan."""
+    wanted = (f"--constraint={checkout / 'constraints.txt'}", f"--editable={checkout}", "numpy")
+    python = environment(titan_environment(checkout), wanted, base=base)
+    _run(str(python), "-m", "compileall", "-q", str(checkout / "titan"))  # as pip does for peers
+    return python
+
+
+def titan_environment(checkout: Path) -> str:
+    """The name of a checkout's environment. Function processes import the Titan that is installed there,
     whatever `PYTHONPATH` says, so checkouts that share `$TITAN_BENCH_OUT` must not share it."""
-    if OUT.is_relative_to(ROOT):
+    if OUT.is_relative_to(checkout):
         return TITAN
-    return f"{TITAN}-{hashlib.sha256(os.fsencode(ROOT)).hexdigest()[:8]}"
+    return f"{TITAN}-{hashlib.sha256(os.fsencode(checkout)).hexdigest()[:8]}"
 
 
 def environment(name: str, requirements: tuple[str, ...], *, base: Python | None = None) -> Path:

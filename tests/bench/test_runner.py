@@ -47,9 +47,8 @@ def test_checkouts_that_share_the_environments_do_not_share_that_of_titan(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(preparing, "OUT", preparing.ROOT.parent / "shared")
-    own = preparing.titan_environment()
-    monkeypatch.setattr(preparing, "ROOT", preparing.ROOT.parent / "another")
-    assert preparing.titan_environment() != own
+    own = preparing.titan_environment(preparing.ROOT)
+    assert preparing.titan_environment(preparing.ROOT.parent / "another") != own
 
 
 def test_a_slow_peer_gets_less_work_and_never_more() -> None:
