@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import sys
+import time
 import venv
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,10 @@ from tests.exec.running import StartWorker, bundle
 from tests.exec.support import order, until
 from tests.exec.wheels import make_wheel, offline
 from titan.exec.python.interpreters import discover
+from titan.exec.python.layers import Layer
 from titan.exec.python.layouts import Layout, add_overlay
+from titan.exec.workspaces import inotify
+from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
 from titan.spec.model import Call
 
 pytestmark = pytest.mark.timeout(240)
@@ -173,3 +177,27 @@ def test_console_scripts_of_every_installer_move_to_the_layer(host: Path) -> Non
     add_overlay(layout := Layout(), python, Path("/layer"), search="")
     for name in heads:
         assert layout.files[f"/layer/bin/{name}"] == b"#!/layer/bin/python\nsys.exit(main())"
+
+
+@pytest.mark.parametrize("has_inotify", [True, False])
+@pytest.mark.parametrize("change", ["file", "mode", "source", "removal"])
+def test_a_change_right_after_a_check_is_noticed(tmp_path, monkeypatch, change, has_inotify):
+    if not has_inotify:
+        monkeypatch.setattr(inotify._libc, "inotify_init1", lambda _flags: -1)
+    changes, source = inotify.ChangeCounter(), tmp_path / "bin"
+    source.mkdir()
+    os.utime(source, (0, 0))
+    changed, other = layers = [Layer(tmp_path / name, key=1) for name in "ab"]
+    for layer in layers:
+        layer.create(Layout(folders=[str(layer.folder)], sources=[str(source)]), user=None)
+    time.sleep(CLOCK_STEP_NS / 1e9)  # so that a new mode changes the ctime
+    assert all(layer.has_same_entries(changes) for layer in layers)
+    {
+        "file": (changed.folder / "installed.py").touch,
+        "mode": lambda: changed.folder.chmod(0o777),
+        "source": (source / "tool").touch,
+        "removal": lambda: changed.root.rename(tmp_path / "gone"),
+    }[change]()
+    assert other.has_same_entries(changes) == (change != "source")  # it consumes the event
+    assert not changed.has_same_entries(changes)
+    assert not changed.has_same_entries(changes)

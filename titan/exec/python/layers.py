@@ -22,12 +22,14 @@ from titan.exec.python.interpreters import Interpreter
 from titan.exec.python.layouts import Layout, add_overlay, clone_of
 from titan.exec.python.virtualenvs import Virtualenv
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
+from titan.exec.workspaces.inotify import ChangeCounter
 from titan.exec.workspaces.trees import remove_tree
 from titan.limits import LAYERS_FREE_MAX
 from titan.wire.in_threads import undisturbed
 
 _VENV: Final = "venv"
 _BACKDATE_NS: Final = 2_000_000_000  # so that a write in the same clock tick changes the mtime
+_TRUST_S: Final = 1.0  # inotify misses what another machine installs into a shared Python
 _VERSION_FILES: Final = (".python-version", ".tool-versions", "mise.toml", ".mise.toml")
 
 
@@ -48,6 +50,7 @@ class Layer:
         self._targets: dict[str, tuple[int, int]] = {}  # the folders that every installer changes
         self._links: dict[str, tuple[int, int, int]] = {}
         self._files: dict[str, bytes] = {}
+        self._verified: tuple[int | None, float] = (None, 0.0)  # the count of changes, and when
 
     def create(self, layout: Layout, *, user: JobUser | None) -> None:
         """Create it on disk. Blocks. Raises `OSError`."""
@@ -166,9 +169,21 @@ class Layer:
         """Whether a package was installed or removed. Cheap enough to ask after every call."""
         return not _are_unchanged(self._targets)
 
-    def has_same_entries(self) -> bool:
+    def is_verified(self, changes: ChangeCounter) -> bool:
+        """Whether `has_same_entries` was true a moment ago, and nothing has happened since."""
+        count, at_s = self._verified
+        return count is not None and time.monotonic() < at_s + _TRUST_S and changes.count() == count
+
+    def has_same_entries(self, changes: ChangeCounter) -> bool:
         """Whether no file was added, removed or replaced."""
-        return _are_unchanged(self._folders)
+        if self.is_verified(changes):
+            return True
+        count = changes.watch(
+            (str(self.root), *self._folders)
+        )  # first, so that no change is missed
+        is_same = _are_unchanged(self._folders)
+        self._verified = (count if is_same else None, time.monotonic())
+        return is_same
 
     def _drop_new_bytecode(self) -> bool:
         """Like `has_same_entries`, but new bytecode is deleted: pytest writes some for its plugins."""
@@ -212,6 +227,7 @@ class Layers:
         self._search = search
         self._default_path = os.fsencode(search)
         self._user = user
+        self._changes = ChangeCounter()  # a short job is not worth a `stat` of every folder
         self._free: list[Layer] = []  # the most recently used last
         self._tasks: set[asyncio.Task[None]] = set()  # that delete layers or make spares
         self._spares: dict[Hashable, Layer] = {}  # being made, by key
@@ -302,7 +318,7 @@ class Layers:
         """
         key = (environment.root, False)
         while (layer := self._take(key)) is not None:
-            if layer.has_same_entries():
+            if layer.has_same_entries(self._changes):
                 return layer
             self._remove(layer)
         layer = self._new(key)
@@ -335,7 +351,7 @@ class Layers:
             )
         key = (python.path, python.version, is_activated, covers_path)
         while (layer := self._take(key)) is not None:
-            if layer.has_same_entries():
+            if layer.has_same_entries(self._changes):
                 return layer
             self._remove(layer)
         layer = self._new(key)
@@ -371,7 +387,8 @@ class Layers:
 
     def give_back(self, layer: Layer) -> None:
         """Its attempt has ended: keep it for the next one, or delete it."""
-        if layer.key is None or layer.has_installs() or not layer.remove_project():
+        has_installs = not layer.is_verified(self._changes) and layer.has_installs()
+        if layer.key is None or has_installs or not layer.remove_project():
             self._remove(layer)
             return
         self._free.append(layer)

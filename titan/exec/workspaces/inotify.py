@@ -11,6 +11,8 @@ import ctypes
 import os
 import struct
 import threading
+import weakref
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +27,7 @@ _OF_FOLDER: Final = _ATTRIB | _ENTRIES | _SELF | _ONCE_NO_FOLLOW
 _OVERFLOW: Final = 0x4000
 _EVENT: Final = struct.Struct("iIII")  # watch, mask, cookie, length of the name
 _READ_BYTES: Final = 64 * 1024
+_EVENT_BYTES_MAX: Final = _EVENT.size + 256
 _libc: Final = ctypes.PyDLL(None, use_errno=True)  # these calls are too short to release the GIL
 
 
@@ -111,3 +114,28 @@ class Watcher:
         """Remove all watches. Blocks for some milliseconds."""
         os.close(self._fd)
         self._budget.take(watchers=-1, watches=-self._reserved)
+
+
+class ChangeCounter:
+    """Tells with one system call that none of many paths has changed. Use it from one thread."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        if self._fd >= 0:
+            weakref.finalize(self, os.close, self._fd).atexit = False
+
+    def watch(self, paths: Iterable[str]) -> int | None:
+        """Returns the count, which the next change of a path raises; None if inotify is unavailable."""
+        count, mask = self.count(), ctypes.c_uint32(_OF_FILE | _OF_FOLDER)
+        added = (_libc.inotify_add_watch(self._fd, os.fsencode(path), mask) for path in paths)
+        return count if all(watch >= 0 for watch in added) else None
+
+    def count(self) -> int:
+        """It may also rise because of paths that others watch."""
+        try:
+            while self._fd >= 0 and os.read(self._fd, _EVENT_BYTES_MAX):
+                self._count += 1
+        except BlockingIOError:
+            pass
+        return self._count
