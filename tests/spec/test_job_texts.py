@@ -111,3 +111,9 @@ def test_a_field_that_is_needed_at_once_takes_no_expression() -> None:
         "jobs[1].retries: cannot be an expression: the value is needed at submission",
         "jobs[1].priority: cannot be an expression: the value is needed at submission",
     ]
+
+
+@pytest.mark.parametrize("field", ["when", "foreach"])
+def test_a_wrong_expression_in_braces_gets_its_own_reason(field):
+    with pytest.raises(InvalidSpec, match="did you mean 'outputs'"):
+        job_of(field + ": '${{ output.a.files }}'")

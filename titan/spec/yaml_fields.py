@@ -71,7 +71,8 @@ class FieldsReader:
         try:
             read = field.read(value)
         except ValueError as why:
-            is_expression = node.kind == "scalar" and values.is_expression(node.text)
+            is_text = node.kind == "scalar" and field.name not in ("when", "foreach")
+            is_expression = is_text and values.is_expression(node.text)
             self._problems.add(
                 _NO_EXPRESSION if is_expression else str(why), field=label, place=node.place
             )
