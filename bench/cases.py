@@ -337,6 +337,7 @@ CASES = (
         "a 200 MiB file through five jobs",
         "durable: at most the baseline; transient: 1.2× the shell",
         Side(name="shell", system=TITAN, program="bench.peers.floor", case="W4-shell"),
+        Side(name="shell, cluster up", system=TITAN, program="bench.titan.data", case="W4-shell"),
         mib=200,
     ),
     Case(

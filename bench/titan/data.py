@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from bench import file_chain, program
+from bench.peers import floor
 from bench.titan.cluster import BenchCluster, bench_cluster, has_workers, versions
 from titan.sdk import AsyncClient, TitanClient, TitanJob, pipeline, task
 
@@ -68,6 +69,11 @@ def _files(client: TitanClient, sizes: Sizes) -> float:
     return time.perf_counter() - start
 
 
+def _shell(_client: TitanClient, sizes: Sizes) -> float:
+    """Like Titan's jobs, it starts after a cluster has taken the machine's most recently used memory."""
+    return floor.shell(sizes)["s"]
+
+
 def _masters_mib(cluster: BenchCluster) -> float:
     size = 0
     for path in cluster.local.data.glob("master*/**/*"):
@@ -104,4 +110,5 @@ def _on_cluster(case: Case) -> program.Measure:
 
 if __name__ == "__main__":
     cases = {name: _of_calls(one) for name, one in arrays.WORKLOADS.items()} | {"W4": _files}
+    cases["W4-shell"] = _shell
     program.main({name: _on_cluster(case) for name, case in cases.items()}, versions=versions)
