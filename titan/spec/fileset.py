@@ -30,7 +30,7 @@ from titan.limits import (
     FAST_DIGEST_BYTES_MIN,
 )
 from titan.spec import data_folders
-from titan.spec.fast_digests import new_hasher
+from titan.spec.fast_digests import SEGMENT_BYTES, fast_digest_of, new_hasher
 from titan.spec.file_metadata import Link, mtime_of
 from titan.spec.file_names import to_name, to_text
 from titan.spec.globs import first_match, fixed_folder, matches
@@ -477,6 +477,8 @@ def digest_of(path: Path, *, is_fast: bool) -> Digest:
     hasher = new_hasher(is_fast=is_fast)
     # `file_digest` clears a buffer first, in which time a small file is read.
     with path.open("rb", buffering=0) as file:
+        if is_fast and (size := os.fstat(file.fileno()).st_size) > SEGMENT_BYTES:
+            return Digest(fast_digest_of(file.fileno(), size=size))
         while piece := file.read(FAST_DIGEST_BYTES_MIN if is_fast else _READ_BYTES):
             hasher.update(piece)
     return Digest(hasher.hexdigest())

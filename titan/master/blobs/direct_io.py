@@ -6,6 +6,7 @@ Like any other write, these are durable only after a sync.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import mmap
@@ -28,7 +29,7 @@ def write_at(fd: int, pieces: Sequence[bytes], *, offset: int) -> None:
     try:
         buffer = _free_buffers.pop()
     except IndexError:
-        buffer = mmap.mmap(-1, BLOB_BATCH_BYTES, flags=mmap.MAP_PRIVATE)
+        buffer = _new_buffer()
     try:
         view, start = memoryview(buffer), offset % _ALIGNMENT
         for end in _fill(view, pieces, start=start):
@@ -36,6 +37,14 @@ def write_at(fd: int, pieces: Sequence[bytes], *, offset: int) -> None:
             offset, start = offset + end - start, 0
     finally:
         _free_buffers.append(buffer)
+
+
+def _new_buffer() -> mmap.mmap:
+    """Of huge pages if possible: scattered small ones split a write into several disk requests."""
+    buffer = mmap.mmap(-1, BLOB_BATCH_BYTES, flags=mmap.MAP_PRIVATE)
+    with contextlib.suppress(OSError):
+        buffer.madvise(mmap.MADV_HUGEPAGE)
+    return buffer
 
 
 def _fill(buffer: memoryview, pieces: Sequence[bytes], *, start: int) -> Iterator[int]:

@@ -637,6 +637,7 @@ Master internals:
 Worker and SDK internals:
   HASH_PIECE_BYTES: Part of a result that a thread hashes while it is written
   FAST_DIGEST_BYTES_MIN: Size from which a transient file is hashed with BLAKE3 instead of SHA-256
+  FAST_DIGEST_THREADS_MAX: Threads that hash one transient file
   TRANSIENT_FREED_AT_ONCE: Transient results that a worker deletes per step
   PEER_CONNECTIONS_MAX: Connections from a worker to other workers
   PEER_DIAL_TIMEOUT_S: Timeout for connecting to another worker
