@@ -8,17 +8,21 @@ import hashlib
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.master.test_blobs import cut, files_of, flip, pieces
+from titan.api.commands import encode_command
 from titan.errors import Conflict, ConnectionLost, LimitExceeded
 from titan.ids import Digest
-from titan.limits import BLOB_SMALL_BYTES, BLOB_TAIL_BYTES
+from titan.limits import BLOB_SMALL_BYTES, BLOB_TAIL_BYTES, ENTRY_BYTES_MAX, INDEX_PARTS_MAX
+from titan.master.blobs.ledger import BlobLedger
 from titan.master.blobs.settling import Settling
 from titan.master.blobs.store import BlobDamaged, BlobStore, Received
 from titan.master.blobs.uploads import Growth, Uploads
 from titan.wire.blob_transfer import is_group
+from titan.wire.messages import BlobMissing
 
 DATA = os.urandom(BLOB_TAIL_BYTES + 1_234_567)
 
@@ -168,3 +172,22 @@ def test_only_a_few_small_distinct_blobs_are_a_group() -> None:
     assert not is_group([(DIGEST, -1)])
     assert not is_group([(Digest(str(n)), BLOB_SMALL_BYTES) for n in range(5)])
     assert not is_group([(Digest(str(n)), 1) for n in range(65)])
+
+
+async def test_many_old_leases_are_renewed_in_commands_that_fit():
+    digests = tuple(f"{number:064x}" for number in range(INDEX_PARTS_MAX))
+    blobs = dict.fromkeys(digests, SimpleNamespace(is_damaged=False, lease_ms=0))
+    state = SimpleNamespace(
+        blobs=blobs, version=7, now_ms=1, retention=SimpleNamespace(lease_ms=1000)
+    )
+    renewed = []
+
+    async def propose(command):
+        assert len(encode_command(command)) < ENTRY_BYTES_MAX
+        renewed.extend(command.digests)
+        return SimpleNamespace(outcome=SimpleNamespace(value=[]))
+
+    leadership = SimpleNamespace(need=lambda: SimpleNamespace(propose=propose))
+    ledger = BlobLedger(SimpleNamespace(state=state), leadership)
+    assert (await ledger.missing(BlobMissing(digests=digests))).digests == ()
+    assert tuple(renewed) == digests

@@ -6,6 +6,7 @@ import os
 import random
 import tarfile
 import time
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -13,9 +14,12 @@ from hypothesis import strategies as st
 from pathspec import GitIgnoreSpec
 
 from tests.fsm.driver import MachineDriver
+from titan.api.commands import encode_command
 from titan.api.files import LinkBlobs, PublishBlob, RenewBlobs
 from titan.errors import Conflict
+from titan.limits import ENTRY_BYTES_MAX, INDEX_PARTS_MAX
 from titan.spec import bundle_split, ignore_rules, stat_index
+from titan.spec.blob_index import BlobIndex
 from titan.spec.bundle import bundle_project
 from titan.spec.bundle_parts import PIECE_BYTES, read_groups, read_times, write_tar
 from titan.spec.bundle_upload import store_parts
@@ -227,3 +231,26 @@ def test_skipping_patterns_by_their_literal_text_changes_no_verdict(lines, parts
     path = "/".join(parts) + end
     whole = GitIgnoreSpec([one for line in lines for one in ignore_rules._pattern(line)])
     assert ignore_rules.spec_of(lines).verdict(path) == whole.check_file(path).include
+
+
+@pytest.mark.parametrize(("sections", "groups"), [(150, 60), (3000, 2)])
+async def test_the_parts_of_a_large_project_are_linked_in_commands_that_fit(sections, groups):
+    indexes = [
+        BlobIndex.of(f"{section:032x}{group:032x}" for group in range(groups))
+        for section in range(sections)
+    ]
+    root = BlobIndex.of((one.digest for one in indexes), is_nested=True)
+    linked = []
+
+    class Accepting:
+        async def missing(self, digests):
+            return () if len(digests) != sections + 1 else digests
+
+        async def link(self, batch):
+            assert len(encode_command(LinkBlobs(indexes=batch))) <= ENTRY_BYTES_MAX
+            assert sum(len(one.parts) for one in batch) <= INDEX_PARTS_MAX
+            linked.extend(batch)
+            return ()
+
+    await store_parts(SimpleNamespace(sections=indexes, roots=[root]), Accepting())
+    assert linked == [*indexes, root]

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from typing import Protocol
+from typing import Final, Protocol
+
+import msgspec
 
 from titan import progress
 from titan.errors import Conflict, Unavailable
 from titan.ids import Digest
-from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, INDEX_PARTS_MAX
+from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, ENTRY_BYTES_MAX, INDEX_PARTS_MAX
 from titan.spec.blob_index import BlobIndex
 from titan.spec.bundle_split import Parts
+
+_BATCH_BYTES: Final = ENTRY_BYTES_MAX // 2  # which is fewer digests than `INDEX_PARTS_MAX`
 
 
 class Cluster(Protocol):
@@ -80,11 +84,12 @@ async def _link(indexes: Sequence[BlobIndex], cluster: Cluster) -> bool:
 
 def _batches(indexes: Sequence[BlobIndex]) -> Iterator[tuple[BlobIndex, ...]]:
     batch: list[BlobIndex] = []
-    count = 0
+    size = 0
     for index in indexes:
-        if batch and count + len(index.parts) > INDEX_PARTS_MAX:
+        own = len(msgspec.msgpack.encode(index))
+        if batch and size + own > _BATCH_BYTES:
             yield tuple(batch)
-            batch, count = [], 0
+            batch, size = [], 0
         batch.append(index)
-        count += len(index.parts)
+        size += own
     yield tuple(batch)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 import msgspec
 
@@ -12,10 +13,13 @@ from titan.api.objects import NoteDamagedObject, PublishObject
 from titan.errors import Conflict
 from titan.fsm.kernel.outcomes import Rejected
 from titan.ids import Digest
+from titan.limits import ENTRY_BYTES_MAX
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.state.replica import Replica
 from titan.spec.version_gates import Since
 from titan.wire.messages import BlobList, BlobMissing, BlobStored, ObjectDamaged, ObjectStored, Ok
+
+_RENEWED_AT_ONCE: Final = ENTRY_BYTES_MAX // 128  # a digest takes 66 bytes
 
 
 class BlobLedger:
@@ -60,8 +64,8 @@ class BlobLedger:
             for one in message.digests
             if one in state.blobs and state.blobs[one].lease_ms < soon_ms
         ]
-        if stale:
-            gone = await self._commit(RenewBlobs(digests=tuple(stale)))
+        for at in range(0, len(stale), _RENEWED_AT_ONCE):
+            gone = await self._commit(RenewBlobs(digests=tuple(stale[at : at + _RENEWED_AT_ONCE])))
             missing += [Digest(one) for one in gone]
         return BlobList(digests=tuple(missing))
 
