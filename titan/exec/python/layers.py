@@ -178,9 +178,7 @@ class Layer:
         """Whether no file was added, removed or replaced."""
         if self.is_verified(changes):
             return True
-        count = changes.watch(
-            (str(self.root), *self._folders)
-        )  # first, so that no change is missed
+        count = changes.watch((str(self.root), *self._folders))  # first, or a change may be missed
         is_same = _are_unchanged(self._folders)
         self._verified = (count if is_same else None, time.monotonic())
         return is_same
