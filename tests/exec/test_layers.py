@@ -122,7 +122,8 @@ async def test_a_sandbox_can_upgrade_but_not_edit_shared_packages(
 ) -> None:
     await start(sandbox_binds=(tmp_path / "wheels",))
     needs["isolation"] = "sandbox"
-    assert await run("pip install -q lib==2 && tool", **needs) == "2"
+    is_later = "test $(date +%s) -gt $(stat -Lc %Y $VIRTUAL_ENV/lib/*/site-packages/lib.py)"
+    assert await run(f"{is_later} && pip install -q lib==2 && tool", **needs) == "2"
     edit = "cd $VIRTUAL_ENV/lib/*/site-packages; echo VALUE = 3 >> lib.py; tool"
     assert await run(edit, **needs) == "1"
 
