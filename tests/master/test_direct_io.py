@@ -66,3 +66,22 @@ async def test_an_upload_resumes_after_a_write_failed_for_bytes_that_were_hashed
     assert uploads.offset(DIGEST) == 409_600
     await uploads.receive(DIGEST, len(DATA), pieces(DATA[409_600:]), offset=409_600)
     assert store.path(DIGEST).read_bytes() == DATA
+
+
+def test_only_the_unaligned_ends_go_through_the_page_cache(tmp_path, monkeypatch):
+    writes, flags = [], [0]
+
+    def control(_fd, command, value=0):  # the same on a file system without direct writes
+        if command == fcntl.F_SETFL:
+            flags[0] = value
+        return flags[0]
+
+    def pwrite(fd, data, offset):
+        writes.append((offset, len(data), is_direct(fd)))
+        return len(data)
+
+    with (tmp_path / "file").open("wb") as file, monkeypatch.context() as patch:
+        patch.setattr(fcntl, "fcntl", control)
+        patch.setattr(os, "pwrite", pwrite)
+        write_at(file.fileno(), [CONTENT[:409_600]], offset=96)
+    assert writes == [(96, 4000, False), (4096, 405_504, True), (409_600, 96, False)]
