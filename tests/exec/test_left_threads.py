@@ -15,7 +15,7 @@ from tests.cluster.cluster import wait_until
 from titan.exec.functions.left_threads import left_thread
 
 Left = Callable[[], str]
-PROJECT, INSTALLED = "/work/shop/{}.py", "/venv/lib/python3.11/site-packages/{}.py"
+PROJECT, INSTALLED = "/srv/shop/{}.py", "/venv/lib/python3.11/site-packages/{}.py"
 SOURCE = """
 def wait(started, stop):
     started.set()
