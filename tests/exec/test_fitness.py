@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import shutil
 from pathlib import Path
 
 import pytest
@@ -16,6 +15,7 @@ from titan.exec.core_events import UNFIT_WORKER, Report, Rest, Send, StartFailed
 from titan.exec.host import fitness
 from titan.exec.host.fitness import Fitness, is_own_trouble
 from titan.exec.isolation.limits import NotPrepared
+from titan.exec.workspaces.trees import remove_tree
 from titan.limits import GIVEN_BACK_MAX, MIB, UNFIT_REST_FIRST_MS, UNFIT_REST_LAST_MS
 from titan.wire.messages import AttemptReleased
 
@@ -74,15 +74,15 @@ def test_a_job_that_no_worker_can_start_ends_at_last() -> None:
 
 
 async def test_folders_that_a_cleaner_took_are_made_anew(
-    master: FakeMaster, start: StartWorker
+    master: FakeMaster, start: StartWorker, tmp_path: Path
 ) -> None:
     running = await start()
     files = bundle(master, go_sh="echo fine")
     master.say(order(1, file="go.sh", bundle=files))
     assert (await result(master, 1)).exit_code == 0
     for folder in running.data.iterdir():
-        if folder.is_dir():
-            shutil.rmtree(folder)
+        if folder.is_dir():  # moved first: the worker may still be cleaning up after the job
+            remove_tree(folder.rename(tmp_path / f"deleted-{folder.name}"))
     master.say(order(2, file="go.sh", bundle=files))
     await until(lambda: master.released == [2])
     assert any(beat.rest_ms and beat.trouble for beat in master.beats)
