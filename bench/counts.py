@@ -32,7 +32,7 @@ from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
 from titan.wire.connection import Connection
-from titan.wire.messages import AttemptEnded, Message, Register, RunAttempt, encode
+from titan.wire.messages import AttemptEnded, Confirmed, Message, Register, RunAttempt, encode
 
 COMMITTED: Final = Path(__file__).with_name("counts.json")
 TOLERANCE: Final = 0.08  # small changes come and go; a new cost per job is larger
@@ -80,7 +80,8 @@ class InstantWorker:
 
     def note(self, message: Message) -> None:
         """The leader says something."""
-        self.heard.append(message)
+        if not isinstance(message, Confirmed):  # their number depends on the clock
+            self.heard.append(message)
         if isinstance(message, RunAttempt):
             ended = AttemptEnded(attempt=message.attempt, exit_code=0, duration_us=1000)
             self.said.append(ended)

@@ -166,7 +166,7 @@ class Member:
     def abort_transfer(self) -> None:
         pass
 
-    def read_index(self, _waiter: sim.Waiter) -> None:
+    def read_index(self, _waiter: sim.Waiter, *, is_lazy: bool) -> None:
         raise NotLeader("the library has no linearizable read")
 
     def propose(self, payload: bytes, waiter: sim.Waiter) -> None:

@@ -118,8 +118,8 @@ class Run:
             for _ in range(self.rng.choice((0, 1, 3, 10))):
                 key = f"k{len(self.writes)}"
                 self.writes.append((key, node.propose(f"{key}={key * self.rng.choice((1, 9))}")))
-            if self.rng.random() < 0.3:
-                self.reads.append((self.acked_index, node.read()))
+            if (chance := self.rng.random()) < 0.3:
+                self.reads.append((self.acked_index, node.read(is_lazy=chance < 0.15)))
 
     def fault(self) -> None:
         c, net, rng = self.cluster, self.cluster.net, self.rng

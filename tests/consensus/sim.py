@@ -135,10 +135,10 @@ class Node:
         self.needs_round = True
         return waiter
 
-    def read(self) -> Waiter:
+    def read(self, *, is_lazy: bool = False) -> Waiter:
         waiter = Waiter()
         try:
-            self.live.read_index(waiter)
+            self.live.read_index(waiter, is_lazy=is_lazy)
         except TitanError as error:
             waiter.set_exception(error)
         self.needs_round = True

@@ -29,7 +29,7 @@ from titan.master.leader.proposer import Answer, Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
-from titan.wire.messages import AttemptEnded, KillAttempt, Message, Register, RunAttempt
+from titan.wire.messages import AttemptEnded, Confirmed, KillAttempt, Message, Register, RunAttempt
 
 RUN, JOB, WORKER = RunId("r-00000000000000000000"), JobId("a"), WorkerId("w-1")
 
@@ -398,3 +398,15 @@ async def test_a_leadership_that_cannot_begin_is_not_begun_in_a_loop() -> None:
     log.failures = []
     await until(lambda: leads.current is not None and leads.current.is_on)
     await end(task)
+
+
+async def test_results_of_several_entries_are_confirmed_together(monkeypatch) -> None:
+    monkeypatch.setattr(worker_sessions, "CONFIRM_WAIT_S", 0.2)
+    leadership, task = await begin(Log(), epoch=1)
+    session = Heard(leadership)
+    for attempt in (1, 2, 3):
+        session.confirm(AttemptId(attempt))
+        await asyncio.sleep(0)
+    await asyncio.sleep(0.25)
+    await end(task)
+    assert session.said == [Confirmed(attempts=(1, 2, 3))]

@@ -231,7 +231,7 @@ class FakeReplica:
     def state(self) -> Any:
         return self.machine.state
 
-    def listen(self, listener: Any) -> None:
+    def listen(self, listener: Any, *, is_observer: bool) -> None:
         self.listener = listener
 
     def run(self) -> None:

@@ -80,6 +80,32 @@ def run_in(update: Message) -> RunView:
     return msgspec.msgpack.decode(update.run, type=RunView)
 
 
+def test_only_a_watcher_of_ends_that_have_not_come_has_to_wait(log: Log) -> None:
+    def has_to_wait(**asked) -> bool:
+        return log.watches.has_to_wait(WatchRun(run=RUN, **{"jobs": False, **asked}))
+
+    assert not has_to_wait()
+    jobs = tuple(JobSpec(id=JobId(name), argv=(b"true",)) for name in "ab")
+    log(SubmitRun(run=RUN, name="n", jobs=jobs))
+    log(CancelJob(run=RUN, job=JobId("b")))
+    for asked in ({}, {"only": ()}, {"only": ("a",)}, {"results": ("a",)}):
+        assert has_to_wait(**asked), asked
+    for asked in ({"jobs": True}, {"finished": True}, {"only": ("c",)}, {"results": ("a", "b")}):
+        assert not has_to_wait(**asked), asked
+    log(CancelRun(run=RUN))
+    assert not has_to_wait()
+
+
+def test_observers_hear_of_an_entry_last(log: Log) -> None:
+    heard = []
+    stop = log.replica.listen(lambda *_: heard.append("observer"), is_observer=True)
+    log.replica.listen(lambda *_: heard.append("dispatch"))
+    log(KvPut(key="k", value=b"1"))
+    stop()
+    log(KvPut(key="k", value=b"2"))
+    assert heard == ["dispatch", "observer", "dispatch"]
+
+
 async def test_a_watcher_gets_everything_first_and_then_what_changed(log: Log) -> None:
     log(SubmitRun(run=RUN, name="n", jobs=(JobSpec(id=JobId("a"), argv=(b"true",)),)))
     pieces = Pieces()

@@ -66,7 +66,7 @@ def stale_reads() -> None:
         def __getattr__(self, name: str) -> Any:
             return getattr(self._raft, name)
 
-        async def read_index(self, *, timeout_s: float) -> int:
+        async def read_index(self, *, timeout_s: float, is_lazy: bool = False) -> int:
             return 0
 
     made = Gateway.__init__

@@ -86,10 +86,11 @@ class Raft(Protocol):
     def hurry(self) -> None:
         """Do now what was proposed, not in the next turn of the loop: nothing is to come with it."""
 
-    async def read_index(self, *, timeout_s: float) -> int:
+    async def read_index(self, *, timeout_s: float, is_lazy: bool = False) -> int:
         """An index such that a local read at it is linearizable; waits until it is applied.
 
-        Concurrent calls share one round. Raises `NotLeader`, `TimedOut`.
+        Concurrent calls share one round. A lazy call may wait a few milliseconds to share the round of the
+        next entry; it never ends after that entry is applied. Raises `NotLeader`, `TimedOut`.
         """
 
     def on_status(self, listener: Any) -> None:

@@ -6,6 +6,7 @@ says when in a round each of this happens; making it durable is not decided here
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -24,7 +25,7 @@ from titan.consensus.room import FreeSpace
 from titan.consensus.rules import Rule
 from titan.errors import DiskFull, LimitExceeded, NotLeader
 
-_COMMIT_NOTICE_S: Final = 0.003  # an idle leader tells of a commit this soon
+_APPEND_WAIT_S: Final = 0.003  # how long a commit notice or a lazy read waits to share an append
 
 
 class Leading:
@@ -56,7 +57,7 @@ class Leading:
         self._reads = Reads()
         self._handover = Handover()
         self._leadership = 0  # the term this member leads or led last
-        self.commit_noticed_at: float | None = None  # when an idle leader tells of a commit
+        self._notice_due_at = math.inf  # when an idle leader tells of a commit
         self._core: Core
         self._changes: Changes
 
@@ -92,11 +93,14 @@ class Leading:
             )
         self._proposals.put(payload, waiter)
 
-    def read_index(self, waiter: Waiter) -> None:
+    def read_index(self, waiter: Waiter, *, is_lazy: bool = False) -> None:
         """Ask for an index at which a local read is linearizable. Raises `NotLeader`."""
         if not self._core.is_leader:
             raise NotLeader(leader=self._core.leader or None)
-        self._reads.put(waiter)
+        # An entry in flight may be the one that the reader waits for, and its answers prove nothing.
+        is_quiet = self._core.applied_index == self._journal.last_index
+        wait_s = _APPEND_WAIT_S if is_lazy and is_quiet and self._members.voting_peers else 0
+        self._reads.put(waiter, due_at=self._clock() + wait_s)
 
     def begin_transfer(self, peer: str | None, waiter: Waiter) -> None:
         """Hand over to `peer`, None: the most caught-up. Raises `NotLeader`, `Unavailable`."""
@@ -137,13 +141,22 @@ class Leading:
 
     def begin_round(self) -> bool:
         """Append and send what is new. Says whether anything was sent."""
-        took = self._append_proposals()
-        read = self._start_reads()
-        told = self.commit_noticed_at is not None and self._clock() >= self.commit_noticed_at
-        has_news = took or read or told or self._replication.has_backlog()
+        has_news = (
+            self._append_proposals()
+            or self._clock() >= self.append_due_at
+            or self._replication.has_backlog()
+        )
         if has_news:
+            self._start_reads()
             self._core.replicate()
         return has_news
+
+    @property
+    def append_due_at(self) -> float:
+        """When an append must be sent for a commit notice or a read, even without entries."""
+        if self._reads.due_at < self._notice_due_at and self.is_ready:
+            return self._reads.due_at
+        return self._notice_due_at
 
     @property
     def has_work(self) -> bool:
@@ -155,8 +168,8 @@ class Leading:
     @property
     def wants_round(self) -> bool:
         """Whether something waits that the round just finished could not do."""
-        waits = self._proposals.is_waiting or (self._reads.is_waiting and self.is_ready)
-        return waits or self._replication.has_backlog()
+        is_read_due = self._clock() >= self._reads.due_at and self.is_ready
+        return is_read_due or self._proposals.is_waiting or self._replication.has_backlog()
 
     def _append_proposals(self) -> bool:
         taken = self._proposals.take()
@@ -167,13 +180,11 @@ class Leading:
             self._proposals.appended(waiter, index=index, term=term)
         return bool(taken)
 
-    def _start_reads(self) -> bool:
-        if not self._reads.is_waiting or not self.is_ready:
-            return False
-        self._reads.start_batch(
-            commit_index=self._core.commit_index, next_seq=self._replication.seq + 1
-        )
-        return True
+    def _start_reads(self) -> None:
+        if self._reads.is_waiting and self.is_ready:
+            self._reads.start_batch(
+                commit_index=self._core.commit_index, next_seq=self._replication.seq + 1
+            )
 
     # --- a leadership ---------------------------------------------------------------------------
 
@@ -198,7 +209,7 @@ class Leading:
             self._promote()
             self._yield_when_full()
         else:
-            self.commit_noticed_at = None
+            self._notice_due_at = math.inf
             self.stop_waiting()
 
     def settle_reads(self) -> None:
@@ -224,9 +235,9 @@ class Leading:
     def _notice_commit(self) -> None:
         """Followers learn of a commit with the next append; an idle leader sends one for it."""
         if self._replication.told_commit >= self._core.commit_index or not self._members.peers:
-            self.commit_noticed_at = None
-        elif self.commit_noticed_at is None:
-            self.commit_noticed_at = self._clock() + _COMMIT_NOTICE_S
+            self._notice_due_at = math.inf
+        elif self._notice_due_at == math.inf:
+            self._notice_due_at = self._clock() + _APPEND_WAIT_S
 
     def _promote(self) -> None:
         if self._members.roster.learners and self.is_ready and not self._handover.is_under_way:

@@ -215,6 +215,8 @@ class Core:
         # The library swallows every failure here and goes on with half a state.
         so._SyncObj__loadDumpFile = lambda clearJournal: hooks.install()  # noqa: ARG005, N803
         so._SyncObj__deleteEntriesTo = hooks.trim
+        # Proposals go straight to the journal, so this would poll an empty queue at every tick.
+        so._checkCommandsToApply = lambda: None
 
     def _apply_committed(self) -> bool:
         """Apply what is committed, for a bounded time; `is_behind` when that was not all."""

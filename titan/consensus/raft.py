@@ -147,11 +147,14 @@ class RaftNode:
         if self._is_scheduled and not self._is_in_round:
             self._round_early()
 
-    async def read_index(self, *, timeout_s: float) -> int:
+    async def read_index(self, *, timeout_s: float, is_lazy: bool = False) -> int:
         """See `api.Raft.read_index`."""
         waiter: asyncio.Future[int] = self._loop.create_future()
-        self._replica.read_index(waiter)
-        self._wake()
+        self._replica.read_index(waiter, is_lazy=is_lazy)
+        if is_lazy and self._is_running and not self._replica.wants_round:
+            self._arm_timer()
+        else:
+            self._wake()
         try:
             async with asyncio.timeout(timeout_s):
                 return await waiter

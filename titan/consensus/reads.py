@@ -6,6 +6,7 @@ majority to something sent afterwards, wait until the noted index is applied. No
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from typing import NamedTuple
 
@@ -26,21 +27,23 @@ class Reads:
     def __init__(self) -> None:
         self._waiting: list[Waiter] = []
         self._batches: deque[_Batch] = deque()
+        self.due_at = math.inf  # when the waiting reads need a message of their own
 
     @property
     def is_waiting(self) -> bool:
         """Whether a round should start a batch."""
         return bool(self._waiting)
 
-    def put(self, waiter: Waiter) -> None:
-        """Queue for the next round. Raises `Unavailable` when too many wait."""
+    def put(self, waiter: Waiter, *, due_at: float) -> None:
+        """Queue for the next round that sends. Raises `Unavailable` when too many wait."""
         if len(self._waiting) >= limits.READS_WAITING_MAX:
             raise Unavailable("too many pending reads", hint="slow down and retry")
         self._waiting.append(waiter)
+        self.due_at = min(self.due_at, due_at)
 
     def start_batch(self, *, commit_index: int, next_seq: int) -> None:
         """All waiting reads share what is sent from `next_seq` on."""
-        waiting, self._waiting = self._waiting, []
+        waiting, self._waiting, self.due_at = self._waiting, [], math.inf
         self._batches.append(_Batch(commit_index, next_seq, waiting))
 
     @property
@@ -64,7 +67,7 @@ class Reads:
 
     def leadership_lost(self, *, leader: str | None) -> None:
         """A read has no effect: it is simply asked elsewhere."""
-        waiters, self._waiting = self._waiting, []
+        waiters, self._waiting, self.due_at = self._waiting, [], math.inf
         while self._batches:
             waiters += self._batches.popleft().waiters
         for waiter in waiters:

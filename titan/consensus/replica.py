@@ -188,9 +188,9 @@ class Replica:
         """Queue an entry. Raises `NotLeader`, `DiskFull`, `LimitExceeded`, `Unavailable`."""
         self._leading.propose(payload, waiter, is_essential=is_essential)
 
-    def read_index(self, waiter: Waiter) -> None:
+    def read_index(self, waiter: Waiter, *, is_lazy: bool = False) -> None:
         """Ask for an index at which a local read is linearizable. Raises `NotLeader`."""
-        self._leading.read_index(waiter)
+        self._leading.read_index(waiter, is_lazy=is_lazy)
 
     def begin_transfer(self, peer: str | None, waiter: Waiter) -> None:
         """Hand over to `peer`, None: the most caught-up. Raises `NotLeader`, `Unavailable`."""
@@ -253,9 +253,7 @@ class Replica:
         """When the next round must start even if nothing happens, on the injected clock."""
         if not self.core.is_leader:
             return self.core.election_due + _AFTER_S
-        due = self.core.heartbeat_due + _AFTER_S
-        notice = self._leading.commit_noticed_at
-        return due if notice is None else min(due, notice)
+        return min(self.core.heartbeat_due + _AFTER_S, self._leading.append_due_at)
 
     def _persist(self) -> None:
         self._journal.sync()

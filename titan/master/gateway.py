@@ -7,6 +7,7 @@ are served here. A forwarded request is never forwarded again: it fails with `no
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
@@ -576,7 +577,7 @@ class Gateway:
                     await self.catch_up(forwarded=False)  # its upload may be acknowledged already
                 return await self._blobs.get(message, channel, may_fetch=not forwarded)
             case WatchRun():
-                await self.catch_up(forwarded=forwarded)
+                await self._catch_up_to_watch(message, forwarded=forwarded)
                 return await self._watches.run(message, channel)
             case WatchKeys():
                 await self.catch_up(forwarded=forwarded)
@@ -627,6 +628,14 @@ class Gateway:
         """What a worker is told of a job, without secrets."""
         await self.catch_up(forwarded=False)
         return described(self._replica.state, message)
+
+    async def _catch_up_to_watch(self, message: WatchRun, *, forwarded: bool) -> None:
+        """A client that waits for a short job shares the Raft round of its result."""
+        if self._proposer.leads and self._watches.has_to_wait(message):
+            with contextlib.suppress(NotLeader):
+                await self._raft.read_index(timeout_s=READ_TIMEOUT_S, is_lazy=True)
+                return
+        await self.catch_up(forwarded=forwarded)
 
     async def catch_up(self, *, forwarded: bool) -> None:
         """Until this master has applied what was committed when the request came."""

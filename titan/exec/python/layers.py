@@ -341,12 +341,8 @@ class Layers:
         `is_activated`: the environment of `python` is first in the PATH of `env`.
         """
         covers_path = env.get(b"PATH") == self._default_path
-        if (
-            covers_path and self._has_shims
-        ):  # a version manager may pick another Python for this job
-            covers_path = b"PYENV_VERSION" not in env and not any(
-                (cwd / name).exists() for name in _VERSION_FILES
-            )
+        if covers_path and self._has_shims:
+            covers_path = not _pins_python(env, os.fspath(cwd))
         key = (python.path, python.version, is_activated, covers_path)
         while (layer := self._take(key)) is not None:
             if layer.has_same_entries(self._changes):
@@ -423,6 +419,13 @@ class Layers:
         task = asyncio.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+
+def _pins_python(env: dict[bytes, bytes], cwd: str) -> bool:
+    """Whether a version manager may pick another Python for this job."""
+    return b"PYENV_VERSION" in env or any(
+        os.access(f"{cwd}/{name}", os.F_OK) for name in _VERSION_FILES
+    )
 
 
 def _until_next_second(layout: Layout) -> float:

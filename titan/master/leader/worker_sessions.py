@@ -84,6 +84,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+CONFIRM_WAIT_S: Final = 0.02  # a confirmation only lets the worker delete its copy of a result
 _STALE_EPOCH: Final = (
     "stale_epoch"  # the state machine's word for an entry of a leadership that is over
 )
@@ -189,9 +190,9 @@ class WorkerSession(Refusing):
             self.connection.note(message)
 
     def confirm(self, attempt: AttemptId) -> None:
-        """Tell the worker that a result is committed; those of one loop turn go together."""
+        """Tell the worker that a result is committed; in batches, since no job waits for it."""
         if not self._confirmed:
-            asyncio.get_running_loop().call_soon(self._send_confirmed)
+            asyncio.get_running_loop().call_later(CONFIRM_WAIT_S, self._send_confirmed)
         self._confirmed.append(attempt)
 
     def _send_confirmed(self) -> None:

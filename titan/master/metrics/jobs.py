@@ -66,7 +66,7 @@ class JobFigures:
         self._memory: dict[str, Histogram] = {}
         self._asked_mb: Counter[str] = Counter()
         self._used_mb: Counter[str] = Counter()  # by those that have asked for some
-        replica.listen(self.on_applied)
+        replica.listen(self.on_applied, is_observer=True)
 
     def on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
         """An entry was applied on this master."""

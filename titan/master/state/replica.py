@@ -1,7 +1,8 @@
 """This master's copy of the replicated state, and who hears of what happens to it.
 
 Owns the `Machine` that consensus drives. Listeners run right after each apply, in the loop, in the
-order they were added; they get events as hints and must not block. Raising stops the master.
+order they were added, observers last; they get events as hints and must not block. Raising stops the
+master.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ class Replica:
         self.state: State = self._machine.state
         self.applied_bytes = 0  # of all entries since the process started
         self._listeners: list[Listener] = []
+        self._observers: list[Listener] = []
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
     @property
@@ -43,16 +45,20 @@ class Replica:
         """Equal on every master at the same index; empty while it depends on the Python version."""
         return b"" if self.state.digest_varies else self._machine.digest
 
-    def listen(self, listener: Listener) -> Callable[[], None]:
-        """Call `listener(index, events)` after each apply; the answer is how to stop it."""
-        self._listeners.append(listener)
-        return lambda: self._listeners.remove(listener)
+    def listen(self, listener: Listener, *, is_observer: bool = False) -> Callable[[], None]:
+        """Call `listener(index, events)` after each apply; the answer is how to stop it.
+
+        An observer only counts or reports, so the dispatch of jobs does not wait for it.
+        """
+        group = self._observers if is_observer else self._listeners
+        group.append(listener)
+        return lambda: group.remove(listener)
 
     def apply(self, index: int, payload: bytes) -> AppliedEntry:
         """Apply one committed entry and tell the listeners."""
         result = self._machine.apply(index, payload)
         self.applied_bytes += len(payload)
-        for listener in tuple(self._listeners):
+        for listener in (*self._listeners, *self._observers):
             listener(index, result.events)
         self._wake(index)
         return AppliedEntry(index, result)
@@ -65,7 +71,7 @@ class Replica:
         """Replace the state; listeners hear of that one event and look anew."""
         self._machine.restore(unframed(blocks))
         self.state = self._machine.state
-        for listener in tuple(self._listeners):
+        for listener in (*self._listeners, *self._observers):
             listener(self.state.index, (StateReplaced(),))
         self._wake(self.state.index)
 

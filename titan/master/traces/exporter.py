@@ -61,7 +61,7 @@ class Traces:
             self.problem = f"{error}; {error.hint}" if error.hint else str(error)
             log.warning("no traces: %s", self.problem)
             return False
-        self._replica.listen(self.on_applied)
+        self._replica.listen(self.on_applied, is_observer=True)
         return True
 
     def header_of(self, attempt: Attempt) -> str:

@@ -129,7 +129,7 @@ class Feed:
         self._followers: dict[Follower, None] = {}
         self._is_closed = False
         self._has_namespaces = False  # or had some: their events may still be kept
-        replica.listen(self._on_applied)
+        replica.listen(self._on_applied, is_observer=True)
 
     def follow(self, interest: Interest) -> Follower:
         """A new follower; `leave` it when done. Raises `Unavailable` when there are too many, or when

@@ -52,7 +52,7 @@ class RunWatches:
         self._narrow: dict[tuple[RunId, str], set[Watcher]] = {}  # by job; "" for the run's end
         self.keys = KeyWatches(replica, self._admission)
         self.follows = QueryWatches(replica, self._admission)
-        replica.listen(self._on_applied)
+        replica.listen(self._on_applied, is_observer=True)
 
     def __len__(self) -> int:
         """How many watchers there are, of all kinds."""
@@ -99,6 +99,14 @@ class RunWatches:
                 watcher.touch("")
 
     # --- runs ---------------------------------------------------------------------------------
+
+    def has_to_wait(self, message: WatchRun) -> bool:
+        """Whether the watcher asks only for ends, of a run and of jobs, and none of them has come."""
+        run = self._replica.state.runs.get(message.run)
+        if run is None or run.ended_ms or message.jobs or message.finished:
+            return False
+        jobs = map(run.jobs.get, (*message.results, *(message.only or ()))[:LIST_PAGE_MAX])
+        return not any(job is None or job.state.is_over for job in jobs)
 
     async def run(self, message: WatchRun, channel: Stream) -> Message:
         """Serve a `WatchRun` channel."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextvars
 import functools
 import inspect
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from typing import (
     TYPE_CHECKING,
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 F = TypeVar("F")
+
+_NOT_IN_JOB_ID: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 
 class TaskOptions(TypedDict, total=False):
@@ -410,7 +413,7 @@ def check_size(size: int, what: str, bytes_max: int = CALL_BLOB_BYTES_MAX) -> No
 
 def _job_name(qualname: str) -> str:
     text = qualname.rpartition("<locals>.")[2].strip("<>")
-    return "".join(c if c.isascii() and (c.isalnum() or c in "._-") else "-" for c in text)[:100]
+    return _NOT_IN_JOB_ID.sub("-", text)[:100]
 
 
 def _names(bound: inspect.BoundArguments) -> list[str]:
