@@ -36,6 +36,7 @@ from titan.exec.python import preparation
 from titan.exec.python.builds import JobLog, public_text
 from titan.exec.python.interpreters import Interpreter, Interpreters
 from titan.exec.python.layers import Layer, Layers
+from titan.exec.python.layouts import alias_of_source
 from titan.exec.python.provisioning import Provisioner, Target
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
 from titan.exec.volumes.mounts import Mount
@@ -471,10 +472,11 @@ class IsolationLauncher:
     ) -> list[bytes]:
         """The command that runs `what` as the order's job sees the machine. Writes `told`."""
         binds = [] if ground.python is None else list(ground.python.prefixes)
-        writable = []
+        writable, aliases = [], []
         if ground.environment is not None:
             binds += [ground.environment.folder, *map(Path, ground.environment.contents.prefixes)]
             writable.append(self._layer_of[order.attempt].folder)
+            aliases.append((ground.environment.folder, alias_of_source(writable[0])))
         path = self._sandbox().search(env.get(b"PATH", b""), [*binds, *writable])
         found_by = {**env, b"PATH": path}
         argv = drivers.command(what, cwd=workspace.cwd, env=found_by, python=python)
@@ -485,6 +487,7 @@ class IsolationLauncher:
             env=_inside(order.spec, env),
             binds=binds,
             writable=writable,
+            aliases=aliases,
             volumes=self._mounts_of(order.attempt),
             has_network=bool(order.spec.network),
             has_gpus=bool(self._cards.of(order.attempt)),

@@ -87,11 +87,13 @@ class Sandbox:
         has_gpus: bool = False,
         cards: Iterable[str] = (),
         writable: Sequence[Path] = (),
+        aliases: Sequence[tuple[Path, Path]] = (),
         volumes: Sequence[Mount] = (),
     ) -> list[bytes]:
         """The command that runs `argv` in a sandbox. Writes `arguments`, to be its descriptor 3.
 
         `cards`: the devices of the GPUs that it may reach, instead of all.
+        `aliases`: folders, each with another path at which it is readable.
 
         Raises `NotPrepared` when the program is not to be seen from inside.
         """
@@ -102,6 +104,11 @@ class Sandbox:
             *map(os.fsencode, self._view(seen, workspace, has_network=has_network)),
             *map(os.fsencode, gpu_devices(tuple(cards)) if has_gpus else ()),
             *(os.fsencode(word) for path in writable for word in ("--bind", str(path), str(path))),
+            *(
+                word
+                for real, alias in aliases
+                for word in (b"--ro-bind", bytes(real), bytes(alias))
+            ),
             *(
                 word
                 for one in volumes

@@ -306,7 +306,7 @@ class Layers:
         if environment.contents.prefixes:
             layer.defaults = {b"UV_PROJECT_ENVIRONMENT": os.fsencode(layer.folder)}  # for `uv run`
         if is_sandboxed:  # from the next tick on, the ctime shows even a disguised change
-            time.sleep(_until_next_second(layout) + CLOCK_STEP_NS / 1e9)
+            time.sleep(CLOCK_STEP_NS / 1e9)
         return environment.is_intact()  # last, so that it covers what the layer recorded
 
     def over_conda(self, environment: Virtualenv, python: Interpreter) -> Layer:
@@ -426,17 +426,6 @@ def _pins_python(env: dict[bytes, bytes], cwd: str) -> bool:
     return b"PYENV_VERSION" in env or any(
         os.access(f"{cwd}/{name}", os.F_OK) for name in _VERSION_FILES
     )
-
-
-def _until_next_second(layout: Layout) -> float:
-    """Older pip leaves linked bytecode behind when it replaces a module. Python would load that if the
-    new module had the same size and was written in the same second as the old one."""
-    modules = (path for path in layout.symlinks.values() if path.endswith(".py"))
-    newest_s = 0.0
-    for path in modules:
-        with contextlib.suppress(OSError):
-            newest_s = max(newest_s, os.lstat(path).st_mtime)
-    return min(1.0, max(0.0, int(newest_s) + 1 - time.time()))
 
 
 def _hard_link(target: str, path: str) -> None:

@@ -58,13 +58,24 @@ def shebang(python: Path) -> bytes:
     return os.fsencode(f"#!/bin/sh\n'''exec' \"{python}\" \"$0\" \"$@\"\n' '''\n")
 
 
+def alias_of_source(clone: Path) -> Path:
+    """The path through which a clone's symlinks reach their environment. A sandbox mounts it there.
+
+    Before 23.1, pip uninstalls a link only if its resolved path starts with the text of `sys.prefix`.
+    """
+    return Path(f"{clone}-shared")
+
+
 def clone_of(source: Path, target: Path, *, use_symlinks: bool) -> Layout:
     """A clone of the environment `source`. Raises `OSError`.
 
     A sandbox needs `use_symlinks`: a hard link would let it write past the read-only mount of `source`.
     """
     layout = Layout(folders=[str(target)])
-    links = layout.symlinks if use_symlinks else layout.hard_links
+    links, linked = layout.hard_links, source
+    if use_symlinks:
+        links, linked = layout.symlinks, alias_of_source(target)
+        links[str(linked)] = str(source)
     old, new = os.fsencode(source), os.fsencode(target)
     start = len(str(source))
     for entry in below(source):
@@ -77,7 +88,7 @@ def clone_of(source: Path, target: Path, *, use_symlinks: bool) -> Layout:
         elif _is_relocated(name, entry):
             layout.files[path] = Path(entry).read_bytes().replace(old, new)
         else:
-            links[path] = entry.path
+            links[path] = f"{linked}{name}"
     return layout
 
 
