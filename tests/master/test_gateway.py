@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 import pytest
 
-from titan.api.cluster import AdvanceTime
+from bench.counts import InstantLog
+from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import decode_client_command, encode_command
 from titan.api.coordination import KvGet, KvPut
 from titan.api.pipelines import SavePipeline
@@ -23,8 +25,9 @@ from titan.errors import (
     UnknownOutcome,
     UserError,
 )
-from titan.master import gateway
+from titan.master import gateway, leader_forwarding
 from titan.master.gateway import Gateway
+from titan.master.leader.proposer import Proposer
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -94,6 +97,9 @@ class Elsewhere:
 
 class NoReign:
     leads = False
+
+    def on_open(self, listener: Any) -> None:
+        pass
 
 
 def gateway_of(raft: Raft, elsewhere: Elsewhere, replica: Any = None) -> Gateway:
@@ -206,3 +212,17 @@ async def test_what_clients_may_not_command_is_refused(command: bytes) -> None:
     bad = Write(client="c", request=1, floor=1, command=command)
     with pytest.raises(UserError, match="invalid client command"):
         await gateway_of(raft, Elsewhere(raft, {})).write(bad, forwarded=False)
+
+
+async def test_a_request_at_the_new_leader_goes_on_as_soon_as_its_epoch_is_open(
+    monkeypatch,
+) -> None:
+    monkeypatch.setattr(leader_forwarding, "LOOK_AGAIN_S", 3600)
+    raft = InstantLog(Replica())
+    raft.on_status, raft.status = lambda _: None, follower_of("")
+    proposer = Proposer(raft, now_ms=lambda: 1)
+    routes = LeaderForwarding(raft=raft, proposer=proposer, peers=None)
+    waiting = asyncio.create_task(routes.leader(math.inf, forwarded=False))
+    await asyncio.sleep(0)
+    await proposer.open_epoch(OpenEpoch(epoch=1, leader="me:1"))
+    assert await asyncio.wait_for(waiting, 5) == ""

@@ -149,6 +149,11 @@ def _client_decoder() -> msgspec.msgpack.Decoder[Any]:
     return msgspec.msgpack.Decoder(Union[CLIENT_KINDS])  # noqa: UP007
 
 
+def prepare_client_decoder() -> None:
+    """Build it now. Otherwise a new leader spends milliseconds on that before its first write."""
+    _client_decoder()
+
+
 def refuse_unreadable(command: Command, *, version: int) -> None:
     """Raise `Unavailable` for what a master could not read that is as old as the version of the cluster."""
     if version >= VERSION:

@@ -18,7 +18,12 @@ from titan.api.attention import Attention, GetAttention
 from titan.api.authorities import RotateAuthority
 from titan.api.base import ClientCommand, Query
 from titan.api.cluster import NoteSpansSent
-from titan.api.commands import decode_client_command, encode_command, refuse_unreadable
+from titan.api.commands import (
+    decode_client_command,
+    encode_command,
+    prepare_client_decoder,
+    refuse_unreadable,
+)
 from titan.api.coordination import KvGet
 from titan.api.files import GetArtifact, KeepLogs
 from titan.api.fleet import FleetStatus
@@ -199,6 +204,7 @@ class Gateway:
         self.files = BlobAccess(replica, catch_up=lambda: self.catch_up(forwarded=False))
         self.keys, self.secrets = keys, secrets
         self.enroll, self.authorities, self.sign_ins = enroll, authorities, sign_ins  # with TLS
+        prepare_client_decoder()
 
     # --- calls --------------------------------------------------------------------------------
 

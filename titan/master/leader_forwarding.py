@@ -32,6 +32,7 @@ class LeaderForwarding:
         self._peers = peers
         self._changed = asyncio.Event()
         raft.on_status(lambda _: self._changed.set())
+        proposer.on_open(self._changed.set)
 
     def to_leader(self) -> Connection | None:
         """The open connection to the leader, None when this master leads or has none yet."""
@@ -57,7 +58,6 @@ class LeaderForwarding:
         if time.monotonic() >= deadline_s:
             raise NotLeader("no leader is known; an election is in progress or there is no quorum")
         self._changed.clear()
-        # Readiness to lead has no event of its own; look again soon.
         try:
             async with asyncio.timeout(LOOK_AGAIN_S):
                 await self._changed.wait()

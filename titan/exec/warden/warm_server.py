@@ -143,8 +143,8 @@ def _show_as(area: tuple[int, ...], argv: list[bytes], env: dict[bytes, bytes]) 
     """Let `ps` show the job, and let the warden find its daemons by their environment."""
     arg_start, arg_end, env_start, env_end = area
     title = b" ".join(argv)[: arg_end - arg_start - 2]
-    first = sorted(env.items(), key=lambda item: not item[0].startswith(b"TITAN_"))
-    variables = b"".join(k + b"=" + v + b"\0" for k, v in first)[: env_end - env_start - 1]
+    ordered = {name: b"" for name in env if name[:6] == b"TITAN_"} | env  # the rest may be cut off
+    variables = b"\0".join(map(b"=".join, ordered.items()))[: env_end - env_start - 1]
     fd = os.open("/proc/self/mem", os.O_WRONLY | os.O_CLOEXEC)
     os.pwrite(fd, title.ljust(arg_end - arg_start - 1, b"\0") + b" ", arg_start)
     os.pwrite(fd, variables.ljust(env_end - env_start, b"\0"), env_start)
@@ -157,8 +157,10 @@ def become(argv: list[bytes], cwd: bytes, env: dict[bytes, bytes], log_fd: int) 
     os.dup2(log_fd, 2)
     os.close(log_fd)
     os.chdir(cwd)
+    # What `os.environb.update` does, without three calls in Python for each variable.
     for name, value in env.items():
-        os.environb[name] = value
+        os.putenv(name, value)
+    os.environb._data.update(env)  # type: ignore[attr-defined]
     words = [os.fsdecode(word) for word in argv]
     sys.orig_argv = words
     sys.argv = words[1:]

@@ -90,6 +90,7 @@ class Proposer:
         self._waiting_bytes = 0
         self._in_flight = 0
         self._flush_scheduled = False
+        self._open_listeners: list[Callable[[], None]] = []
         self.commands_total = 0
         self.entries_total = 0
 
@@ -104,7 +105,13 @@ class Proposer:
         self._send([_Waiting(_encode((command,)), answer)], epoch=command.epoch)
         settled = await answer
         self._epoch = command.epoch
+        for listener in self._open_listeners:
+            listener()
         return settled
+
+    def on_open(self, listener: Callable[[], None]) -> None:
+        """Call `listener` whenever `leads` becomes true."""
+        self._open_listeners.append(listener)
 
     def close_epoch(self) -> None:
         """The leadership is over: refuse what waits and what comes."""

@@ -15,7 +15,7 @@ from titan.fsm.state.storage import StorageAccount
 from titan.master.storage.usage import Usage
 from titan.spec.byte_sizes import format_size
 
-_UNSET: Final = StorageAccount()
+UNSET: Final = StorageAccount()
 _LARGEST_SHOWN: Final = 3
 
 
@@ -36,7 +36,7 @@ class Budgets:
 
     def account(self, name: str) -> StorageAccount:
         """Returns the settings of a namespace or of the cluster."""
-        return self.accounts.get(name, _UNSET)
+        return self.accounts.get(name, UNSET)
 
     def memory(self, name: str) -> int:
         """Returns the memory budget in bytes."""

@@ -28,6 +28,7 @@ class StorageEnforcer(LeaderService):
 
     async def run(self) -> None:
         """A measurement from before the term may be of a state that was still being loaded."""
+        await asyncio.sleep(self.period_s)  # the writes that waited for the election go first
         self.spawn("masters", self._find_smallest_master())
         await self.monitor.refresh()
         await super().run()

@@ -24,7 +24,7 @@ from titan.api.storage import WHOLE_CLUSTER, SetStorageBudget, StorageView, near
 from titan.errors import DiskFull, LimitExceeded, Unavailable
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
-from titan.master.storage.budgets import Budgets
+from titan.master.storage.budgets import UNSET, Budgets
 from titan.master.storage.usage import Usage, measure
 from titan.spec.byte_sizes import format_size
 from titan.wire.cgroup_limits import memory_limit_bytes
@@ -202,10 +202,12 @@ class StorageMonitor:
         accounts, measured = self._replica.state.storage, self.budgets.accounts
         for name, room in rooms.items():
             unmeasured = self._charged[name]
-            if accounts.get(name) != measured.get(name):
-                if self._has_changed(name):
+            if (now := accounts.get(name)) is not None:  # for every write, so without helpers
+                then = measured.get(name, UNSET)
+                if now.memory_bytes != then.memory_bytes or now.disk_bytes != then.disk_bytes:
                     return False
-                unmeasured += max(self._expanded(name), 0)
+                if now.expanded_bytes > then.expanded_bytes:
+                    unmeasured += now.expanded_bytes - then.expanded_bytes
             if unmeasured >= room:
                 return False
         # Uploads of any namespace raise the estimate, so it may never fit while they go on.
@@ -252,8 +254,8 @@ class StorageMonitor:
         return ""
 
     def _may_be_over_disk(self, namespace: str) -> bool:
-        used = self.budgets.usage.disk[namespace] + self._uploaded_bytes
-        return 0 < self.budgets.account(namespace).disk_bytes <= used
+        budget = self.budgets.accounts.get(namespace, UNSET).disk_bytes
+        return budget > 0 and budget <= self.budgets.usage.disk[namespace] + self._uploaded_bytes
 
     def _namespace_of(self, message: Write) -> str:
         state = self._replica.state
