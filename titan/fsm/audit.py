@@ -46,7 +46,7 @@ def note(
     if rule.when is not None and not rule.when(command, outcome):
         return
     kind, name, detail, action = [
-        text.format(cmd=command, result=outcome.value)
+        (text.format(cmd=command, result=outcome.value) if "{" in text else text)
         if isinstance(text, str)
         else text(command, outcome.value)
         for text in (rule.kind, rule.name, rule.detail, rule.action)

@@ -172,7 +172,7 @@ class Gateway:
         fleet: Callable[[AskFleet], FleetStatus],
         attention: Callable[[tuple[str, ...]], Attention],
         environments: Callable[[AskEnvironments], Awaitable[Message]],
-        foresee: Callable[[ClientCommand], None],
+        foresee: Callable[[SubmitRun], None],
         routes: LeaderForwarding,
         providers: Providers | None = None,
         keys: KeyExchange | None = None,
@@ -339,7 +339,8 @@ class Gateway:
             trace=self._trace_of(message, command) if message.trace else "",
             namespace="" if is_plain else self._namespace_of(message),
         )
-        self._foresee(command)
+        if isinstance(command, SubmitRun):
+            self._foresee(command)
         return answer
 
     def _namespace_of(self, message: Write) -> str:
