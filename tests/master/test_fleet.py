@@ -103,7 +103,7 @@ def test_quantiles_are_values_that_were_measured() -> None:
 def test_what_attempts_used_is_counted_by_pipeline_beside_what_they_asked_for() -> None:
     machine = MachineDriver()
     pulse = Pulse(now_ms=lambda: machine.now_ms)
-    replica = cast("Replica", SimpleNamespace(state=machine.state, listen=lambda _: None))
+    replica = cast("Replica", SimpleNamespace(state=machine.state, listen=lambda *_, **__: None))
     figures = JobFigures(replica, now_ms=lambda: machine.now_ms, leads=lambda: False, pulse=pulse)
     machine.join(resources={"memory_mb": 16_000})
     run = machine.submit([graph.job("a", resources={"memory_mb": 8000}), graph.job("b")])
