@@ -143,6 +143,14 @@ def test_the_digest_is_that_of_the_file_while_a_thread_changes_the_result(
     assert named == fileset.digest_of(tmp_path / "v", is_fast=is_fast)
 
 
+@pytest.mark.parametrize("last", [0, 1, HASH_PIECE_BYTES - 77])
+def test_a_result_of_many_pieces_is_written_and_hashed_whole(tmp_path: Path, last: int) -> None:
+    sizes = (70, HASH_PIECE_BYTES, 7, 2 * HASH_PIECE_BYTES - 77, last)
+    result = Buffers(*(bytes([number]) * size for number, size in enumerate(sizes)))
+    assert output.put_out_hashed(result, str(tmp_path / "v"), is_fast=False)[2] == result.sha256()
+    assert (tmp_path / "v").read_bytes() == bytes(result)
+
+
 def test_a_python_without_blake3_leaves_the_hashing_to_the_worker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import bisect
 import hashlib
 import io
+import itertools
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 ALIGNMENT: Final = 64  # of array data in a file: what Arrow recommends, and enough for every dtype
+_COMPARE_THREADS_MAX: Final = 4
+_COMPARE_THREAD_BYTES_MIN: Final = 8 << 20
 Readable: TypeAlias = "bytes | bytearray | memoryview"
 
 
@@ -48,12 +51,14 @@ class Buffers:
 
     def equals(self, data: bytes) -> bool:
         """Compares every byte, which takes a fraction of the time of a copy or a hash."""
+        if len(data) != self._size:
+            return False
         at = 0
         for piece in self.pieces:
-            if not data.startswith(piece, at):
+            if not _occurs_at(piece, data, at):
                 return False
             at += len(piece)
-        return at == len(data)
+        return True
 
     def sha256(self) -> str:
         """Returns the digest of the content."""
@@ -68,6 +73,28 @@ class Buffers:
 
 
 Serialized: TypeAlias = "bytes | Buffers"
+
+
+def _occurs_at(piece: memoryview, data: bytes, at: int) -> bool:
+    """`data` must be long enough. One core cannot use all of the memory's bandwidth, so threads share a
+    large piece. That takes `memcmp` through ctypes, because Python's own comparisons hold the GIL."""
+    threads = min(_COMPARE_THREADS_MAX, len(piece) // _COMPARE_THREAD_BYTES_MIN)
+    if threads < 2 or piece.readonly:  # ctypes tells only the address of a writable buffer
+        return data.startswith(piece, at)
+    try:
+        import ctypes
+        from concurrent.futures import ThreadPoolExecutor
+
+        memcmp = ctypes.CDLL(None).memcmp
+        memcmp.argtypes = ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t
+        own = ctypes.addressof(ctypes.c_char.from_buffer(piece))
+        other = (ctypes.cast(ctypes.c_char_p(data), ctypes.c_void_p).value or 0) + at
+        bounds = itertools.pairwise(len(piece) * n // threads for n in range(threads + 1))
+        with ThreadPoolExecutor(threads) as pool:
+            parts = [pool.submit(memcmp, own + a, other + a, b - a) for a, b in bounds]
+    except (ImportError, OSError, TypeError, RuntimeError):  # no C library, or no more threads
+        return data.startswith(piece, at)
+    return not any(part.result() for part in parts)
 
 
 class _Reader(io.RawIOBase):

@@ -9,9 +9,11 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import mmap
 import os
 import shutil
-from typing import BinaryIO
+from collections.abc import Iterator
+from typing import BinaryIO, Final
 
 from titan.exec.functions.codec import CallFailed
 from titan.limits import (
@@ -22,6 +24,8 @@ from titan.limits import (
 )
 from titan.spec.call_buffers import Buffers, Serialized
 from titan.spec.fast_digests import Hasher, new_hasher
+
+_MAP: Final = mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0)
 
 
 def put_out_hashed(result: Serialized, path: str, *, is_fast: bool) -> tuple[bytes, bool, str]:
@@ -50,23 +54,34 @@ def _keep_freed_memory() -> None:
 
 
 def _write_and_hash(content: Buffers, file: BinaryIO, hasher: Hasher) -> None:
-    """Both work on a copy of each piece: a thread of the function may still be changing the result."""
+    """Hashes the file and not the result, which a thread of the function may still be changing."""
     from concurrent.futures import ThreadPoolExecutor
 
-    buffers = [memoryview(bytearray(HASH_PIECE_BYTES)) for _ in range(2)]
-    with ThreadPoolExecutor(1) as beside, content.open() as stream:  # both release the GIL
-        hashing = beside.submit(hasher.update, b"")
-        for buffer in itertools.cycle(buffers):
-            piece = buffer[: stream.readinto(buffer)]
-            before, hashing = hashing, beside.submit(hasher.update, piece)
-            file.write(piece)
-            before.result()  # its buffer is filled next
-            if not piece:
-                return
+    def hash_range(start: int, end: int) -> None:
+        fd = file.fileno()
+        hasher.update(memoryview(mmap.mmap(fd, end - start, _MAP, mmap.PROT_READ, offset=start)))
+
+    with ThreadPoolExecutor(1) as beside:  # writing and hashing both release the GIL
+        ranges = itertools.pairwise(_write_in_steps(content, file))
+        for hashing in [beside.submit(hash_range, *one) for one in ranges]:
+            hashing.result()
+
+
+def _write_in_steps(content: Buffers, file: BinaryIO) -> Iterator[int]:
+    """Yields how much is in the file: 0, multiples of `HASH_PIECE_BYTES`, and last its size."""
+    yield (written := 0)
+    for piece in content.pieces:
+        at = 0
+        while at < len(piece):
+            count = file.write(piece[at : at + HASH_PIECE_BYTES - written % HASH_PIECE_BYTES])
+            at, written = at + count, written + count
+            if written % HASH_PIECE_BYTES == 0 or written == len(content):
+                file.flush()
+                yield written
 
 
 def _allocated(path: str, size: int) -> BinaryIO:
-    file = open(path, "wb")  # noqa: SIM115 - the caller closes it
+    file = open(path, "w+b")  # noqa: SIM115 - the caller closes it
     with contextlib.suppress(OSError, AttributeError):  # faster than page by page
         os.posix_fallocate(file.fileno(), 0, size)
     return file

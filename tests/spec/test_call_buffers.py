@@ -1,0 +1,27 @@
+"""A shared argument is reused only if every byte is equal."""
+
+import concurrent.futures
+import random
+
+import pytest
+
+from titan.spec import call_buffers
+from titan.spec.call_buffers import Buffers
+
+
+@pytest.mark.parametrize("how", ["threads", "read-only", "no threads"])
+def test_a_change_of_any_byte_is_noticed(monkeypatch, how):
+    def refuse(*_):
+        raise RuntimeError("cannot schedule new futures after interpreter shutdown")
+
+    monkeypatch.setattr(call_buffers, "_COMPARE_THREAD_BYTES_MIN", 10)
+    if how == "no threads":
+        monkeypatch.setattr(concurrent.futures.ThreadPoolExecutor, "submit", refuse)
+    kind = bytes if how == "read-only" else bytearray
+    pieces = [kind(random.Random(size).randbytes(size)) for size in (3, 103, 29)]
+    content, data = Buffers(*pieces), b"".join(pieces)
+    assert content.equals(data)
+    assert not content.equals(data[:-1])
+    assert not content.equals(data + b"\0")
+    for at in range(len(data)):
+        assert not content.equals(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]), at
