@@ -79,7 +79,7 @@ def _occurs_at(piece: memoryview, data: bytes, at: int) -> bool:
     """`data` must be long enough. One core cannot use all of the memory's bandwidth, so threads share a
     large piece. That takes `memcmp` through ctypes, because Python's own comparisons hold the GIL."""
     threads = min(_COMPARE_THREADS_MAX, len(piece) // _COMPARE_THREAD_BYTES_MIN)
-    if threads < 2 or piece.readonly:  # ctypes tells only the address of a writable buffer
+    if threads <= 1 or piece.readonly:  # ctypes tells only the address of a writable buffer
         return data.startswith(piece, at)
     try:
         import ctypes
