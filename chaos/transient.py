@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from chaos.faults.base import World
 from chaos.faults.catalog import FAULTS
+from titan.limits import LAST_INPUT_BYTES_MIN
 from titan.sdk import AsyncClient, pipeline, task
 
 SECONDS: Final = 90
@@ -21,6 +22,7 @@ VALUE_BYTES: Final = 1 << 20
 CALL_S: Final = 0.2
 END_TIMEOUT_S: Final = 120
 _OTHER_FAULTS: Final = ("kill-worker", "restart-worker", "kill-leader")
+_Function = Callable[..., Any]
 
 
 def mix(name: str, *parts: bytes) -> bytes:
@@ -34,16 +36,23 @@ def slow_mix(name: str, *parts: bytes) -> bytes:
     return mix(name, *parts)
 
 
+def stretch(*parts: bytes) -> bytes:
+    """A value so large that the next call writes its own over it."""
+    return mix("", *parts) * (LAST_INPUT_BYTES_MIN // VALUE_BYTES)
+
+
 def summary(*parts: bytes) -> str:
     """The stored result of a graph."""
     return hashlib.sha256(b"".join(parts)).hexdigest()
 
 
-def graph(number: int, step: Callable[..., Any], last: Callable[..., Any]) -> Any:
-    """Layers in which each call takes two results of the layer before."""
+def graph(number: int, step: _Function, link: _Function, last: _Function) -> Any:
+    """Layers in which each call takes two results of the layer before, and then a chain."""
     layer = [step(f"{number}.{n}") for n in range(WIDTH)]
     for _ in range(DEPTH):
         layer = [step("", layer[n], layer[n - 1]) for n in range(WIDTH)]
+    for _ in range(DEPTH):
+        layer = [link(*layer)]
     return last(*layer)
 
 
@@ -67,13 +76,13 @@ async def play(world: World) -> None:
 async def _check_one(world: World, client: AsyncClient, number: int) -> int:
     """Returns how many results were recomputed."""
     with pipeline("transient", transient=True) as calls:
-        node = graph(number, task(retries=0)(slow_mix), task(retries=0)(summary))
+        node = graph(number, *map(task(retries=0), (slow_mix, stretch, summary)))
     run = await client.submit_pipeline(calls)
     world.recorder.event("transient-run", run=run.id)
     state = await run.wait(END_TIMEOUT_S)
     jobs = await run.jobs()
     seen = await run.result(node) if state == "COMPLETED" else state
-    if seen != await asyncio.to_thread(graph, number, mix, summary):
+    if seen != await asyncio.to_thread(graph, number, mix, stretch, summary):
         reasons = [f"{job.id}: {job.reason}" for job in jobs if job.state == "FAILED"]
         world.broken("results equal those of a single process", f"{run.id}: {seen}", *reasons)
     return sum(max(0, sum(not one.cause for one in job.history) - 1) for job in jobs)

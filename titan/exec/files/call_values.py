@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
+from pathlib import Path
 from typing import NamedTuple
 
 from titan.exec.files.cache import FileCache
@@ -60,6 +61,18 @@ class CallValues:
         """Where they are."""
         held = self._held.get(attempt)
         return held.paths if held is not None else {}
+
+    def lend_spare(self, order: RunAttempt, target: Path, size: int) -> None:
+        """The function has returned: move one of its last inputs to `target`, to be overwritten by a
+        result of this size. A much larger one would only have to be truncated."""
+        for one in sorted(order.large_results.values(), key=lambda one: one.size, reverse=True):
+            if (
+                one.size <= 2 * size
+                and one.digest in order.last_inputs
+                and one.digest in self.paths(order.attempt)
+                and self._cache.lend(one.digest, target, mode=0o640)
+            ):
+                return
 
     def let_go(self, attempt: AttemptId) -> None:
         """The call has ended, or will not be made."""

@@ -6,30 +6,39 @@ needed again, it copies the content back and verifies it like any file that it d
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import signal
 import weakref
 from pathlib import Path
+from typing import BinaryIO
 
 from titan.limits import LARGE_FILE_BYTES
 from titan.wire.in_threads import close_file
 
 
 class Loan:
-    """A file that a job has taken. Its descriptor is closed with the last reference to this object."""
+    """A file that a job has taken. Its descriptor is closed with the last reference to this object.
+
+    That is an `O_PATH` descriptor, which does not count as open: the file can be lent again as a result.
+    """
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
         self._size = os.fstat(fd).st_size
         weakref.finalize(self, close_file, fd).atexit = False
 
+    def open(self) -> BinaryIO:
+        """Opens the file for reading, wherever it is now."""
+        return Path(f"/proc/self/fd/{self._fd}").open("rb", buffering=0)
+
     def copy_to(self, path: Path) -> None:
         """Copies as many bytes as the file had; the job may still be writing. Blocks."""
-        with path.open("wb") as copy:
+        with self.open() as file, path.open("wb") as copy:
             at = 0
             while sent := os.sendfile(
-                copy.fileno(), self._fd, at, min(self._size - at, LARGE_FILE_BYTES)
+                copy.fileno(), file.fileno(), at, min(self._size - at, LARGE_FILE_BYTES)
             ):
                 at += sent
 
@@ -37,16 +46,18 @@ class Loan:
 def move(path: Path, target: Path, *, mode: int) -> Loan | None:
     """Returns None, with the file in place, unless the job would get what a copy gives it."""
     try:
-        loan = Loan(fd := os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC))
+        loan = Loan(fd := os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC))
         seen = os.fstat(fd)
         if seen.st_nlink != 1 or seen.st_uid != os.geteuid() or os.path.lexists(target):
             return None
-        _require_unopened(fd)
-        os.fchmod(fd, mode)
-        path.rename(target)  # fails for an overlay, which is another file system
+        with loan.open() as file:
+            _require_unopened(file.fileno())
+            os.fchmod(file.fileno(), mode)
+            path.rename(target)  # fails for an overlay, which is another file system
+            with contextlib.suppress(OSError):
+                os.utime(file.fileno())
     except OSError:
         return None
-    os.utime(fd)
     return loan
 
 

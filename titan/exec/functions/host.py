@@ -7,6 +7,7 @@ environment, output. It ends with its socket, however the worker dies.
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import shutil
@@ -26,17 +27,20 @@ from titan.exec.functions.output import forget, put_out_hashed
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     SOCKET_FD,
+    SPARE_ANSWER,
     CallEnd,
     CallOrder,
     encode,
     end_file,
     frame,
     order_decoder,
+    spare_file,
     take_frames,
     value_file,
 )
 from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEXT_BYTES_MAX, MIB
 from titan.spec import import_roots
+from titan.spec.call_buffers import Serialized
 from titan.spec.call_errors import dump_error
 from titan.spec.call_marks import BY_VALUE
 
@@ -69,7 +73,8 @@ class Host:
         try:
             while data := self._link.recv(_READ_BYTES):
                 inbox += data
-                for body in take_frames(inbox):
+                # An empty frame is an answer that `_take_spare` missed because of a signal.
+                for body in filter(None, take_frames(inbox)):
                     end = self._perform(order_decoder.decode(body))
                     # A function may have restored the default action of SIGPIPE.
                     self._link.sendall(frame(end), socket.MSG_NOSIGNAL)
@@ -89,9 +94,7 @@ class Host:
         try:
             target = self._functions.find(order)
             before = set(threading.enumerate())
-            output, is_large, digest = put_out_hashed(
-                self._functions.call(target, order), self._value, is_fast=order.has_fast_digest
-            )
+            output, is_large, digest = self._put_out(self._functions.call(target, order), order)
         except BaseException as error:
             exit_code, detail, output = _report(error, order)
             cause = CALL_FAILED if isinstance(error, CallFailed) else ""
@@ -118,6 +121,19 @@ class Host:
             memory_kb=memory_kb,
             digest=digest,
         )
+
+    def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
+        if os.getpid() != self._pid:
+            _end(0)  # a fork must not write into the result of its parent
+        spare = self._take_spare if order.has_last_inputs else None
+        return put_out_hashed(result, self._value, is_fast=order.has_fast_digest, take_spare=spare)
+
+    def _take_spare(self, size: int) -> None:
+        """Overwriting a file's pages is faster than allocating new ones, and needs no more memory."""
+        with contextlib.suppress(FileNotFoundError, ConnectionError):  # no spare, or no worker
+            self._link.sendall(frame(size), socket.MSG_NOSIGNAL)
+            self._link.recv(len(SPARE_ANSWER), socket.MSG_WAITALL)
+            os.rename(spare_file(self._logs), self._value)  # noqa: PTH104 - few imports
 
     def _leave(self, order: CallOrder, undo: dict[str, str | None], *, is_large: bool) -> None:
         for name, value in undo.items():

@@ -17,6 +17,7 @@ from titan.exec.functions.protocol import (
     end_file,
     next_output_file,
     output_file,
+    spare_file,
     value_file,
 )
 from titan.exec.handover.records import ProcessRecord, Record
@@ -168,9 +169,8 @@ class FunctionLauncher:
         """It has ended: remove what was its own."""
         self._isolation.forget(process.key)
         process.output.unlink(missing_ok=True)
-        Path(value_file(process.logs)).unlink(missing_ok=True)
-        Path(next_output_file(process.logs)).unlink(missing_ok=True)
-        Path(end_file(process.logs)).unlink(missing_ok=True)
+        for file in (value_file, spare_file, next_output_file, end_file):
+            Path(file(process.logs)).unlink(missing_ok=True)
         self._remove(process.workspace)
 
     def verdict(self, process: FunctionProcess, *, exit_code: int) -> ExitCause:

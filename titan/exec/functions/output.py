@@ -12,7 +12,7 @@ import itertools
 import mmap
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final
 
 from titan.exec.functions.codec import CallFailed
@@ -28,8 +28,13 @@ from titan.spec.fast_digests import Hasher, new_hasher
 _MAP: Final = mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0)
 
 
-def put_out_hashed(result: Serialized, path: str, *, is_fast: bool) -> tuple[bytes, bool, str]:
-    """As `put_out`, with the digest of a large result, or "". The worker then need not read the file."""
+def put_out_hashed(
+    result: Serialized, path: str, *, is_fast: bool, take_spare: Callable[[int], None] | None = None
+) -> tuple[bytes, bool, str]:
+    """As `put_out`, with the digest of a large result, or "". The worker then need not read the file.
+
+    `take_spare` gets the result's size, and may put a file at `path` whose pages are then reused.
+    """
     if len(result) <= OUTPUT_BYTES_MAX or _size(path):
         return (*put_out(result, path), "")
     try:
@@ -37,6 +42,8 @@ def put_out_hashed(result: Serialized, path: str, *, is_fast: bool) -> tuple[byt
     except ImportError:
         return (*put_out(result, path), "")
     _keep_freed_memory()
+    if take_spare is not None:
+        take_spare(len(result))
     with _allocated(path, len(result)) as file:
         if len(result) <= HASH_PIECE_BYTES:
             hasher.update(copy := bytes(result))
@@ -81,7 +88,10 @@ def _write_in_steps(content: Buffers, file: BinaryIO) -> Iterator[int]:
 
 
 def _allocated(path: str, size: int) -> BinaryIO:
-    file = open(path, "w+b")  # noqa: SIM115 - the caller closes it
+    """Opens the file with this size. What it contained stays until the caller overwrites it."""
+    file = os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT, 0o666), "r+b")
+    if os.fstat(file.fileno()).st_size > size:
+        file.truncate(size)
     with contextlib.suppress(OSError, AttributeError):  # faster than page by page
         os.posix_fallocate(file.fileno(), 0, size)
     return file

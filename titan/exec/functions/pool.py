@@ -264,7 +264,8 @@ class FunctionPool:
         self._logs.begin(order.run, order.spec.id, attempt, at=process.output)
         assert order.spec.call is not None
         process.keep_warm_s = order.spec.call.keep_warm_ms / 1000
-        process.call(call)
+        lend = partial(self._files.values.lend_spare, order) if call.has_last_inputs else None
+        process.call(call, lend=lend)
         if process.is_up:
             self._is_running(attempt)
 

@@ -12,12 +12,15 @@ from typing import Final
 import msgspec
 
 from titan.exec.functions.protocol import (
+    SPARE_ANSWER,
     CallEnd,
     CallOrder,
     end_decoder,
     end_file,
     frame,
     output_file,
+    report_decoder,
+    spare_file,
     take_frames,
     value_file,
 )
@@ -28,6 +31,7 @@ from titan.ids import AttemptId
 log = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 1 << 16
+LendSpare = Callable[[Path, int], None]  # takes the spare file's path and the result's size
 
 
 class FunctionProcess:
@@ -35,6 +39,7 @@ class FunctionProcess:
 
     __slots__ = (
         "_inbox",
+        "_lend",
         "_link",
         "_loop",
         "_on_end",
@@ -83,6 +88,7 @@ class FunctionProcess:
         self._printed = 0
         self._on_end = on_end
         self._on_hang_up = on_hang_up
+        self._lend: LendSpare | None = None
         self._inbox = bytearray()
         self._outbox = bytearray()
         self._loop = asyncio.get_running_loop()
@@ -113,9 +119,10 @@ class FunctionProcess:
         if end.attempt == self.attempt:
             self._on_end(self, end)
 
-    def call(self, order: CallOrder) -> None:
+    def call(self, order: CallOrder, *, lend: LendSpare | None = None) -> None:
         """Give it a call; it must be waiting for one."""
         assert not self.attempt
+        self._lend = lend
         self.attempt = AttemptId(order.attempt)
         self._outbox += frame(order)
         self._send()
@@ -134,16 +141,24 @@ class FunctionProcess:
                 return
             self._inbox += data
             try:
-                ends = [end_decoder.decode(body) for body in take_frames(self._inbox)]
+                reports = [report_decoder.decode(body) for body in take_frames(self._inbox)]
             except (ValueError, msgspec.MsgspecError):
                 log.warning("function process %d sent an invalid message", self.key)
                 self._hang_up()
                 return
-            for end in ends:
-                if end.attempt == self.attempt:
-                    self._on_end(self, end)
+            for report in reports:
+                if isinstance(report, int):
+                    self._offer_spare(report)
+                elif report.attempt == self.attempt:
+                    self._on_end(self, report)
             if len(data) < _READ_BYTES:
                 return
+
+    def _offer_spare(self, size: int) -> None:
+        if self._lend is not None and not self.is_doomed:
+            self._lend(Path(spare_file(self.logs)), size)
+        self._outbox += SPARE_ANSWER
+        self._send()
 
     def _hang_up(self) -> None:
         self.close()

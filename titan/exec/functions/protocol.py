@@ -2,6 +2,9 @@
 
 Both ends are one version of Titan on one machine, except that an upgraded worker reads `CallEnd` from
 `end_file`: add fields to it only at the end. The worker never looks into arguments and results.
+
+Before it writes a large result, a process can send that result's size as a bare integer. The worker moves
+an input that nobody needs any more to `spare_file`, if there is one, and answers with an empty frame.
 """
 
 from __future__ import annotations
@@ -43,6 +46,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     has_fast_digest: bool = False  # its result, if that is large
     setup: tuple[str, ...] = ()  # module, name and path of a function that runs once before
     is_warm: bool = False  # its process is expensive to replace
+    has_last_inputs: bool = False  # it can ask for a spare file
 
 
 CALL_FAILED: Final = "call_failed"  # the cause of what would go the same way again
@@ -73,9 +77,11 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
 encode = msgspec.msgpack.Encoder().encode
 order_decoder = msgspec.msgpack.Decoder(CallOrder)
 end_decoder = msgspec.msgpack.Decoder(CallEnd)
+report_decoder: msgspec.msgpack.Decoder[CallEnd | int] = msgspec.msgpack.Decoder(CallEnd | int)
+SPARE_ANSWER: Final = HEADER.pack(0)
 
 
-def frame(message: CallOrder | CallEnd) -> bytes:
+def frame(message: CallOrder | CallEnd | int) -> bytes:
     """A message as it goes through the socket."""
     body = encode(message)
     return HEADER.pack(len(body)) + body
@@ -109,6 +115,11 @@ def next_output_file(base: str) -> str:
 def value_file(base: str) -> str:
     """Where a process leaves what a call has put out, when that is too large for a message."""
     return f"{base}.value"
+
+
+def spare_file(base: str) -> str:
+    """Where a process finds a file that it may overwrite with its result."""
+    return f"{base}.spare"
 
 
 def end_file(base: str) -> str:
