@@ -407,6 +407,6 @@ async def test_results_of_several_entries_are_confirmed_together(monkeypatch) ->
     for attempt in (1, 2, 3):
         session.confirm(AttemptId(attempt))
         await asyncio.sleep(0)
-    await asyncio.sleep(0.25)
+    await until(lambda: session.said)
     await end(task)
     assert session.said == [Confirmed(attempts=(1, 2, 3))]
