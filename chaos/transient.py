@@ -13,12 +13,12 @@ from typing import Any, Final
 
 from chaos.faults.base import World
 from chaos.faults.catalog import FAULTS
-from titan.limits import LAST_INPUT_BYTES_MIN
 from titan.sdk import AsyncClient, pipeline, task
 
 SECONDS: Final = 90
 WIDTH, DEPTH = 4, 6
 VALUE_BYTES: Final = 1 << 20
+LINK_BYTES: Final = 8 << 20  # the smallest input that its last consumer takes over
 CALL_S: Final = 0.2
 END_TIMEOUT_S: Final = 120
 _OTHER_FAULTS: Final = ("kill-worker", "restart-worker", "kill-leader")
@@ -38,7 +38,7 @@ def slow_mix(name: str, *parts: bytes) -> bytes:
 
 def stretch(*parts: bytes) -> bytes:
     """A value so large that the next call writes its own over it."""
-    return mix("", *parts) * (LAST_INPUT_BYTES_MIN // VALUE_BYTES)
+    return mix("", *parts) * (LINK_BYTES // VALUE_BYTES)
 
 
 def summary(*parts: bytes) -> str:
