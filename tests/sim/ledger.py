@@ -51,6 +51,11 @@ class Ledger:
         if index and self.digests.get(index, digest) != digest:
             self._violate(f"I8 {life} restored a different state at index {index}")
 
+    def ended(self, master: str, index: int, digest: bytes) -> None:
+        """A master's last state. Timers keep adding entries, so masters may end at different indexes."""
+        if self.digests.get(index) != digest:
+            self._violate(f"I8 {master} ends with a different state at index {index}")
+
     def elected(self, life: Life, *, term: int, last_index: int) -> None:
         """A master became leader."""
         self._note(f"{life} leads term {term}", b"")
@@ -83,14 +88,14 @@ def watched_replica(ledger: Ledger, witness: Witness, current: Callable[[], Life
         def apply(self, index: int, payload: bytes) -> AppliedEntry:
             entry = super().apply(index, payload)
             is_new = index not in ledger.entries
-            ledger.applied(current(), index, payload, self.digest)
+            ledger.applied(current(), index, payload, self.state.digest)
             if is_new:
                 witness.saw(index, payload, entry.result.outcomes, self.state)
             return entry
 
         def restore(self, blocks: Iterable[bytes]) -> None:
             super().restore(blocks)
-            ledger.restored(current(), self.state.index, self.digest)
+            ledger.restored(current(), self.state.index, self.state.digest)
 
     return WatchedReplica
 

@@ -36,6 +36,18 @@ def test_neither_are_two_states_at_one_index() -> None:
     assert len(watched.violations) == 2
 
 
+def test_a_last_state_is_compared_at_its_own_index() -> None:
+    watched = Watched()
+    watched.ledger.applied(watched.a, 1, b"entry", b"first")
+    watched.ledger.applied(watched.a, 2, b"timer", b"second")
+    watched.ledger.ended("a", 2, b"second")
+    watched.ledger.ended("b", 1, b"first")
+    assert not watched.violations
+    watched.ledger.ended("b", 1, b"second")
+    watched.ledger.ended("b", 3, b"second")
+    assert [text[:4] for text in watched.violations] == ["I8 b", "I8 b"]
+
+
 def test_a_term_has_one_leader() -> None:
     watched = Watched()
     watched.ledger.elected(watched.a, term=2, last_index=0)

@@ -138,9 +138,7 @@ def judge(world: World) -> None:
             validate(_state(master))
         except AssertionError as error:
             world.violate(f"I8 the state of {master.name} contradicts itself: {error}", error)
-    digests = {_state(master).digest for master in world.masters}
-    if len(digests) != 1:
-        world.violate("I8 masters differ at the end")
+        world.ledger.ended(master.name, _state(master).index, _state(master).digest)
     for violation in (*check_keys(world.workload.history), *check_order(world.workload.history)):
         world.violate(f"I1 {violation}")
     if not world.faults.count["jump_clock"]:  # a wall clock set forwards ends a lock early
