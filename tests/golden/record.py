@@ -22,21 +22,25 @@ import msgpack
 
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.logs import encoded, long_log, shared_log
+from tests.fsm.test_transient import Case, call, value
 from tests.fsm.volume_logs import volume_log
 from tests.golden.pythons import recent_unicode
 from tests.golden.replay import FOLDER, member_node, replay_entries, took_effect
 from titan import limits
+from titan.api.calls import EmitItems, ItemBatch, KeepRunOpen
 from titan.api.cluster import NoteSpansSent
 from titan.api.commands import KINDS, VERSION
 from titan.api.coordination import KvDelete, KvPut
-from titan.api.jobs import FinishAttempt
+from titan.api.exec import NoteExec, Reconstruct
+from titan.api.jobs import FinishAttempt, ReleaseAttempt
 from titan.api.namespaces import RemoveNamespace
-from titan.api.runs import CancelRun, StageJobs, SubmitRun
+from titan.api.runs import AddJobs, CancelRun, StageJobs, SubmitRun
+from titan.api.workers import ExpireWorker, ReportProvider, SetPool
 from titan.ids import RunId
 from titan.master.state.replica import Replica
 
 STEPS: Final = 2500  # of the log in which every kind of command takes effect
-SEEDS: Final = range(100, 300)
+SEEDS: Final = range(127, 300)
 MEMBER_LOG: Final = (13, 400)  # seed and steps
 WIDE_JOBS: Final = 4500  # more than one entry settles
 STAGE_JOBS: Final = 1500
@@ -45,7 +49,12 @@ STAGE_JOBS: Final = 1500
 def _logs_of_everything() -> list[list[bytes]]:
     """Random logs in which together every kind of command takes effect, as few as seeds in turn give."""
     logs = [_log_of_spans(), _log_of_removal(), encoded(shared_log(0, ("default", "a", "b")))]
-    logs.append(recent_unicode().log)
+    logs += [
+        recent_unicode().log,
+        _log_of_calls(),
+        _log_of_transient_results(),
+        _log_of_operators(),
+    ]
     logs += [encoded(volume_log(seed)) for seed in range(3)]
     missing = set(KINDS).difference(*map(took_effect, logs))
     for seed in SEEDS:
@@ -72,6 +81,53 @@ def _log_of_removal() -> list[bytes]:
     machine = MachineDriver()
     for command in (KvPut(key="k", value=b"v"), KvDelete(key="k"), RemoveNamespace(name="a")):
         machine.do(command, namespace="a", who="ann")
+    return machine.log
+
+
+def _log_of_calls() -> list[bytes]:
+    """Open runs, one closed and one whose lease ends, and a stream that a second attempt replaces."""
+    machine = MachineDriver()
+    for open_ms in (0, 3000):
+        run = machine.submit([call("a", transient=False)], open_ms=1000)
+        lost = machine.assign(run, "a")
+        machine.do(EmitItems(batch=ItemBatch(b"1")), attempt=lost)
+        machine.do(ReleaseAttempt(attempt=lost, cause="lost"))
+        attempt = machine.assign(run, "a")
+        machine.do(EmitItems(batch=ItemBatch(b"2")), attempt=attempt)
+        machine.do(FinishAttempt(attempt=attempt, exit_code=0))
+        machine.do(AddJobs(run=run, jobs=(call("b", "a", transient=False),)))
+        machine.run_job(run, "b")
+        machine.do(KeepRunOpen(run=run, open_ms=open_ms))
+        machine.wait(5000)
+    return machine.log
+
+
+def _log_of_transient_results() -> list[bytes]:
+    """A result that is recomputed with another value, and a worker that is lost with its results."""
+    case = Case(call("a"), call("b", "a"), call("c", "a"), call("last", "b", "c"))
+    case.finish("a", value("first"))
+    case.finish("b", value("b of first"))
+    case.drop("a")
+    assert not case.start("c")
+    case.finish("a", value("second"))
+    case.finish("c", value("c of second"))
+    assert not case.start("last")
+    case.finish("b", value("b of second"))
+    case.machine.do(ExpireWorker(worker="w1", incarnation=1))
+    assert not case.start("last", "w2")
+    return case.machine.log
+
+
+def _log_of_operators() -> list[bytes]:
+    """A failed job that is inspected, and a pool whose provider lists an unknown launch."""
+    machine = MachineDriver()
+    run = machine.submit([job("a", retries=0)])
+    machine.run_job(run, "a", exit_code=1)
+    machine.do(Reconstruct(run=run, job="a", debug_run=f"r-{2:020d}"))
+    machine.do(NoteExec(run=run, job="a", detail="sh"), who="ann")
+    machine.do(SetPool(name="p", provider="local", workers_max=3))
+    revision = machine.state.pools["p"].revision
+    machine.do(ReportProvider(pool="p", revision=revision, warning="w", orphans=("l-1",)))
     return machine.log
 
 
