@@ -44,10 +44,10 @@ async def test_they_survive_a_restart_resume_anywhere_and_expire(tmp_path):
 
 
 async def test_the_oldest_make_room(tmp_path, monkeypatch):
-    left = LeftFiles(tmp_path / "left")
     monkeypatch.setattr(left_files, "LEFT_ON_WORKER_BYTES_MAX", 6)
-    assert not await keep(left, tmp_path / "cwd")
+    assert not await keep(LeftFiles(tmp_path / "left"), tmp_path / "cwd")
     monkeypatch.setattr(left_files, "LEFT_ON_WORKER_BYTES_MAX", 13)
+    left = LeftFiles(tmp_path / "left")
     assert await keep(left, tmp_path / "cwd", 1)
     assert await keep(left, tmp_path / "cwd", 2)
     assert await fetch(left, 2) == b"1234567"

@@ -20,9 +20,9 @@ from typing import Final
 from titan.errors import Unavailable
 from titan.exec.files import loans
 from titan.exec.files.download import BlobSource, download
-from titan.exec.files.lru_folder import LruFolder
 from titan.exec.files.single_flight import SingleFlight
 from titan.exec.launch.command_line import CannotStart
+from titan.exec.lru import Lru
 from titan.ids import Digest, is_digest
 from titan.limits import LOANS_MAX, METADATA_BYTES_MAX
 from titan.spec.fast_digests import is_fast_digest
@@ -36,11 +36,12 @@ _Looks = tuple[int, int, int]  # inode, size, time of the last change
 
 
 class FileCache:
-    """See the module."""
+    """The verified blobs in `root`, each named by its digest."""
 
     def __init__(self, root: Path, *, source: BlobSource, bytes_max: int) -> None:
         self._source = source
-        self._kept = LruFolder(root, bytes_max=bytes_max)
+        self._root = root
+        self._kept: Lru[Digest] = Lru(bytes_max=bytes_max)
         self._seen: dict[Digest, _Looks] = {}  # as they were when they were known to be right
         self._fetches = SingleFlight(self._fetch, what="blob")
         self._pins: Counter[Digest] = Counter()
@@ -49,6 +50,7 @@ class FileCache:
         self.grown = asyncio.Event()  # set whenever a file is added
         # Asked first. It fills the file and returns True if the blob is not the masters'.
         self.fetch_elsewhere: Callable[[Digest, Path], Awaitable[bool]] | None = None
+        root.mkdir(parents=True, exist_ok=True)
         self._load()
 
     @contextlib.asynccontextmanager
@@ -58,12 +60,13 @@ class FileCache:
             yield await self.hold(digest, until=until)
 
     async def hold(self, digest: Digest, *, until: contextlib.ExitStack) -> Path:
-        """The same until this stack is closed."""
+        """Like `use`, but keeps the file until the stack is closed."""
         if not is_digest(digest):
             raise CannotStart(f"invalid digest {digest!r}")
         while not await self.has(digest):
             await self._fetches.join(digest)
-        return until.enter_context(self._kept.in_use(digest))
+        until.enter_context(self._kept.in_use(digest))
+        return self._root / digest
 
     def pin(self, digest: Digest, *, until: contextlib.ExitStack) -> int:
         """Keep a file until this stack is closed, unverified. Returns its size; 0 if it is not here."""
@@ -87,7 +90,7 @@ class FileCache:
             self.discard(next(filter(self._kept.is_idle, self._loans), digest))
         if len(self._loans) >= LOANS_MAX:
             return False
-        if loan := loans.move(self._kept.path(digest), target, mode=mode):
+        if loan := loans.move(self._root / digest, target, mode=mode):
             self._loans[digest] = loan
             self.distrust(digest)
         return loan is not None
@@ -112,7 +115,7 @@ class FileCache:
         """Take over a file whose digest is known and that nobody writes any more."""
         if digest in self._kept and digest not in self._loans:
             return
-        place = self._kept.path(digest)
+        place = self._root / digest
         try:
             if not _link(path, place):
                 await asyncio.to_thread(_take_over, path, place)
@@ -128,7 +131,7 @@ class FileCache:
             return False
         self._seen.pop(digest, None)
         self._loans.pop(digest, None)
-        place = self._kept.path(digest)
+        place = self._root / digest
         with contextlib.suppress(FileNotFoundError):  # renamed first: it may be fetched meanwhile
             await asyncio.to_thread(place.rename(place.with_suffix(".gone")).unlink)
         return True
@@ -149,8 +152,8 @@ class FileCache:
             await self._recalls.join(digest)
         if digest not in self._kept:
             return False
-        with self._kept.in_use(digest) as path:
-            looks = _looks(path)
+        with self._kept.in_use(digest):
+            looks = _looks(path := self._root / digest)
             if looks is not None and self._seen.get(digest) == looks:
                 return True
             is_right = looks is not None and await asyncio.to_thread(_matches, path, digest)
@@ -163,7 +166,7 @@ class FileCache:
     # --- fetching -----------------------------------------------------------------------------
 
     async def _fetch(self, digest: Digest) -> None:
-        place = self._kept.path(digest)
+        place = self._root / digest
         part = place.with_suffix(_PART)
         try:
             if self.fetch_elsewhere is None or not await self.fetch_elsewhere(digest, part):
@@ -181,7 +184,7 @@ class FileCache:
         """End a loan with a private copy of the file, which is verified before its next use."""
         if (loan := self._loans.get(digest)) is None:
             return
-        place = self._kept.path(digest)
+        place = self._root / digest
         copy = place.with_suffix(".recalled")
         try:
             await undisturbed(loan.copy_to, copy)
@@ -212,10 +215,10 @@ class FileCache:
         self._kept.drop(digest)
         self._seen.pop(digest, None)
         self._loans.pop(digest, None)
-        remove_file(self._kept.path(digest))
+        remove_file(self._root / digest)
 
     def _load(self) -> None:
-        for path in sorted(self._kept.root.iterdir(), key=lambda one: one.lstat().st_atime):
+        for path in sorted(self._root.iterdir(), key=lambda one: one.lstat().st_atime):
             if is_digest(path.name) and path.is_file():
                 self._kept.add(Digest(path.name), size_bytes=path.stat().st_size)
             elif path.suffix != _PART:

@@ -19,6 +19,7 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from titan.errors import NotFound
+from titan.exec.lru import Lru
 from titan.exec.workspaces.trees import remove_tree
 from titan.limits import (
     CHUNK_BYTES,
@@ -42,7 +43,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[LeftFile]).decode
 
 class _Kept(NamedTuple):
     since_s: float  # by the wall clock
-    size_bytes: int
+    folder: Path
 
 
 class LeftFiles:
@@ -50,14 +51,19 @@ class LeftFiles:
 
     def __init__(self, root: Path) -> None:
         self._root = root
-        self._kept: dict[Path, _Kept] = {}
+        self._kept: Lru[_Kept] = Lru(
+            bytes_max=LEFT_ON_WORKER_BYTES_MAX, count_max=LEFT_ON_WORKER_JOBS_MAX
+        )
         root.mkdir(mode=0o700, exist_ok=True)
+        sizes: dict[_Kept, int] = {}
         for folder in root.iterdir():
             try:
                 size = sum(one.size for one in _decode((folder / _LISTING).read_bytes()))
-                self._kept[folder] = _Kept((folder / _LISTING).stat().st_mtime, size)
+                sizes[_Kept((folder / _LISTING).stat().st_mtime, folder)] = size
             except (OSError, msgspec.DecodeError):
                 remove_tree(folder)
+        for kept in sorted(sizes):
+            self._kept.add(kept, size_bytes=sizes[kept])
 
     def _folder(self, run: str, attempt: int) -> Path:
         return self._root / hashlib.sha256(f"{run}/{attempt}".encode()).hexdigest()[:32]
@@ -69,7 +75,7 @@ class LeftFiles:
             return False
         folder = self._folder(run, attempt)
         await undisturbed(_move, cwd, folder, found)
-        self._kept[folder] = _Kept(time.time(), size)
+        self._kept.add(_Kept(time.time(), folder), size_bytes=size)
         await self.sweep()
         return True
 
@@ -81,21 +87,17 @@ class LeftFiles:
 
     async def sweep(self) -> None:
         """Delete what has expired or exceeds the limits."""
-        while kept := self._kept.values():
-            is_full = sum(one.size_bytes for one in kept) > LEFT_ON_WORKER_BYTES_MAX
-            is_due = min(kept).since_s + LEFT_ON_WORKER_S < time.time()
-            if not (is_full or is_due or len(kept) > LEFT_ON_WORKER_JOBS_MAX):
-                return
-            await self.evict()
+        for oldest in self._kept.evict(also_while=self._has_expired):
+            await undisturbed(remove_tree, oldest.folder)
+
+    def _has_expired(self) -> bool:
+        return any(one.since_s + LEFT_ON_WORKER_S < time.time() for one in self._kept)
 
     async def evict(self) -> bool:
         """Delete the files of the oldest job. Returns whether there was one."""
-        if not self._kept:
-            return False
-        oldest = min(self._kept, key=self._kept.__getitem__)
-        del self._kept[oldest]
-        await undisturbed(remove_tree, oldest)
-        return True
+        if (oldest := self._kept.pop_idle()) is not None:
+            await undisturbed(remove_tree, oldest.folder)
+        return oldest is not None
 
     async def serve(self, message: FetchLeftFiles, channel: Stream) -> Message:
         """Stream the listing or the contents. Raises `NotFound`."""

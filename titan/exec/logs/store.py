@@ -20,6 +20,7 @@ from typing import Final
 from titan.errors import NotFound
 from titan.exec.log_fields import about
 from titan.exec.logs.recycling import LogRecycler
+from titan.exec.lru import Lru
 from titan.ids import AttemptId, JobId, RunId, is_job_id
 from titan.limits import (
     LOG_FOLDERS_KNOWN_MAX,
@@ -67,12 +68,9 @@ class LogStore:
         kept: Collection[AttemptId] = (),
     ) -> None:
         self._root = root
-        self._bytes_max = bytes_max
-        self._files_max = files_max
         self._sample_ms = sample_ms
         self._running: dict[AttemptId, _Running] = {}
-        self._ended: OrderedDict[str, int] = OrderedDict()  # path → bytes, the longest ended first
-        self._ended_bytes = 0
+        self._ended: Lru[str] = Lru(bytes_max=bytes_max, count_max=files_max)  # by path
         # Those that there are; the last used at the end.
         self._folders: OrderedDict[RunId, Path] = OrderedDict()
         self._silent: OrderedDict[tuple[RunId, JobId], AttemptId] = OrderedDict()  # had no output
@@ -133,9 +131,9 @@ class LogStore:
 
     def evict(self, *, keeps: Callable[[Path], bool]) -> bool:
         """Delete the oldest finished log that `keeps` does not protect. Returns whether there was one."""
-        if self._ended_bytes <= LOGS_UNEVICTED_BYTES:
+        if self._ended.size_bytes <= LOGS_UNEVICTED_BYTES:
             return False
-        oldest = next((name for name in self._ended if not keeps(Path(name))), None)
+        oldest = self._ended.pop_idle(keeps=lambda name: keeps(Path(name)))
         if oldest is not None:
             self._remove(oldest)
         return oldest is not None
@@ -229,7 +227,7 @@ class LogStore:
     @property
     def ended_bytes(self) -> int:
         """What the logs of ended attempts take."""
-        return self._ended_bytes
+        return self._ended.size_bytes
 
     # --- inside -------------------------------------------------------------------------------
 
@@ -320,15 +318,13 @@ class LogStore:
                 size_bytes = path.stat().st_size
             except FileNotFoundError:
                 return
-        self._ended[str(path)] = size_bytes
-        self._ended_bytes += size_bytes
+        self._ended.add(str(path), size_bytes=size_bytes)
 
     def _make_room(self) -> None:
-        while self._ended_bytes > self._bytes_max or len(self._ended) > self._files_max:
-            self._remove(next(iter(self._ended)))
+        for name in self._ended.evict():
+            self._remove(name)
 
     def _remove(self, name: str) -> None:
-        self._ended_bytes -= self._ended.pop(name)
         path = Path(name)
         for each in (path, _index(path), path.with_suffix(".unsent")):
             remove_file(each)

@@ -29,6 +29,7 @@ from titan.exec.functions import import_path
 from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.limits import NotPrepared
 from titan.exec.launch.command_line import LIBRARY, PACKAGE_ROOT
+from titan.exec.lru import Lru
 from titan.exec.python.builds import Builder, BuildFailed, Contents, JobLog, Recipe, public_text
 from titan.exec.python.layouts import shebang
 from titan.exec.warden.helpers import HelperPrograms
@@ -57,7 +58,7 @@ class Virtualenv:
     seal: str
     contents: Contents
     size_bytes: int = 0
-    used: int = 0  # a counter, not a clock
+    is_new: bool = False  # built, and not yet taken by the job that waits for it
     users: int = 0
 
     @property
@@ -87,7 +88,7 @@ class _Build:
 
 
 class Virtualenvs:
-    """See the module."""
+    """The environments in `root`. Beyond `count_max`, idle ones are evicted."""
 
     def __init__(
         self,
@@ -102,14 +103,13 @@ class Virtualenvs:
         self._root = root
         self._tools = tools
         self._env = dict(env)  # of builds: the worker's own settings for pip and proxies
-        self._count_max = count_max
         self._build_s = build_s
         self._on_removed = on_removed
         self._built: dict[str, Virtualenv] = {}
+        self._order: Lru[str] = Lru(count_max=count_max)  # the digests of `_built`
         self._builds: dict[str, _Build] = {}
         self._removals: set[asyncio.Task[None]] = set()
         self._failures: dict[tuple[str, str], BuildFailed] = {}  # by digest and run
-        self._uses = 0
         root.mkdir(parents=True, exist_ok=True)
         self._load()
 
@@ -118,8 +118,8 @@ class Virtualenvs:
         if not self._is_here(digest):
             return None
         found = self._built[digest]
-        self._uses += 1
-        found.used = self._uses
+        self._order.add(digest)
+        found.is_new = False
         found.users += 1
         os.utime(found.root / _MARK)  # the order of use survives the worker
         return found
@@ -171,7 +171,7 @@ class Virtualenvs:
             )
             for digest, build in self._builds.items()
         ]
-        built = sorted(self._built.values(), key=lambda one: -one.used)
+        built = [self._built[digest] for digest in reversed(self._order)]
         return found + [_view(one) for one in built if self._is_here(one.digest)]
 
     def _remove(self, prefixes: tuple[str, ...]) -> list[EnvironmentView]:
@@ -206,6 +206,7 @@ class Virtualenvs:
         """Give it to no further job, and delete it after its last one."""
         if self._built.get(environment.digest) is environment:
             del self._built[environment.digest]
+            self._order.drop(environment.digest)
             self._remove_if_unused(environment)
 
     def _remove_if_unused(self, environment: Virtualenv) -> None:
@@ -215,11 +216,14 @@ class Virtualenvs:
 
     async def evict(self) -> bool:
         """Delete the least recently used idle environment. Returns whether there was one."""
-        idle = [one for one in self._built.values() if not one.users and one.used]
-        if idle:
-            self.discard(min(idle, key=lambda one: one.used))
+        oldest = self._order.pop_idle(keeps=self._is_needed)
+        if oldest is not None:
+            self.discard(self._built[oldest])
             await asyncio.wait(self._removals)
-        return bool(idle)
+        return oldest is not None
+
+    def _is_needed(self, digest: str) -> bool:
+        return self._built[digest].users > 0 or self._built[digest].is_new
 
     async def close(self) -> None:
         """Stop building and removing."""
@@ -263,7 +267,7 @@ class Virtualenvs:
     async def _build(self, recipe: Recipe, root: Path) -> Virtualenv:
         root.mkdir()
         contents = await recipe.build(root, self.builder(root / _BUILD_LOG))
-        environment = Virtualenv(recipe.digest, root, "", contents)
+        environment = Virtualenv(recipe.digest, root, "", contents, is_new=True)
         await undisturbed(_finish, environment, self._tools.user)
         about = msgspec.structs.asdict(contents)
         about |= {"digest": recipe.digest, "seal": environment.seal, "size": environment.size_bytes}
@@ -271,18 +275,14 @@ class Virtualenvs:
         mark.write_text(json.dumps(about))
         mark.replace(root / _MARK)
         self._built[recipe.digest] = environment
-        self._make_room(besides=environment)
+        self._order.add(recipe.digest)
+        for old in self._order.evict(
+            keeps=lambda one: one == recipe.digest or self._built[one].users
+        ):
+            self.discard(self._built[old])
         return environment
 
     # --- the folder ---------------------------------------------------------------------------
-
-    def _make_room(self, *, besides: Virtualenv) -> None:
-        idle = sorted(
-            (one for one in self._built.values() if not one.users and one is not besides),
-            key=lambda one: one.used,
-        )
-        for environment in idle[: max(0, len(self._built) - self._count_max)]:
-            self.discard(environment)
 
     def _remove_later(self, root: Path) -> None:
         with contextlib.suppress(OSError):
@@ -309,8 +309,7 @@ class Virtualenvs:
             except (OSError, ValueError, KeyError):
                 shutil.rmtree(root, ignore_errors=True)
         for _used, built in sorted(found, key=lambda one: one[0]):
-            self._uses += 1
-            built.used = self._uses
+            self._order.add(built.digest)
             self._built[built.digest] = built
 
 

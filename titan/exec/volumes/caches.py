@@ -9,6 +9,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
+from titan.exec.lru import Lru
 from titan.exec.workspaces.trees import remove_tree
 
 _EVICTED: Final = ".evicted"
@@ -42,10 +43,11 @@ class CacheVolumes:
     async def evict(self) -> bool:
         """Delete the idle cache that was taken least recently. Returns whether there was one."""
         busy = {inner.parent for inner in self._users}
-        idle = [one for one in self._root.glob("*") if one not in busy]
-        if not idle:
+        found = sorted(
+            self._root.glob("*"), key=lambda one: (one.suffix != _EVICTED, one.stat().st_mtime)
+        )
+        if (oldest := Lru(found).pop_idle(keeps=busy.__contains__)) is None:
             return False
-        oldest = min(idle, key=lambda one: (one.suffix != _EVICTED, one.stat().st_mtime))
         if oldest.suffix != _EVICTED:  # no job may find half of it
             oldest = oldest.rename(self._root / f"{secrets.token_hex(8)}{_EVICTED}")
         await asyncio.to_thread(remove_tree, oldest)

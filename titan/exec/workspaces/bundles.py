@@ -17,9 +17,9 @@ from typing import Final
 
 from titan.errors import Unavailable
 from titan.exec.files.download import BlobSource, download
-from titan.exec.files.lru_folder import LruFolder
 from titan.exec.files.single_flight import SingleFlight
 from titan.exec.launch.command_line import CannotStart
+from titan.exec.lru import Lru
 from titan.exec.workspaces.archives import ArchiveRefused, unpack
 from titan.exec.workspaces.trees import below, digest_of_tree, remove_tree
 from titan.ids import Digest, is_digest
@@ -34,14 +34,16 @@ _FILES: Final = "files"
 
 
 class BundleCache:
-    """See the module."""
+    """The unpacked bundles in `root`, each named by its digest."""
 
     def __init__(self, root: Path, *, source: BlobSource, bytes_max: int) -> None:
         self._source = source
-        self._kept = LruFolder(root, bytes_max=bytes_max)
+        self._root = root
+        self._kept: Lru[Digest] = Lru(bytes_max=bytes_max)
         self._fetches = SingleFlight(self._fetch, what="bundle")
         self._unproven: dict[Digest, str] = {}  # of an earlier life: what they must be
         self._proving = asyncio.Lock()
+        root.mkdir(parents=True, exist_ok=True)
         self._load()
 
     @contextlib.asynccontextmanager
@@ -54,8 +56,8 @@ class BundleCache:
             raise CannotStart(f"invalid bundle digest {digest!r}")
         while not await self._is_here(digest):
             await self._fetches.join(digest)
-        with self._kept.in_use(digest) as folder:
-            yield folder / _FILES
+        with self._kept.in_use(digest):
+            yield self._root / digest / _FILES
 
     async def _is_here(self, digest: Digest) -> bool:
         """Whether the files are there and whole."""
@@ -65,8 +67,8 @@ class BundleCache:
             seal = self._unproven.get(digest)
             if seal is None or digest not in self._kept:
                 return digest in self._kept
-            with self._kept.in_use(digest) as folder:
-                is_whole = await asyncio.to_thread(_is_sealed, folder / _FILES, seal)
+            with self._kept.in_use(digest):
+                is_whole = await asyncio.to_thread(_is_sealed, self._root / digest / _FILES, seal)
             if not is_whole:
                 log.warning("bundle %s is damaged on this disk; fetching it again", digest)
                 self._kept.drop(digest)
@@ -80,7 +82,8 @@ class BundleCache:
 
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
-        self._kept.look_again()
+        for digest in [one for one in self._kept if not (self._root / one).exists()]:
+            self._kept.drop(digest)
 
     async def evict(self) -> bool:
         """Delete the least recently used idle bundle. Returns whether there was one."""
@@ -101,7 +104,7 @@ class BundleCache:
     # --- fetching -----------------------------------------------------------------------------
 
     async def _fetch(self, digest: Digest) -> None:
-        place = self._kept.path(digest)
+        place = self._root / digest
         part = place.with_suffix(".part")
         try:
             await download(self._source, digest, part, what="bundle", bytes_max=BUNDLE_BYTES_MAX)
@@ -116,26 +119,23 @@ class BundleCache:
             raise Unavailable(f"bundle {digest} cannot be unpacked: {error}") from None
         finally:
             part.unlink(missing_ok=True)
-        await self._make_room(size_bytes)
+        for oldest in self._kept.evict(more_bytes=size_bytes):
+            await self._remove(oldest)
         self._kept.add(digest, size_bytes=size_bytes)
 
     # --- the folder ---------------------------------------------------------------------------
 
-    async def _make_room(self, size_bytes: int) -> None:
-        for digest in self._kept.evict(more_bytes=size_bytes):
-            await self._remove(digest)
-
     async def _remove(self, digest: Digest) -> None:
         """Move it away first: it may be wanted, and unpacked, again while it is removed."""
         self._unproven.pop(digest, None)
-        place = self._kept.path(digest)
+        place = self._root / digest
         with contextlib.suppress(FileNotFoundError):  # somebody else was quicker
             gone = place.rename(place.with_suffix(".gone"))
             await asyncio.to_thread(remove_tree, gone)
 
     def _load(self) -> None:
         """Take over what an earlier life unpacked; remove what it left unfinished."""
-        for path in self._kept.root.iterdir():
+        for path in self._root.iterdir():
             size, _, seal = _read_seal(path).partition(" ")
             if is_digest(path.name) and size.isdigit() and is_digest(seal):
                 self._kept.add(Digest(path.name), size_bytes=int(size))

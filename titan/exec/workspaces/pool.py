@@ -18,6 +18,7 @@ from typing import Any, Final
 from titan.errors import TitanError
 from titan.exec.files.cache import FileCache
 from titan.exec.launch.command_line import CannotStart
+from titan.exec.lru import Lru
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
 from titan.exec.workspaces.inotify import WatchBudget
@@ -44,7 +45,7 @@ _LIKENESS_MIN: Final = 0.5  # below it, a copy is worth more to the jobs of its 
 
 
 class WorkspacePool:
-    """See the module."""
+    """Hands out the workspaces in `root`, and keeps idle ones for reuse."""
 
     def __init__(
         self, root: Path, *, bundles: BundleCache, files: FileCache, kept: Collection[str] = ()
@@ -52,7 +53,9 @@ class WorkspacePool:
         self._root = root
         self._projects = Projects(bundles=bundles, files=files)
         self._budget = WatchBudget()
-        self._free: list[Workspace] = []  # the one that was used last is at the end
+        self._free: Lru[Workspace] = Lru(
+            bytes_max=WORKSPACES_FREE_BYTES_MAX, count_max=WORKSPACES_FREE_MAX
+        )
         self._made = max(map(int, kept), default=0)
         self._spare: asyncio.Task[None] | None = None
         self._cleaning: dict[asyncio.Task[None], tuple[Project, Tenant]] = {}
@@ -89,7 +92,7 @@ class WorkspacePool:
         filled = (one for one in reversed(self._free) if _holds(one, bundle, times, tenant))
         empty = (one for one in reversed(self._free) if one.copy is None)
         if workspace := (next(filled, None) if bundle else None) or next(empty, None):
-            self._free.remove(workspace)
+            self._free.drop(workspace)
             workspace.settle()
             return workspace
         self._made += 1
@@ -136,7 +139,7 @@ class WorkspacePool:
             idle = {one: likeness(one.project, one.copy.tenant) for one in self._free if one.copy}
             best = max(reversed(idle), key=idle.__getitem__, default=None)
             if best is not None and idle[best] >= _LIKENESS_MIN:
-                self._free.remove(best)
+                self._free.drop(best)
                 try:
                     if best.copy is not None and best.copy.has_changed_idle():
                         continue
@@ -195,16 +198,14 @@ class WorkspacePool:
 
     async def evict(self) -> bool:
         """Delete the oldest idle copy of a bundle. Returns whether there was one."""
-        oldest = next((one for one in self._free if one.copy), None)
-        if oldest is not None:
-            self._free.remove(oldest)
+        if (oldest := self._free.pop_idle(keeps=lambda one: one.copy is None)) is not None:
             await asyncio.to_thread(oldest.remove)
         return oldest is not None
 
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
         for gone in [one for one in self._free if not (one.cwd.is_dir() and one.tmp.is_dir())]:
-            self._free.remove(gone)
+            self._free.drop(gone)
             self._remove(gone)
 
     async def close(self) -> None:
@@ -218,17 +219,14 @@ class WorkspacePool:
         self.told.close()
 
     def _keep(self, workspace: Workspace) -> None:
-        self._free.append(workspace)
-        while self._is_too_much():
-            self._remove(self._free.pop(0))
+        project = workspace.project
+        self._free.add(workspace, size_bytes=project.size_bytes if project else 0)
+        for oldest in self._free.evict(also_while=self._has_too_many_files):
+            self._remove(oldest)
 
-    def _is_too_much(self) -> bool:
-        projects = [one.project for one in self._free if one.copy and one.project]
-        return (
-            len(self._free) > WORKSPACES_FREE_MAX
-            or sum(one.size_bytes for one in projects) > WORKSPACES_FREE_BYTES_MAX
-            or sum(len(one.items) for one in projects) > WORKSPACES_FREE_FILES_MAX
-        )
+    def _has_too_many_files(self) -> bool:
+        count = sum(len(one.project.items) for one in self._free if one.project)
+        return count > WORKSPACES_FREE_FILES_MAX
 
     def _remove(self, workspace: Workspace) -> None:
         self._put_away(asyncio.to_thread(workspace.remove), workspace)

@@ -1,33 +1,38 @@
-"""The table of what a folder keeps: the sum is kept, not made; what is in use stays; the oldest goes."""
+"""Cache eviction: the least recently used entry goes first, and one that is in use stays."""
 
 from __future__ import annotations
 
 import contextlib
-from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from titan.exec.files.lru_folder import LruFolder
+from titan.exec.lru import Lru
 from titan.ids import Digest
 
 NAMES = [Digest(letter * 64) for letter in "abcdef"]
 A, B, C, D = NAMES[:4]
-ROOT = Path(__file__).parent  # is there already; the table never looks into it
 
 
-def folder(*digests: Digest, bytes_max: int = 30) -> LruFolder:
-    kept = LruFolder(ROOT, bytes_max=bytes_max)
+def folder(*digests: Digest, bytes_max: int = 30) -> Lru:
+    kept = Lru(bytes_max=bytes_max)
     for digest in digests:
         kept.add(digest, size_bytes=10)
     return kept
 
 
-def test_a_missing_folder_is_made(tmp_path: Path) -> None:
-    kept = LruFolder(tmp_path / "a" / "b", bytes_max=1)
-    assert kept.root.is_dir()
-    assert kept.path(A) == tmp_path / "a" / "b" / A
+def test_the_count_is_bounded_and_what_the_store_keeps_stays() -> None:
+    kept = Lru([A, B, C, D], count_max=2)
+    assert list(kept.evict(keeps=lambda key: key == A)) == [B, C]
+    assert (list(kept), list(reversed(kept))) == ([A, D], [D, A])
+    assert [kept.pop_idle(keeps=lambda key: key == A) for _ in range(2)] == [D, None]
+
+
+def test_a_store_may_have_a_further_bound() -> None:
+    kept = folder(A, B, C)
+    assert list(kept.evict(also_while=lambda: B in kept)) == [A, B]
+    assert list(kept.evict(also_while=lambda: True)) == [C]
 
 
 def test_nothing_goes_while_there_is_room() -> None:
@@ -99,7 +104,7 @@ OPERATIONS = st.lists(
 def test_the_total_is_the_sum_and_nothing_in_use_is_evicted(
     operations: list[tuple[str, Digest, int]], bytes_max: int
 ) -> None:
-    kept = LruFolder(ROOT, bytes_max=bytes_max)
+    kept = Lru(bytes_max=bytes_max)
     sizes: dict[Digest, int] = {}  # the model: least recently used first
     users: dict[Digest, list[contextlib.ExitStack]] = {}
     for what, digest, number in operations:
