@@ -1,17 +1,18 @@
-"""From the released version to this one, one process after the other, and back, while programs go on."""
+"""From each release to this one, one process after the other, and back, while programs go on."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import tarfile
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Container, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -19,6 +20,7 @@ from typing import Any, Final
 import aiohttp
 import pytest
 
+from tests.cluster import released_jobs
 from tests.cluster.cluster import Cluster, kill, wait_until
 from titan import __version__, limits
 from titan.api import commands
@@ -30,9 +32,11 @@ from titan.wire.messages import LeaderNamed, SnapshotTaken, TakeSnapshot, Transf
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
+# `.ci/run` fetches every commit that is named here.
 RELEASED: Final = "4f3dd08603447931e7aeeb0a7ec4fabc273c891d"
 ITS_VERSION: Final = 2
 PREVIOUS: Final = "bbeb46224017bf16007de5d7e72ad9094d049e9b"  # cluster version 6
+LATEST: Final = "17a2066a49c97137d74fc4348b8386e19366fd75"  # release 0.3.0, cluster version 7
 REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
@@ -56,7 +60,8 @@ def checkout(commit: str, folder: Path) -> dict[str, str]:
     with tarfile.open(archive) as packed:
         packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since 3.11.4
         packed.extractall(folder)
-    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1"}
+    # Without bytecode, each process would compile the release anew.
+    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
 async def replace(member: Member, new: Member) -> Member:
@@ -99,14 +104,16 @@ async def load(
             await process.wait()
 
 
-async def check_ledger(cluster: Cluster, ledger: Path, submitted: Iterable[str]) -> None:
+async def check_ledger(
+    cluster: Cluster, ledger: Path, submitted: Iterable[str], *, others: Container[str] = ()
+) -> None:
     """Every job of the runs, and one for each second of the schedule, was done once."""
     runs = await wait_until(
         lambda: cluster.client.list_runs(limit=1000),
         lambda runs: all(run.over for run in runs),
         timeout_s=PATIENCE_S,
     )
-    assert {run.state for run in runs} == {"COMPLETED"}
+    assert {run.state for run in runs if run.id not in others} == {"COMPLETED"}
     done = Counter(ledger.read_text().split())
     ticks = sorted(int(line[5:]) for line in done if line.startswith("tick/"))
     assert ticks == list(range(ticks[0], ticks[-1] + 1, 1000)), "each second"
@@ -274,6 +281,114 @@ async def test_a_rolling_upgrade_from_the_previous_release_with_refused_commands
         assert report["refused"] == ["conflict", "invalid_spec", "not_found"]
         assert int(str(await cluster.client.store_get("counted"))) == report["counted"]
         await check_ledger(cluster, ledger, report["runs"])
+        assert not any("the state at index" in master.log.read_text() for master in masters)
+    except BaseException:
+        cluster.show_logs()
+        raise
+    finally:
+        await cluster.stop()
+
+
+@asynccontextmanager
+async def held_jobs(
+    cluster: Cluster, folder: Path, env: dict[str, str]
+) -> AsyncIterator[dict[str, Any]]:
+    """The jobs of `released_jobs.py`, all running; what it reports is there afterwards."""
+    (folder / "project").mkdir(parents=True)
+    (folder / "starts").touch()
+    program = shutil.copy(released_jobs.__file__, folder / "project")
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, program, str(folder), cwd=folder / "project", stdout=subprocess.PIPE,
+        env={**os.environ, **env, "TITAN_MASTERS": ",".join(cluster.addresses)},
+    )  # fmt: skip
+    report: dict[str, Any] = {}
+    try:
+        await wait_until(
+            lambda: asyncio.to_thread((folder / "starts").read_text),
+            lambda starts: starts.count("\n") == len(released_jobs.HELD),
+            timeout_s=2 * PATIENCE_S,
+        )
+        yield report
+        out, _ = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+        assert process.returncode == 0
+        report.update(json.loads(out))
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+
+
+async def let_end(folder: Path, names: Iterable[str]) -> None:
+    for name in names:
+        (folder / name).touch()
+    await wait_until(
+        lambda: asyncio.to_thread(os.listdir, folder),
+        lambda found: all(f"{name}.ended" in found for name in names),
+        timeout_s=PATIENCE_S,
+    )
+
+
+async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_release(
+    tmp_path: Path,
+) -> None:
+    installed, folder, ledger = tmp_path / "installed", tmp_path / "held", tmp_path / "ledger"
+    installed.mkdir()
+    ledger.touch()
+    latest, of_worker = checkout(LATEST, tmp_path), checkout(LATEST, installed)
+    cluster = Cluster(tmp_path / "c", masters=3, workers=1, slots=len(released_jobs.HELD) + 3)
+    masters, new_masters = cluster.masters, list(cluster.masters)
+    masters[:] = [master.with_options(env=latest) for master in masters]
+    worker = cluster.workers[0] = cluster.workers[0].with_options(env=of_worker)
+    client = cluster.client
+    try:
+        cluster.processes.start()
+        await cluster.wait_ready(timeout_s=PATIENCE_S)
+        async with held_jobs(cluster, folder, latest) as results:
+            held = [run.id for run in await client.list_runs()]
+            async with load(cluster, ledger, latest) as report:
+                await wait_until(lambda: client.store_get("counted"), bool, timeout_s=PATIENCE_S)
+                for place, new in enumerate(new_masters):
+                    masters[place] = await replace(masters[place], new)
+                    await wait_until(lambda one=new: is_ready(one), bool, timeout_s=PATIENCE_S)
+                    if place == 0:
+                        await pass_a_digest_comparison(cluster)  # between the two releases
+                (seen,) = await client.list_workers()
+                assert (seen.version, seen.outdated) == ("0.3.0", True)
+
+                worker.send(signal.SIGUSR2)
+                assert await asyncio.to_thread(worker.wait, time.monotonic() + PATIENCE_S)
+                assert worker.exit_code == 0
+                # As a package manager does: what the running calls import from now on is new.
+                shutil.rmtree(installed / "titan")
+                (installed / "titan").symlink_to(REPOSITORY / "titan")
+                await let_end(folder, released_jobs.ENDS_BETWEEN_WORKERS)
+                worker.start()
+                await wait_until(
+                    client.list_workers,
+                    lambda seen: (
+                        [(one.version, one.state) for one in seen] == [(__version__, "online")]
+                    ),
+                    timeout_s=PATIENCE_S,
+                )
+                await let_end(folder, released_jobs.HELD)
+
+        assert results == {
+            "combined": [1, 2, 3, 4, released_jobs.LARGE_BYTES, 2],
+            "state": "COMPLETED",
+            "outputs": [42, 42],
+            "raised": "KeyError('k')",
+        }
+        starts = (folder / "starts").read_text().split()
+        assert sorted(starts) == sorted(released_jobs.HELD)
+        jobs = [(run, job) for run in held for job in await client.list_jobs(run)]
+        assert [job.attempts for _, job in jobs] == [1] * (len(starts) + 1)
+        for run, job in jobs:
+            if job.id != "combine":
+                assert (await client.fetch_logs(job.id, run)).startswith("before\nafter\n"), job.id
+
+        assert report["failed"] == []
+        assert int(str(await client.store_get("counted"))) == report["counted"]
+        await check_ledger(cluster, ledger, report["runs"], others=held)
         assert not any("the state at index" in master.log.read_text() for master in masters)
     except BaseException:
         cluster.show_logs()
