@@ -3,4 +3,4 @@
 Start reading at `ARCHITECTURE.md`; the numbered flow there is the one comments refer to.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
