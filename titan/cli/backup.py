@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shlex
 import tempfile
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from titan.atomic_files import replacing
 from titan.cli import ask, output, recovery_key
 from titan.cli.options import json_option, masters_option
 from titan.config import DEFAULT_LISTEN, split_address
@@ -255,22 +255,17 @@ async def _take(masters: ask.Masters) -> SnapshotTaken:
 
 async def _download(masters: ask.Masters, target: Path) -> SnapshotTaken:
     """The file appears under its name only when it is whole."""
-    part = target.with_name(target.name + ".part")
     transport = await ask.transport(masters)
     size = 0
     try:
-        with part.open("wb") as file:
+        with replacing(target, durable=True) as file:
             async for piece in transport.stream(GetSnapshot, timeout_s=SNAPSHOT_TIMEOUT_S):
                 if isinstance(piece, SnapshotTaken):
                     taken = piece
                 elif isinstance(piece, bytes):
                     size += file.write(piece)
-            file.flush()
-            os.fsync(file.fileno())
-        if size != taken.size:
-            raise ConnectionLost("the download was interrupted; try again")
-        part.replace(target)
+            if size != taken.size:
+                raise ConnectionLost("the download was interrupted; try again")
     finally:
-        part.unlink(missing_ok=True)
         await transport.close()
     return taken

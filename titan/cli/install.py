@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 import click
 from click.core import ParameterSource
 
+from titan.atomic_files import replace_file
 from titan.cli import output, service_users
 from titan.cli.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.units import NODE, WORKER, Service, keeps_jobs, unit
@@ -211,11 +212,7 @@ def _check_machine(user: str, *, is_own: bool) -> None:
 
 def _write(path: Path, text: str, *, mode: int) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    part = path.with_name(f"{path.name}.part")
-    part.unlink(missing_ok=True)
-    with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
-        file.write(text)
-    part.replace(path)
+    replace_file(path, text.encode(), durable=False, mode=mode)
 
 
 def _make_folder(folder: Path, *, user: str) -> None:

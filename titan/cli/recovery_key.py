@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from titan.atomic_files import sync_file, sync_folder
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
@@ -55,8 +56,8 @@ def _save(target: Path, text: str) -> None:
     try:
         with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
+            sync_file(file)
+        sync_folder(target.parent)
     except OSError as error:
         raise UserError(f"cannot create {target}: {error.strerror}") from None
 

@@ -150,7 +150,7 @@ class OsDisk:
         """Sync the directory itself."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(fd)
+            os.fsync(fd)  # noqa: TID251 - the seam of the simulation
         finally:
             os.close(fd)
 

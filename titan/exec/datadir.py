@@ -8,6 +8,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from titan.atomic_files import replace_file
 from titan.errors import Fatal
 from titan.ids import WorkerId, new_worker_id
 from titan.spec import data_folders
@@ -133,10 +134,5 @@ def _worker_id(path: Path) -> WorkerId:
             "%s is empty, possibly after a power failure: this worker gets a new identity", path
         )
     worker = new_worker_id()
-    fresh = path.with_suffix(".new")
-    with fresh.open("w") as file:
-        file.write(f"{worker}\n")
-        file.flush()
-        os.fsync(file.fileno())
-    fresh.replace(path)
+    replace_file(path, f"{worker}\n".encode(), durable=True)
     return worker

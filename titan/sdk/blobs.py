@@ -17,6 +17,7 @@ import msgspec
 
 from titan import progress
 from titan.api.files import LinkBlobs
+from titan.atomic_files import replacing
 from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
 from titan.limits import UPLOAD_BYTES_PER_S_MIN
@@ -154,24 +155,16 @@ class BlobsApi(ClientCore):
         Raises `NotFound`, `Unavailable`, `OSError`.
         """
         path.parent.mkdir(parents=True, exist_ok=True)
-        handle, name = tempfile.mkstemp(
-            dir=path.parent, prefix=".titan-"
-        )  # short: names may be as long as a name can be
-        part = Path(name)
-        try:
-            with os.fdopen(handle, "w+b") as file:
-                for _ in range(_DAMAGED_MAX):
-                    hashed = HashedFile(file)
-                    await self._download(digest, hashed.write, offset=offset, length=length)
-                    if length or hashed.digest == digest:
-                        break
-                    file.truncate(0)
-                else:
-                    raise Unavailable(f"blob {digest[:12]}… arrived damaged")
-            part.chmod(mode & 0o777)
-            part.replace(path)
-        finally:
-            part.unlink(missing_ok=True)
+        with replacing(path, durable=False, mode=0o600, concurrent=True) as file:
+            for _ in range(_DAMAGED_MAX):
+                hashed = HashedFile(file)
+                await self._download(digest, hashed.write, offset=offset, length=length)
+                if length or hashed.digest == digest:
+                    break
+                file.truncate(0)
+            else:
+                raise Unavailable(f"blob {digest[:12]}… arrived damaged")
+            os.fchmod(file.fileno(), mode & 0o777)
 
     async def _download(
         self, digest: Digest, write: Callable[[bytes], None], *, offset: int, length: int

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from titan.api.jobs import JobView
+from titan.atomic_files import replacing
 from titan.errors import Conflict, LimitExceeded
 from titan.limits import METADATA_BYTES_MAX
 from titan.sdk.views import ViewsApi
@@ -58,17 +59,14 @@ class LeftFilesApi(ViewsApi):
 async def _save(pieces: AsyncIterator[bytes], file: LeftFile, path: Path) -> Path:
     """Write the next pieces, none of which spans two files. A failure leaves an existing file as it was."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_name(f".titan-{os.urandom(6).hex()}")
-    try:
-        with partial.open("xb") as out:
-            while left := file.size - out.tell():
-                piece = await anext(pieces, b"")
-                if not 0 < len(piece) <= left:
-                    raise Conflict(f"{file.path} changed on the worker after the job ended")
-                await asyncio.to_thread(out.write, piece)
-        partial.chmod(file.mode & 0o777)
+    with replacing(path, durable=False, concurrent=True) as out:
+        while left := file.size - out.tell():
+            piece = await anext(pieces, b"")
+            if not 0 < len(piece) <= left:
+                raise Conflict(f"{file.path} changed on the worker after the job ended")
+            await asyncio.to_thread(out.write, piece)
+        out.flush()  # a later write would change the time
+        os.fchmod(out.fileno(), file.mode & 0o777)
         if file.mtime_ns:
-            os.utime(partial, ns=(file.mtime_ns, file.mtime_ns))
-        return partial.replace(path)
-    finally:
-        partial.unlink(missing_ok=True)
+            os.utime(out.fileno(), ns=(file.mtime_ns, file.mtime_ns))
+    return path

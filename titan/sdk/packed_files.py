@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from titan.atomic_files import replacing
 from titan.ids import Digest
 from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, PACK_SPAN_BYTES
 
@@ -41,20 +42,15 @@ class Span:
 
     def write(self, data: bytes) -> None:
         """Make the files of the span's bytes; nobody sees half of one. Blocks. Raises `OSError`."""
-        name, made = f".titan-{os.urandom(8).hex()}", None
+        made = None
         for file in self._files:
             if (folder := file.path.parent) != made:
                 folder.mkdir(parents=True, exist_ok=True)
-                made, part = folder, folder / name
+                made = folder
             at = file.offset - self.start
-            try:
-                with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
-                    out.write(data[at : at + file.size])
-                    os.fchmod(out.fileno(), file.mode & 0o777)
-                part.replace(file.path)
-            except OSError:
-                part.unlink(missing_ok=True)
-                raise
+            with replacing(file.path, durable=False, mode=0o600, concurrent=True) as out:
+                out.write(data[at : at + file.size])
+                os.fchmod(out.fileno(), file.mode & 0o777)
 
 
 def spans_of(files: Iterable[PackedFile]) -> Iterator[Span]:

@@ -11,14 +11,13 @@ from __future__ import annotations
 import datetime
 import functools
 import logging
-import os
 import ssl
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from titan.atomic_files import replace_file
 from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
@@ -299,12 +298,4 @@ def _context(protocol: ssl._SSLMethod) -> ssl.SSLContext:
 
 def write_private(path: Path, data: bytes) -> None:
     """Replace a file whole, for its owner's eyes. Several commands of one person may do so at once."""
-    handle, part = tempfile.mkstemp(dir=path.parent, suffix=".part")
-    try:
-        with open(handle, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        Path(part).replace(path)
-    finally:
-        Path(part).unlink(missing_ok=True)
+    replace_file(path, data, durable=True, mode=0o600, concurrent=True)

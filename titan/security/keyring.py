@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from titan.atomic_files import make_folder_durably, replace_file
 from titan.errors import Conflict, Fatal, UserError
 from titan.limits import DROPPED_KEYS_MAX
 from titan.spec.data_folders import KEYRING
@@ -147,19 +148,8 @@ class Keyring:
         dropped = [key.id for key in keys.values() if key.kind == _DROPPED]
         for key_id in dropped[:-DROPPED_KEYS_MAX]:
             del keys[key_id]
-        part = self._path.with_suffix(".part")
-        self._path.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with open(descriptor, "wb") as file:
-            file.write(packed(keys.values()))
-            file.flush()
-            os.fsync(file.fileno())
-        part.replace(self._path)
-        folder = os.open(self._path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)  # the name, too: whoever shares a key counts on it
-        finally:
-            os.close(folder)
+        make_folder_durably(self._path.parent)
+        replace_file(self._path, packed(keys.values()), durable=True, mode=0o600)
         self._keys = keys
 
     # --- secrets --------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from titan.atomic_files import replace_file
 from titan.errors import UserError
 
 if TYPE_CHECKING:
@@ -60,9 +61,7 @@ def read_note(folder: Path) -> OwnFiles | None:
 def write_note(folder: Path, files: OwnFiles) -> None:
     """Use these files for this folder of credentials."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    part = folder / "files.part"
-    part.write_bytes(msgspec.json.encode(files))
-    part.replace(folder / NOTE)
+    replace_file(folder / NOTE, msgspec.json.encode(files), durable=False, concurrent=True)
 
 
 def holder_by_subject(connection: Connection) -> Holder:

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import tempfile
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -22,6 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from titan.atomic_files import replace_file
 from titan.ids import Digest
 from titan.limits import STAT_INDEXES_MAX
 
@@ -93,9 +93,8 @@ class StatIndex:
             folder = self._path.parent
             folder.mkdir(0o700, parents=True, exist_ok=True)
             data = msgspec.msgpack.encode(self._now)
-            with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
-                file.write(hashlib.sha256(data).digest() + data)
-            Path(file.name).replace(self._path)
+            data = hashlib.sha256(data).digest() + data
+            replace_file(self._path, data, durable=False, mode=0o600, concurrent=True)
             by_age = sorted(folder.iterdir(), key=lambda one: one.stat().st_mtime_ns)
             for path in by_age[:-STAT_INDEXES_MAX]:
                 path.unlink()

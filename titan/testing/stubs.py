@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from titan.atomic_files import replace_file
 from titan.errors import UserError
 from titan.spec.model import Approvers, JobSpec
 
@@ -50,8 +51,7 @@ class Stubs:
             path = home / "files" / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content.encode() if isinstance(content, str) else content)
-        (home / "draft").write_bytes(msgspec.json.encode(stub))
-        (home / "draft").rename(home / "stub.json")
+        replace_file(home / "stub.json", msgspec.json.encode(stub), durable=False)
 
     def unused(self) -> list[str]:
         """The patterns that have matched nothing."""

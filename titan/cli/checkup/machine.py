@@ -114,7 +114,7 @@ def _sync_s(folder: Path) -> float:
             file.write(os.urandom(4096))
             file.flush()
             begun = time.perf_counter()
-            os.fsync(file.fileno())
+            os.fsync(file.fileno())  # noqa: TID251 - a measurement
             taken.append(time.perf_counter() - begun)
     return median(taken)
 

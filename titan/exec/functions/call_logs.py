@@ -59,7 +59,7 @@ class CallLogs:
             time.sleep(_POLL_S)
         size = os.stat(output_file(self._base, self._printed)).st_size  # noqa: PTH116
         self._printed += bool(size)
-        os.replace(following, output_file(self._base, self._printed))  # noqa: PTH105
+        os.replace(following, output_file(self._base, self._printed))  # noqa: PTH105, TID251
         return size
 
 

@@ -113,7 +113,7 @@ def put_out(result: Serialized, path: str) -> tuple[bytes, bool]:
         )
     if written > OUTPUT_BYTES_MAX:
         # The worker takes the file without a copy, and the function may still have this one open.
-        os.replace(shutil.copyfile(path, f"{path}.copy"), path)  # noqa: PTH105 - few imports
+        os.replace(shutil.copyfile(path, f"{path}.copy"), path)  # noqa: PTH105, TID251 - few imports
         return b"", True
     with open(path, "rb") as file:
         return file.read(), False

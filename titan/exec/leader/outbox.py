@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from titan.atomic_files import replace_file
 from titan.ids import AttemptId
 from titan.limits import FRAME_BYTES_MAX, MIB
 from titan.wire.messages import AttemptEnded, Confirmed, Message, decode, encode
@@ -82,10 +83,8 @@ class Outbox:
         self._size_bytes += written
 
     def _compact(self) -> None:
-        fresh = self._path.with_suffix(".new")
         records = b"".join(_record(result) for result in self._results.values())
-        fresh.write_bytes(records)
-        fresh.replace(self._path)
+        replace_file(self._path, records, durable=False)
         os.close(self._fd)
         self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         self._size_bytes = self._live_bytes = len(records)

@@ -25,6 +25,7 @@ from typing import Final
 import msgspec
 
 from titan.api.environments import EnvironmentList, EnvironmentView
+from titan.atomic_files import replace_file, replacing
 from titan.exec.functions import import_path
 from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.limits import NotPrepared
@@ -271,9 +272,7 @@ class Virtualenvs:
         await undisturbed(_finish, environment, self._tools.user)
         about = msgspec.structs.asdict(contents)
         about |= {"digest": recipe.digest, "seal": environment.seal, "size": environment.size_bytes}
-        mark = root / f"{_MARK}.new"
-        mark.write_text(json.dumps(about))
-        mark.replace(root / _MARK)
+        replace_file(root / _MARK, json.dumps(about).encode(), durable=False)
         self._built[recipe.digest] = environment
         self._order.add(recipe.digest)
         for old in self._order.evict(
@@ -384,11 +383,10 @@ def _lend_titan(root: Path, pip_folder: str) -> None:
     )
     for packages in (root / VENV).glob("lib/*/site-packages"):
         for suffix, text in ((".py", _lender_source()), (".pth", line)):
-            fresh = packages / f"{_LENDER}.new"  # running jobs have hard links to the old file
-            fresh.unlink(missing_ok=True)
-            fresh.write_text(text)
-            fresh.chmod(0o644)
-            fresh.replace(fresh.with_suffix(suffix))
+            # Running jobs have hard links to the old file.
+            with replacing(packages / f"{_LENDER}{suffix}", durable=False) as file:
+                file.write(text.encode())
+                os.fchmod(file.fileno(), 0o644)
 
 
 @functools.cache

@@ -10,6 +10,7 @@ import tarfile
 import threading
 from pathlib import Path
 
+from titan.atomic_files import sync_file, sync_folder
 from titan.exec.workspaces.trees import below
 from titan.ids import Digest
 from titan.spec.manifest import is_inside
@@ -69,8 +70,7 @@ def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
     elif member.isfile() and (content := tar.extractfile(member)) is not None:
         with path.open("xb") as file:
             shutil.copyfileobj(content, file)
-            file.flush()
-            os.fsync(file.fileno())
+            sync_file(file)
     else:
         raise ValueError(f"the snapshot has {member.name!r}, which is of an unsupported type")
     _set_attributes(member, path)
@@ -82,12 +82,3 @@ def _set_attributes(member: tarfile.TarInfo, path: Path) -> None:
     if not member.issym():
         path.chmod(member.mode if member.isdir() else member.mode & ~(stat.S_ISUID | stat.S_ISGID))
     os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
-
-
-def sync_folder(folder: Path) -> None:
-    """Make the folder's entries survive a power failure."""
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

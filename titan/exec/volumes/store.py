@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from titan.api.volumes import FinishSnapshot, ForgetFolders, ReportVolumes
+from titan.atomic_files import sync_folder
 from titan.errors import TitanError, Unavailable
 from titan.exec.files.download import download
 from titan.exec.files.master_links import MasterLinks
@@ -139,7 +140,7 @@ class VolumeStore:
             finally:
                 remove_file(part)
         for one in (folder, self._root, self._root.parent):
-            await undisturbed(archive.sync_folder, one)
+            await undisturbed(sync_folder, one)
 
     async def _report(self, attempt: AttemptId, *, missing: str = "") -> None:
         report = ReportVolumes(worker=self._worker, writer=attempt, missing=missing)

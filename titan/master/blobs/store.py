@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 
 from zlib_ng import zlib_ng
 
+from titan.atomic_files import sync_folder
 from titan.errors import DiskFull, NotFound, UserError
 from titan.ids import Digest, is_digest
 from titan.limits import (
@@ -121,7 +122,7 @@ class BlobStore:
         for blob in blobs[1:]:
             uncache(blob.fd)  # starts writing it while the first one is synced
         folders: dict[Path, list[int]] = {}
-        for step in (lambda blob: os.fsync(blob.fd), self._rename):
+        for step in (lambda blob: os.fsync(blob.fd), self._rename):  # noqa: TID251 - in batches
             for number, blob in enumerate(blobs):
                 try:
                     if errors[number] is None:
@@ -133,7 +134,7 @@ class BlobStore:
                 folders.setdefault(self.path(blob.digest).parent, []).append(number)
         for folder, numbers in folders.items():
             try:
-                _sync_folder(folder)
+                sync_folder(folder)
             except OSError as error:
                 for number in numbers:
                     errors[number] = error
@@ -299,14 +300,6 @@ def _written(blob: Received, *, until: contextlib.ExitStack) -> Received:
     until.callback(os.close, fd)
     write_at(fd, blob.content, offset=0)
     return blob._replace(fd=fd)
-
-
-def _sync_folder(folder: Path) -> None:
-    fd = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def _sums_of(path: Path) -> Path:

@@ -5,13 +5,13 @@ A directory made by another member is refused: a log that changed hands could vo
 
 from __future__ import annotations
 
-import os
 import shlex
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from titan.atomic_files import replace_file
 from titan.errors import Fatal, UserError
 from titan.ids import MasterId, new_master_id
 from titan.spec import data_folders
@@ -67,14 +67,4 @@ def load_identity(data_dir: Path, *, address: str) -> Identity:
 def save_identity(data_dir: Path, identity: Identity) -> None:
     """Write it durably."""
     data_folders.mark(data_dir)
-    part = data_dir / f"{IDENTITY_FILE}.part"
-    with part.open("wb") as file:
-        file.write(msgspec.json.encode(identity))
-        file.flush()
-        os.fsync(file.fileno())
-    part.replace(data_dir / IDENTITY_FILE)
-    folder = os.open(data_dir, os.O_RDONLY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+    replace_file(data_dir / IDENTITY_FILE, msgspec.json.encode(identity), durable=True)

@@ -22,6 +22,7 @@ from typing import ClassVar, Final
 import msgspec
 import psutil
 
+from titan.atomic_files import replace_file
 from titan.limits import LAUNCHED_AT_ONCE_MAX, LAUNCHED_KEPT_MAX
 from titan.providers import (
     LaunchStatus,
@@ -66,9 +67,8 @@ class Folder:
         """
         with contextlib.suppress(psutil.NoSuchProcess):
             known = _Pid(pid, psutil.Process(pid).create_time())
-            draft = self.path / f"pid.{os.getpid()}"
-            draft.write_bytes(msgspec.json.encode(known))
-            draft.replace(self.path / "pid.json")
+            data = msgspec.json.encode(known)
+            replace_file(self.path / "pid.json", data, durable=False, concurrent=True)
 
     def process(self) -> psutil.Process | None:
         """The worker's process, None when it has ended."""

@@ -8,7 +8,7 @@ off is none. Everything here blocks: it is for a thread, or for a command.
 from __future__ import annotations
 
 import datetime
-import os
+import shutil
 import threading
 from collections.abc import Iterable, Mapping
 from contextlib import nullcontext, suppress
@@ -16,6 +16,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from titan.atomic_files import make_folder_durably, move_durably, replace_file, replacing
 from titan.errors import NotFound, UserError
 from titan.ids import Digest, is_digest
 from titan.master.state.stores import SFTP, open_store, reached
@@ -121,7 +122,7 @@ class BackupPlace:
             self._bring(file, f"files/{digest[:2]}/{digest}")
 
     def add_stream(self, digest: Digest, pieces: Iterable[bytes]) -> None:
-        """The same without a local file. An error of `pieces` leaves nothing behind."""
+        """Like `add_file`, without a local file. An error of `pieces` leaves nothing behind."""
         path = f"{self._root}/files/{digest[:2]}/{digest}"
         is_atomic = not (self._is_folder or self._is_file_server)
         part = path if is_atomic else f"{path}.part"
@@ -142,11 +143,10 @@ class BackupPlace:
                     self._files.rm_file(part)
                 raise
             with reached(self.where):
-                if self._is_folder:
-                    target.flush()
-                    os.fsync(target.fileno())
                 target.close()
-                if not is_atomic:
+                if self._is_folder:
+                    move_durably(Path(part), Path(path))
+                elif not is_atomic:
                     self._files.mv(part, path)
 
     def add(self, name: str, state: Path, digests: Iterable[Digest]) -> None:
@@ -182,18 +182,12 @@ class BackupPlace:
         path = f"{self._root}/{name}"
         if self._is_file_server:
             self._upload(file, path)
-            return
-        if not self._is_folder:
+        elif self._is_folder:
+            self._make_parent(path)
+            with file.open("rb") as source, replacing(Path(path), durable=True) as target:
+                shutil.copyfileobj(source, target, 1 << 20)
+        else:
             self._files.put_file(str(file), path)
-            return
-        part = Path(f"{path}.part")
-        part.parent.mkdir(parents=True, exist_ok=True)
-        with file.open("rb") as source, part.open("wb") as target:
-            while piece := source.read(1 << 20):
-                target.write(piece)
-            target.flush()
-            os.fsync(target.fileno())
-        part.replace(path)
 
     def _upload(self, file: Path, path: str) -> None:
         with self._connection:
@@ -209,7 +203,9 @@ class BackupPlace:
 
     def _make_parent(self, path: str) -> None:
         parent = path.rpartition("/")[0]
-        if parent and not self._files.exists(parent):
+        if self._is_folder:
+            make_folder_durably(Path(path).parent)
+        elif parent and not self._files.exists(parent):
             with suppress(FileExistsError):  # another thread was faster
                 self._files.mkdir(parent, create_parents=True)
 
@@ -217,7 +213,10 @@ class BackupPlace:
         path = f"{self._root}/{name}"
         if self._is_folder or self._is_file_server:
             self._make_parent(path)
-        self._files.pipe_file(path, text)
+        if self._is_folder:
+            replace_file(Path(path), text, durable=True)
+        else:
+            self._files.pipe_file(path, text)
 
     # --- reading ------------------------------------------------------------------------------
 

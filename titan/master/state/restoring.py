@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from titan.atomic_files import make_folder_durably, move_durably
 from titan.consensus import restore as consensus
 from titan.consensus.disk import OsDisk
 from titan.errors import UserError
@@ -150,12 +151,12 @@ def _brought(bring: Bring, digest: Digest, target: Path) -> bool:
     """Whether the file came, and is what its digest says."""
     place = target / digest[:2] / digest
     part = place.with_suffix(".part")
-    place.parent.mkdir(parents=True, exist_ok=True)
+    make_folder_durably(place.parent)
     if not bring(digest, part):
         return False
     with part.open("rb") as file:
         is_sound = hashlib.file_digest(file, "sha256").hexdigest() == digest
-    part.replace(place) if is_sound else part.unlink()
+    move_durably(part, place) if is_sound else part.unlink()
     return is_sound
 
 
