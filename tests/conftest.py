@@ -18,6 +18,8 @@ from hypothesis import settings
 
 from titan.cli import local
 
+pytest_plugins = ["tests.cluster.fixtures"]
+
 os.environ.pop("PYTHON", None)  # it chooses make's interpreter, and also that of `titan checkout`
 
 settings.register_profile(

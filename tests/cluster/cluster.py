@@ -7,23 +7,33 @@ gives up. Whatever happens, nothing is left running.
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 import signal
 import socket
 import sys
+import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
+from tests.cluster import forks
 from titan.api.jobs import JobView
 from titan.api.runs import RunView
 from titan.api.workers import WorkerView
-from titan.cli.local import LocalCluster, Member, quiet_ports
+from titan.cli import local
+from titan.cli.local import LocalCluster, quiet_ports
 from titan.sdk import AsyncClient
 
 Look = Callable[[], Awaitable[Any]]
+NO_ENGINE = ("--container-engine", "none")  # a worker begins by asking its engine for leftovers
+
+
+def own_python() -> dict[str, str]:
+    """A worker examines the `python` and `python3` on its PATH, which is slow for pyenv's shims."""
+    return {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 
 
 def _service_ports() -> str:
@@ -34,6 +44,17 @@ def _service_ports() -> str:
     return f"{first}-{first + 99}"
 
 
+class Member(local.Member):
+    """A master or worker that starts as a fork."""
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self._process = forks.spawn(
+                self._arguments, stdout=log, stderr=log, env={**os.environ, **self._env},
+                name=self.name, dies_with_tests=True,
+            )  # fmt: skip
+
+
 class Cluster:
     """Masters and workers as processes, with a client."""
 
@@ -42,10 +63,17 @@ class Cluster:
         self.processes = LocalCluster(
             data, masters=masters, workers=workers, slots=slots, ports=quiet_ports(masters)
         )
-        self.workers[:] = [
-            one.with_options("--service-ports", _service_ports()) for one in self.workers
-        ]
+        for member in self.processes.members:
+            member.__class__ = Member
+        options = ("--service-ports", _service_ports(), *NO_ENGINE)
+        self.workers[:] = [one.with_options(*options, env=own_python()) for one in self.workers]
         self.client = AsyncClient(masters=self.addresses)
+
+    def in_namespace(self, namespace: str) -> Cluster:
+        """The same processes with a new client, which the caller closes."""
+        made = copy.copy(self)
+        made.client = AsyncClient(masters=self.addresses, namespace=namespace)
+        return made
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -210,27 +238,27 @@ async def titan(
     cwd: Path | None = None,
 ) -> tuple[int, str, str]:
     """Run one `titan` command as a process; its exit code, stdout and stderr."""
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "titan.cli.main",
-        *arguments,
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        env={**os.environ, **(env or {})},
-        cwd=cwd,
-    )
-    try:
-        out, err = await asyncio.wait_for(process.communicate(), timeout_s)
-    except TimeoutError:
-        process.kill()
-        out, err = await process.communicate()
-        raise AssertionError(
-            f"titan {arguments} still ran after {timeout_s} s\n{out.decode()}\n{err.decode()}"
-        ) from None
-    assert process.returncode is not None
-    return process.returncode, out.decode(), err.decode()
+    with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
+        variables = {**os.environ, **(env or {})}
+        process = forks.Process(
+            forks.spawn(arguments, stdout=out, stderr=err, env=variables, cwd=cwd)
+        )
+        try:
+            code = await asyncio.wait_for(process.wait(), timeout_s)
+        except TimeoutError:
+            raise AssertionError(
+                f"titan {arguments} still ran after {timeout_s} s\n{written(out)}\n{written(err)}"
+            ) from None
+        finally:
+            process.kill()
+            await process.wait()
+        return code, written(out), written(err)
+
+
+def written(file: IO[bytes]) -> str:
+    """All that a process has written to the file."""
+    file.seek(0)
+    return file.read().decode()
 
 
 def _serves_http(master: Member) -> bool:

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import Cluster, running, titan, wait_until
-from titan.cli.local import Member, quiet_ports
+from tests.cluster.cluster import Cluster, Member, running, titan, wait_until
+from titan.cli.local import quiet_ports
 from titan.errors import UserError
 from titan.master.state import backup_place
 from titan.master.state.backup_place import BackupPlace

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import Cluster, titan, wait_until
+from tests.cluster.cluster import Cluster, Member, titan, wait_until
 from tests.cluster.pipelines import write_pipeline
-from titan.cli.local import Member, quiet_ports
+from titan.cli.local import quiet_ports
 from titan.limits import HELLO_TIMEOUT_S, MIB
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
@@ -32,34 +32,34 @@ async def still_works(cluster: Cluster) -> None:
     assert await cluster.client.store_get("alive") == "yes"
 
 
-async def test_malformed_yaml_is_refused_with_its_place(single: Cluster, tmp_path: Path) -> None:
+async def test_malformed_yaml_is_refused_with_its_place(shared: Cluster, tmp_path: Path) -> None:
     path = tmp_path / "broken.yaml"
     path.write_text("jobs:\n  - id: a\n    command: [true\n")
-    said = await refused(single, "deploy", str(path))
+    said = await refused(shared, "deploy", str(path))
     assert "broken.yaml:" in said
 
 
-async def test_every_mistake_of_a_file_is_told_at_once(single: Cluster, tmp_path: Path) -> None:
+async def test_every_mistake_of_a_file_is_told_at_once(shared: Cluster, tmp_path: Path) -> None:
     jobs = [
         {"id": "a", "command": "true", "depends_on": ["c"]},
         {"id": "b", "comand": "true"},
         {"id": "c", "command": "true", "depends_on": ["a"]},
         {"id": "d", "file": "missing.py"},
     ]
-    said = await refused(single, "deploy", str(write_pipeline(tmp_path / "bad.yaml", jobs)))
+    said = await refused(shared, "deploy", str(write_pipeline(tmp_path / "bad.yaml", jobs)))
     assert "comand" in said
     assert "missing.py" in said
     assert "a" in said
     assert "c" in said
-    assert await single.client.list_runs() == []
+    assert await shared.client.list_runs() == []
 
 
-async def test_a_missing_pipeline_file_is_a_users_mistake(single: Cluster) -> None:
-    assert "nowhere.yaml" in await refused(single, "deploy", "nowhere.yaml")
+async def test_a_missing_pipeline_file_is_a_users_mistake(shared: Cluster) -> None:
+    assert "nowhere.yaml" in await refused(shared, "deploy", "nowhere.yaml")
 
 
 async def test_a_bundle_of_300_mib_is_refused_and_names_the_large_file(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     project = tmp_path / "project"
     project.mkdir()
@@ -68,31 +68,31 @@ async def test_a_bundle_of_300_mib_is_refused_and_names_the_large_file(
             data.write(os.urandom(MIB))
     (project / "a.sh").write_text("true\n")
     (project / "pipeline.yaml").write_text("jobs: [{id: a, file: a.sh}]\n")
-    assert "data.bin" in await refused(single, "deploy", str(project / "pipeline.yaml"))
-    await still_works(single)
+    assert "data.bin" in await refused(shared, "deploy", str(project / "pipeline.yaml"))
+    await still_works(shared)
 
 
 async def test_a_frame_that_lies_about_its_length_costs_only_its_connection(
-    single: Cluster,
+    shared: Cluster,
 ) -> None:
-    host, port = single.addresses[0].split(":")
+    host, port = shared.addresses[0].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     writer.write(struct.pack("<I", 0xFFFF_FFF0) + b"\x01" * 64)
     await writer.drain()
     async with asyncio.timeout(HELLO_TIMEOUT_S + 5):
         await reader.read()
     writer.close()
-    await still_works(single)
+    await still_works(shared)
 
 
-async def test_a_client_that_says_nothing_is_closed(single: Cluster) -> None:
-    host, port = single.addresses[0].split(":")
+async def test_a_client_that_says_nothing_is_closed(shared: Cluster) -> None:
+    host, port = shared.addresses[0].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     async with asyncio.timeout(HELLO_TIMEOUT_S + 5):
         await reader.read()
     assert reader.at_eof()
     writer.close()
-    await still_works(single)
+    await still_works(shared)
 
 
 async def test_the_data_of_another_member_is_refused(single: Cluster) -> None:
@@ -109,32 +109,32 @@ async def test_the_data_of_another_member_is_refused(single: Cluster) -> None:
     assert "Traceback" not in err
 
 
-async def test_two_masters_with_the_same_data_do_not_run_at_once(single: Cluster) -> None:
+async def test_two_masters_with_the_same_data_do_not_run_at_once(shared: Cluster) -> None:
     """The second one says who has the directory or the port, and the first goes on."""
     code, _, err = await titan(
-        *("node", "--listen", single.addresses[0], "--http", ""),
-        *("--data", str(single.processes.data / "master-1"), "--log-level", "error"),
+        *("node", "--listen", shared.addresses[0], "--http", ""),
+        *("--data", str(shared.processes.data / "master-1"), "--log-level", "error"),
     )
     assert code != 0
     assert "error: " in err
     assert "Traceback" not in err
-    await still_works(single)
+    await still_works(shared)
 
 
-async def test_a_busy_port_is_named(single: Cluster, tmp_path: Path) -> None:
+async def test_a_busy_port_is_named(shared: Cluster, tmp_path: Path) -> None:
     code, _, err = await titan(
-        *("node", "--listen", single.addresses[0], "--http", ""),
+        *("node", "--listen", shared.addresses[0], "--http", ""),
         *("--data", str(tmp_path / "fresh"), "--log-level", "error"),
     )
     assert code == 2
-    assert f"{single.addresses[0]} is in use" in err
+    assert f"{shared.addresses[0]} is in use" in err
     assert "Traceback" not in err
 
 
-async def test_a_worker_with_the_data_of_a_live_one_is_refused(single: Cluster) -> None:
+async def test_a_worker_with_the_data_of_a_live_one_is_refused(shared: Cluster) -> None:
     code, _, err = await titan(
-        *("worker", "--masters", single.addresses[0]),
-        *("--data", str(single.processes.data / "worker-1"), "--log-level", "error"),
+        *("worker", "--masters", shared.addresses[0]),
+        *("--data", str(shared.processes.data / "worker-1"), "--log-level", "error"),
     )
     assert code != 0
     assert "belongs to another running worker" in err

@@ -162,40 +162,40 @@ async def same_everywhere(cluster: Cluster) -> None:
 
 
 async def test_a_budget_is_declared_met_asked_about_and_raised(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client = single.client
+    client = shared.client
     jobs = [{"id": f"j{n}", "command": "true"} for n in range(4)]
     path = write_pipeline(
         tmp_path / "p.yaml", jobs, budget={"jobs": 2, "on_limit": "gate", "units": {"tokens": 9}}
     )
-    run = (await call(single, "deploy", str(path))).split()[-1]
+    run = (await call(shared, "deploy", str(path))).split()[-1]
     gate = f"budget-gate-{run}"
 
     async def waiting() -> list[str]:
         return [one.id for one in await client.pending_gates(run)]
 
-    await single.wait_until(waiting, lambda found: found == [gate], timeout_s=10)
-    assert f"budget: 2 of 2 jobs ({run})" in await call(single, "jobs", run)
-    said = await call(single, "why", "j3", "--run", run)
+    await shared.wait_until(waiting, lambda found: found == [gate], timeout_s=10)
+    assert f"budget: 2 of 2 jobs ({run})" in await call(shared, "jobs", run)
+    said = await call(shared, "why", "j3", "--run", run)
     assert "2 of 2 jobs" in said
     assert f"raise budget {run}" in said
-    assert f"titan approve {gate}" in await call(single, "budgets", "show", run)
-    await call(single, "approve", gate, "--run", run, "--answer", "jobs=1")
+    assert f"titan approve {gate}" in await call(shared, "budgets", "show", run)
+    await call(shared, "approve", gate, "--run", run, "--answer", "jobs=1")
 
     async def second() -> list[str]:
         return [one for one in await waiting() if one == f"{gate}-2"]
 
-    await single.wait_until(second, lambda found: found, timeout_s=10)
-    shown = json.loads(await call(single, "budgets", "set", run, "--jobs", "4", "--json"))
+    await shared.wait_until(second, lambda found: found, timeout_s=10)
+    shown = json.loads(await call(shared, "budgets", "set", run, "--jobs", "4", "--json"))
     assert (shown["jobs_max"], shown["units_max"]) == (4, {"tokens": 9})
 
     async def paid() -> int:
         return (await client.get_budget(run)).waiting
 
-    await single.wait_until(paid, lambda count: count == 0, timeout_s=10)
-    await call(single, "approve", f"{gate}-2", "--run", run, "--answer", "jobs=0")
-    assert (await single.wait_over(run, timeout_s=20)).state == "COMPLETED"
+    await shared.wait_until(paid, lambda count: count == 0, timeout_s=10)
+    await call(shared, "approve", f"{gate}-2", "--run", run, "--answer", "jobs=0")
+    assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
     assert (await client.get_budget(run)).cpu_us > 0
 
 

@@ -20,13 +20,13 @@ async def states(cluster: Cluster, run: str) -> dict[str, str]:
     return {name: view.state for name, view in (await cluster.jobs(run)).items()}
 
 
-async def test_the_examples_of_the_page_do_what_it_says(single: Cluster, tmp_path: Path) -> None:
+async def test_the_examples_of_the_page_do_what_it_says(shared: Cluster, tmp_path: Path) -> None:
     text = PAGE.read_text()
     [example] = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
     (tmp_path / "words.yaml").write_text(example)
-    run = str(await single.client.submit_yaml(tmp_path / "words.yaml"))
-    assert (await single.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    assert await states(single, run) == {
+    run = str(await shared.client.submit_yaml(tmp_path / "words.yaml"))
+    assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
+    assert await states(shared, run) == {
         "split": "COMPLETED",
         "count": "COMPLETED",
         "count.0": "SKIPPED",
@@ -35,13 +35,13 @@ async def test_the_examples_of_the_page_do_what_it_says(single: Cluster, tmp_pat
         "report": "COMPLETED",
         "clean": "SKIPPED",
     }
-    assert await single.client.get_output("count", run) == [None, 5, 6]
+    assert await shared.client.get_output("count", run) == [None, 5, 6]
     [code] = re.findall(r"```python\n(.*?)run = ", text, re.DOTALL)
     names: dict[str, object] = {}
     exec(code, names)
-    run = str(await single.client.submit_dag("squares", names["jobs"]))  # type: ignore[arg-type]
-    assert (await single.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    assert await single.client.get_output("square", run) == [1, 4, 9]
+    run = str(await shared.client.submit_dag("squares", names["jobs"]))  # type: ignore[arg-type]
+    assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
+    assert await shared.client.get_output("square", run) == [1, 4, 9]
 
 
 async def test_a_fan_out_and_its_join_outlive_the_leader(cluster: Cluster, tmp_path: Path) -> None:
@@ -82,29 +82,29 @@ async def test_a_fan_out_and_its_join_outlive_the_leader(cluster: Cluster, tmp_p
     }
 
 
-async def test_a_large_output_is_a_blob_that_is_fetched(single: Cluster) -> None:
+async def test_a_large_output_is_a_blob_that_is_fetched(shared: Cluster) -> None:
     code = "from titan.sdk import current as c; c().set_output(1); c().set_output('y' * 300_000)"
     jobs = [
         TitanJob("shell", command="head -c 200000 /dev/zero | tr '\\0' x > $TITAN_OUTPUT"),
         TitanJob("python", script_content=code),
         TitanJob("asks", command="true", parents=["shell"], when="outputs.shell == 'x'"),
     ]
-    run = str(await single.client.submit_dag("large", jobs))
-    assert (await single.wait_over(run, timeout_s=20)).state == "FAILED"
-    assert await single.client.get_output("shell", run) == "x" * 200_000
-    assert await single.client.get_output("python", run) == "y" * 300_000
-    found = await single.jobs(run)
+    run = str(await shared.client.submit_dag("large", jobs))
+    assert (await shared.wait_over(run, timeout_s=20)).state == "FAILED"
+    assert await shared.client.get_output("shell", run) == "x" * 200_000
+    assert await shared.client.get_output("python", run) == "y" * 300_000
+    found = await shared.jobs(run)
     assert (found["shell"].state, found["python"].state) == ("COMPLETED", "COMPLETED")
     assert (
         found["asks"].reason == "when: the output of 'shell' is too large to use in an expression"
     )
 
 
-async def test_a_large_fan_out_joins(single: Cluster) -> None:
+async def test_a_large_fan_out_joins(shared: Cluster) -> None:
     jobs = [
         TitanJob("each", command="true", foreach=list(range(1500)), when="item < 20"),
         TitanJob("end", command="true", parents=["each"], when="len(outputs.each) == 1500"),
     ]
-    run = str(await single.client.submit_dag("large", jobs))
-    assert (await single.wait_over(run, timeout_s=60)).state == "COMPLETED"
-    assert (await single.run_view(run)).jobs == {"COMPLETED": 22, "SKIPPED": 1480}
+    run = str(await shared.client.submit_dag("large", jobs))
+    assert (await shared.wait_over(run, timeout_s=60)).state == "COMPLETED"
+    assert (await shared.run_view(run)).jobs == {"COMPLETED": 22, "SKIPPED": 1480}

@@ -43,7 +43,7 @@ def with_value(given: Any, expression: str) -> Any:
     return json.loads(text)
 
 
-async def test_every_place_takes_every_expression(single: Cluster, tmp_path: Path) -> None:
+async def test_every_place_takes_every_expression(shared: Cluster, tmp_path: Path) -> None:
     (tmp_path / "tell.py").write_text(
         "import os, sys\nopen(os.environ['TITAN_OUTPUT'], 'w').write(sys.argv[1])\n"
     )
@@ -66,26 +66,26 @@ async def test_every_place_takes_every_expression(single: Cluster, tmp_path: Pat
             }
         )
     )
-    run = str(await single.client.submit_yaml(path))
-    view = await single.wait_over(run, timeout_s=90)
+    run = str(await shared.client.submit_yaml(path))
+    view = await shared.wait_over(run, timeout_s=90)
     assert view.state == "COMPLETED"
     assert view.labels == {"day": "mon day"}
     found = {
-        cell: str((await single.client.get_output(f"c{n}", run))[0]).rstrip("\n")
+        cell: str((await shared.client.get_output(f"c{n}", run))[0]).rstrip("\n")
         for n, cell in enumerate(cells)
     }
     assert found == {cell: VALUES[cell[1]] for cell in cells}
 
 
 async def test_numbers_gates_files_and_runs_below_take_values(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     below = tmp_path / "below.yaml"
     below.write_text(
         "project: false\nparameters: {n: {type: int}}\n"
         "jobs: [{id: a, command: 'echo $((${{ params.n }} + 1)) > $TITAN_OUTPUT'}]\n"
     )
-    await single.client.save_dag("below", below)
+    await shared.client.save_dag("below", below)
     path = tmp_path / "places.yaml"
     path.write_text(
         """\
@@ -114,32 +114,32 @@ jobs:
   - {id: much, depends_on: size, command: x, resources: {memory_mb: "${{ outputs.size.name }}"}}
 """
     )
-    run = str(await single.client.submit_yaml(path))
+    run = str(await shared.client.submit_yaml(path))
 
     async def gates() -> list[GateView]:
-        return list(await single.client.pending_gates(run))
+        return list(await shared.client.pending_gates(run))
 
-    found = await single.wait_until(gates, bool, timeout_s=30)
+    found = await shared.wait_until(gates, bool, timeout_s=30)
     assert found[0].message == "64 and 65?"
-    jobs = await single.jobs(run)
+    jobs = await shared.jobs(run)
     assert jobs["much"].reason.startswith("resources: memory_mb must be a number such as 2048")
-    command = (await single.client.get_job("file", run)).command
+    command = (await shared.client.get_job("file", run)).command
     assert command.startswith("echo $TITAN_ITEM > 'x 1'.txt")
-    await single.client.cancel(run)
+    await shared.client.cancel(run)
 
 
-async def test_the_examples_of_the_page_do_what_it_says(single: Cluster, tmp_path: Path) -> None:
+async def test_the_examples_of_the_page_do_what_it_says(shared: Cluster, tmp_path: Path) -> None:
     text = PAGE.read_text()
     example = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)[0]
     example = example.replace("memory_mb", "slots").replace("mb * 2", "mb / 300")
     (tmp_path / "load.yaml").write_text(example)
-    run = str(await single.client.submit_yaml(tmp_path / "load.yaml"))
-    assert (await single.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    view = await single.client.get_job("load", run)
+    run = str(await shared.client.submit_yaml(tmp_path / "load.yaml"))
+    assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
+    view = await shared.client.get_job("load", run)
     assert view.command == 'echo "loading 7000 rows of" monday'
     [code] = re.findall(r"```python\n(.*?)TitanClient\(\)", text, re.DOTALL)
     names: dict[str, Any] = {}
     exec(code, names)
-    run = str(await single.client.submit_dag("load", [names["count"], names["load"]]))
-    assert (await single.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    assert (await single.client.get_job("load", run)).command == "echo 7000"
+    run = str(await shared.client.submit_dag("load", [names["count"], names["load"]]))
+    assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
+    assert (await shared.client.get_job("load", run)).command == "echo 7000"

@@ -99,22 +99,22 @@ async def test_a_run_outlives_three_leaders_and_no_job_starts_twice(
 
 
 async def test_jobs_of_a_killed_worker_run_again_elsewhere_and_are_accepted_once(
-    cluster: Cluster, tmp_path: Path
+    two_workers: Cluster, tmp_path: Path
 ) -> None:
     jobs = levels(tmp_path, depth=2, width=8, sleep_s=1.5)
-    run = await deploy(cluster, write_pipeline(tmp_path / "levels.yaml", jobs))
+    run = await deploy(two_workers, write_pipeline(tmp_path / "levels.yaml", jobs))
 
     async def running() -> Counter[str]:
-        return Counter(job.worker for job in (await cluster.jobs(run)).values() if job.live)
+        return Counter(job.worker for job in (await two_workers.jobs(run)).values() if job.live)
 
-    spread = await cluster.wait_until(running, lambda seen: len(seen) == 2, timeout_s=20)
-    before = {job.id for job in (await cluster.jobs(run)).values() if job.live}
-    await cluster.kill_worker(0)
-    victim = next(w.id for w in await cluster.list_workers() if w.name == "worker-1")
+    spread = await two_workers.wait_until(running, lambda seen: len(seen) == 2, timeout_s=20)
+    before = {job.id for job in (await two_workers.jobs(run)).values() if job.live}
+    await two_workers.kill_worker(0)
+    victim = next(w.id for w in await two_workers.list_workers() if w.name == "worker-1")
     assert spread[victim] > 0
-    view = await cluster.wait_over(run, timeout_s=90)
+    view = await two_workers.wait_over(run, timeout_s=90)
     assert view.jobs == {"COMPLETED": 16}
-    after = await cluster.jobs(run)
+    after = await two_workers.jobs(run)
     again = [job for job in after.values() if job.attempts > 1]
     assert again, "the killed worker held nothing"
     assert {job.id for job in again} <= before | {job.id for job in again if job.history}

@@ -77,27 +77,27 @@ async def shell(line: str, cluster: Cluster, folder: Path) -> str:
 
 
 async def test_artifacts_keep_links_and_times_and_survive_a_failure(
-    single: Cluster, project: Path
+    shared: Cluster, project: Path
 ) -> None:
     (project / "p.yaml").write_text(ARTIFACTS)
-    said = await shell("titan run p.yaml --out '*.xml' --out m300; echo $?", single, project)
+    said = await shell("titan run p.yaml --out '*.xml' --out m300; echo $?", shared, project)
     assert said.endswith("\n1\n"), said
-    logs = single.client.fetch_logs
+    logs = shared.client.fetch_logs
     assert await logs("use") == "../alias/cli pkg/cli .. 1000\n" * 2, said
     assert await logs("part") == "code\ncode\n", said
     assert await logs("merge") == "red\nhalf\nslow\n", said
     assert await logs("resume") == "2000\n"
-    assert (await single.client.get_job("red")).reason == "exit code 3"
-    assert (await single.client.get_job("half")).state == "FAILED"
+    assert (await shared.client.get_job("red")).reason == "exit code 3"
+    assert (await shared.client.get_job("half")).state == "FAILED"
     assert (project / "a.xml").read_text() == "red\n"
     assert (project / "m300/.bin/cli").readlink() == Path("../alias/cli")
     assert (project / "m300/.bin/cli").stat().st_mtime == 1000
 
 
 async def test_a_project_arrives_as_it_is_and_titan_run_says_what_does_not(
-    single: Cluster, project: Path
+    shared: Cluster, project: Path
 ) -> None:
-    client, file = single.client, project / "p.yaml"
+    client, file = shared.client, project / "p.yaml"
     file.write_text("name: p\njobs: [{id: a, command: stat -c %Y p.yaml}]")
     for mtime in (1000, 2000):  # the same bundle, whose workspace is cached
         os.utime(file, (mtime, mtime))
@@ -111,7 +111,7 @@ async def test_a_project_arrives_as_it_is_and_titan_run_says_what_does_not(
 
     setup = "echo in.csv > .gitignore; touch in.csv ../far.csv"
     job = ": in.csv ../far.csv; echo new > out; echo changed > p.yaml"
-    said = await shell(f"{setup}; echo x | titan run -- '{job}'", single, project)
+    said = await shell(f"{setup}; echo x | titan run -- '{job}'", shared, project)
     for text in (
         "titan run -i",
         "in.csv is not uploaded",
@@ -131,4 +131,4 @@ async def test_a_project_arrives_as_it_is_and_titan_run_says_what_does_not(
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)
     line = f"PYTHONPATH=src {sys.executable} scripts/flow.py"
-    assert await shell(line, single, project) == "shop root False\n"
+    assert await shell(line, shared, project) == "shop root False\n"

@@ -154,36 +154,36 @@ time.sleep(600)
 
 
 async def test_a_checkpoint_outlives_a_killed_worker_and_a_stopped_one(
-    cluster: Cluster, tmp_path: Path
+    two_workers: Cluster, tmp_path: Path
 ) -> None:
-    run = await cluster.client.submit_job(TitanJob("train", script_content=CHECKPOINTED))
+    run = await two_workers.client.submit_job(TitanJob("train", script_content=CHECKPOINTED))
 
     async def where(number: int) -> Member:
         async def look() -> tuple[str, int]:
-            job = (await cluster.jobs(run.id))["train"]
-            text = await cluster.client.fetch_logs("train", run) if job.live else ""
+            job = (await two_workers.jobs(run.id))["train"]
+            text = await two_workers.client.fetch_logs("train", run) if job.live else ""
             return text, job.attempts
 
         await wait_until(
             look, lambda seen: seen[0].endswith("waits\n") and seen[1] >= number, timeout_s=40
         )
-        workers = {worker.id: worker.name for worker in await cluster.list_workers()}
-        job = (await cluster.jobs(run.id))["train"]
-        return next(one for one in cluster.workers if one.name == workers[job.worker])
+        workers = {worker.id: worker.name for worker in await two_workers.list_workers()}
+        job = (await two_workers.jobs(run.id))["train"]
+        return next(one for one in two_workers.workers if one.name == workers[job.worker])
 
     first = await where(1)
-    assert await cluster.client.get_artifact("model", tmp_path / "model") is not None
+    assert await two_workers.client.get_artifact("model", tmp_path / "model") is not None
     assert (tmp_path / "model").read_text() == "1"
     kill(first)
     second = await where(2)
     assert second is not first
     first.start()
     second.send(signal.SIGTERM)
-    view = await cluster.wait_over(run.id, timeout_s=60)
+    view = await two_workers.wait_over(run.id, timeout_s=60)
     assert view.state == "COMPLETED"
     deadline = time.monotonic() + 30
     assert await asyncio.to_thread(second.wait, deadline), "it leaves once its job has left"
-    history = (await cluster.jobs(run.id))["train"].history
+    history = (await two_workers.jobs(run.id))["train"].history
     assert await run.logs("train") == f"attempt {len(history)} found 2\n"
 
 

@@ -59,8 +59,8 @@ async def test_thousands_of_calls_outlive_their_leader_and_each_counts_once(
     assert set(ends) == {1}
 
 
-async def test_calls_of_every_kind_on_one_cluster(single: Cluster, many: Any) -> None:
-    client = single.client
+async def test_calls_of_every_kind_on_one_cluster(shared: Cluster, many: Any) -> None:
+    client = shared.client
     call = await client.submit(many.square, 7)
     assert await call.result(timeout=30) == 49
     assert await client.map(many.square, range(5), timeout=30) == [0, 1, 4, 9, 16]
@@ -81,7 +81,7 @@ async def test_calls_of_every_kind_on_one_cluster(single: Cluster, many: Any) ->
     assert await client.get_result(bad.run, "even") == 2
     with pytest.raises(CallFailed, match=r"\(run .+\)"):
         await client.map(many.even, [3], timeout=30)
-    with TitanClient(single.addresses) as plain:
+    with TitanClient(shared.addresses) as plain:
         handle = await asyncio.to_thread(plain.submit, many.even, 3)
         assert await asyncio.to_thread(handle.wait, 30) == "FAILED"
         assert await asyncio.to_thread(handle.status) == "FAILED"
@@ -111,9 +111,9 @@ def wheeled(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 async def test_functions_have_a_python_of_their_own(
-    single: Cluster, wheeled: Any, tmp_path: Path
+    shared: Cluster, wheeled: Any, tmp_path: Path
 ) -> None:
-    client = single.client
+    client = shared.client
     make_wheel(tmp_path / "wheels", "titan_tiny")
     env = offline(tmp_path / "wheels")
     tiny = wheeled.tiny.options(env=env)
@@ -154,11 +154,11 @@ async def test_functions_have_a_python_of_their_own(
         await call.result(timeout=90)
 
 
-async def test_the_example_does_what_its_readme_says(single: Cluster) -> None:
+async def test_the_example_does_what_its_readme_says(shared: Cluster) -> None:
     folder = ROOT / "examples" / "functions"
     commands = re.findall(r"```sh\n(.+?)\n```", (folder / "README.md").read_text())
     assert commands == ["python pi.py", "python pi.py cluster"]
-    said = [await shell(line, folder, masters=",".join(single.addresses)) for line in commands]
+    said = [await shell(line, folder, masters=",".join(shared.addresses)) for line in commands]
     (here,) = re.findall(r"π is about (\S+)", said[0])
     assert f"π is about {here}" in said[1]
     assert "9 jobs" in said[1]
@@ -204,10 +204,10 @@ if __name__ == "__main__":
 
 
 async def test_a_scripts_own_classes_and_functions_are_there_in_every_process(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     (tmp_path / "own.py").write_text(SCRIPT.replace("IMPORTS", ""))
-    masters = ",".join(single.addresses)
+    masters = ",".join(shared.addresses)
     assert "all is well" in await shell("python own.py", tmp_path, masters=masters)
     shop = tmp_path / "project" / "shop"
     shop.mkdir(parents=True)
@@ -218,11 +218,11 @@ async def test_a_scripts_own_classes_and_functions_are_there_in_every_process(
     assert "all is well" in await shell(line, shop.parent, masters=masters)
 
 
-async def test_functions_of_cells_travel_by_value(single: Cluster, tmp_path: Path) -> None:
+async def test_functions_of_cells_travel_by_value(shared: Cluster, tmp_path: Path) -> None:
     cells = Path(__file__).with_name("notebook_cells.txt").read_text()
     (tmp_path / "cells.py").write_text(f"del __file__\nexec(compile({cells!r}, '<cell>', 'exec'))")
     assert "all is well" in await shell(
-        "python cells.py", tmp_path, masters=",".join(single.addresses)
+        "python cells.py", tmp_path, masters=",".join(shared.addresses)
     )
 
 

@@ -214,7 +214,7 @@ async def decide_over_http(single: Cluster, run: str) -> None:
             assert (await answer.json())["decisions"][-1]["comment"] == "late"
 
 
-async def test_the_example_goes_as_its_readme_says(single: Cluster, tmp_path: Path) -> None:
+async def test_the_example_goes_as_its_readme_says(shared: Cluster, tmp_path: Path) -> None:
     """Every line of it, in order; where a person would look until something has happened, so does this."""
     text = (
         (ROOT / "examples/gate/README.md").read_text().replace("/tmp/titan-releases", f"{tmp_path}")
@@ -224,13 +224,13 @@ async def test_the_example_goes_as_its_readme_says(single: Cluster, tmp_path: Pa
     said = ""
     for line in "".join(blocks).splitlines():
         if re.match(r"titan (gates|approve|reject)", line):
-            await single.wait_until(
-                single.client.pending_gates, lambda gates: len(gates) == 1, timeout_s=30
+            await shared.wait_until(
+                shared.client.pending_gates, lambda gates: len(gates) == 1, timeout_s=30
             )
         if line.startswith(("titan logs", "cat")):
-            latest = (await single.client.list_runs(1))[0]
-            await single.wait_over(latest.id, timeout_s=30)
-        said += await shell(single, line)
+            latest = (await shared.client.list_runs(1))[0]
+            await shared.wait_over(latest.id, timeout_s=30)
+        said += await shell(shared, line)
     for words in (
         "packed",
         "publish-gate",
@@ -242,7 +242,7 @@ async def test_the_example_goes_as_its_readme_says(single: Cluster, tmp_path: Pa
         assert words in said, said
     with tarfile.open(tmp_path / "beta/release.tar.gz") as archive:
         assert "publish.py" in archive.getnames()
-    assert await single.client.store_list("release/") == []
+    assert await shared.client.store_list("release/") == []
 
 
 async def shell(single: Cluster, line: str) -> str:

@@ -58,8 +58,8 @@ async def rerun_uses_new_data_and_waits_again(client):
     assert await run.get_output("train") == [(await run.get_output("fetch")).strip()] * 2
 
 
-async def test_earlier_work_is_reused_only_for_the_same_inputs(single, tmp_path):
+async def test_earlier_work_is_reused_only_for_the_same_inputs(shared, tmp_path):
     await asyncio.gather(
-        cache_follows_selected_files(single.client, tmp_path / "project"),
-        rerun_uses_new_data_and_waits_again(single.client),
+        cache_follows_selected_files(shared.client, tmp_path / "project"),
+        rerun_uses_new_data_and_waits_again(shared.client),
     )

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
 @needs_bubblewrap
 async def test_a_project_with_requirements_limits_and_a_sandbox(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     project = tmp_path / "project"
     make_wheel(tmp_path / "wheels", "titan_tiny")
@@ -35,16 +35,16 @@ async def test_a_project_with_requirements_limits_and_a_sandbox(
     ]
     for job in jobs[:2]:
         job["env"] = offline(tmp_path / "wheels")
-    run = str(await single.client.submit_yaml(write_pipeline(project / "p.yaml", jobs)))
+    run = str(await shared.client.submit_yaml(write_pipeline(project / "p.yaml", jobs)))
 
     async def look() -> dict[str, str]:
-        return {name: str(job.state) for name, job in (await single.jobs(run)).items()}
+        return {name: str(job.state) for name, job in (await shared.jobs(run)).items()}
 
     over = ["COMPLETED", "COMPLETED", "FAILED", "PENDING"]
-    await single.wait_until(look, lambda states: sorted(states.values()) == over, timeout_s=60)
-    found = await single.jobs(run)
+    await shared.wait_until(look, lambda states: sorted(states.values()) == over, timeout_s=60)
+    found = await shared.jobs(run)
     assert found["plain"].state == found["fenced"].state == "COMPLETED", found
-    assert (await single.client.fetch_logs("fenced", run)).rstrip().endswith("42 /job/cwd")
+    assert (await shared.client.fetch_logs("fenced", run)).rstrip().endswith("42 /job/cwd")
     assert found["hog"].state == "FAILED"
     groups = open_cgroups("w-probe")
     groups.close()

@@ -61,8 +61,8 @@ async def test_megabytes_go_from_call_to_call_while_the_leader_dies(
         assert len(holders) >= 2, f"{digest} is on {holders}"
 
 
-async def test_values_of_every_way_on_one_cluster(single: Cluster, large: Any) -> None:
-    client = single.client
+async def test_values_of_every_way_on_one_cluster(shared: Cluster, large: Any) -> None:
+    client = shared.client
     call = await client.submit(large.turn_pickled, bytearray(DATA), 7)
     assert await call.result(timeout=60) == large.turned(DATA, 7)
     said = await client.submit(large.put_out, 300_000)

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster import Cluster, titan, wait_until
-from titan.cli.local import Member, quiet_ports
+from tests.cluster.cluster import Cluster, Member, titan, wait_until
+from titan.cli.local import quiet_ports
 from titan.sdk import AsyncClient, TitanJob
 from titan.wire.messages import ClusterInfo
 

@@ -31,8 +31,8 @@ def commit(repo: Path, files: dict[str, str | None]) -> str:
     return git("rev-parse", "HEAD", at=repo)
 
 
-async def test_saved_pipelines_follow_a_branch(single: Cluster, tmp_path: Path) -> None:
-    masters, client, repo = ("--masters", single.addresses[0]), single.client, tmp_path / "repo"
+async def test_saved_pipelines_follow_a_branch(shared: Cluster, tmp_path: Path) -> None:
+    masters, client, repo = ("--masters", shared.addresses[0]), shared.client, tmp_path / "repo"
     repo.mkdir()
     git("init", at=repo)
 
@@ -91,9 +91,9 @@ def _file(folder: Path, text: str) -> Path:
 
 
 async def test_sync_and_deploy_check_first_and_repair_drift(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    masters, client, repo = ("--masters", single.addresses[0]), single.client, tmp_path / "repo"
+    masters, client, repo = ("--masters", shared.addresses[0]), shared.client, tmp_path / "repo"
     repo.mkdir()
     git("init", at=repo)
     sync = ("pipelines", "sync", str(repo), "--path", "./f", "--prune", "--yes", *masters)

@@ -20,9 +20,9 @@ while true; do sleep 0.05; done
 
 
 async def test_a_displaced_job_goes_on_from_what_it_wrote_last(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client, ready = single.client, tmp_path / "ready"
+    client, ready = shared.client, tmp_path / "ready"
     command = TRAIN.replace("READY", str(ready))
     job = TitanJob("train", command=command, preemptible=True, retries=0, resources={"slots": 2})
     slow = await client.submit_dag("slow", [job])
@@ -30,19 +30,19 @@ async def test_a_displaced_job_goes_on_from_what_it_wrote_last(
     async def has_begun() -> bool:
         return ready.exists()
 
-    await single.wait_until(has_begun, bool, timeout_s=20)
+    await shared.wait_until(has_begun, bool, timeout_s=20)
     urgent = await client.submit_dag("urgent", [TitanJob("now", command="true", priority=5)])
-    assert (await single.wait_over(urgent.id, timeout_s=30)).state == "COMPLETED"
-    assert (await single.wait_over(slow.id, timeout_s=30)).state == "COMPLETED"
+    assert (await shared.wait_over(urgent.id, timeout_s=30)).state == "COMPLETED"
+    assert (await shared.wait_over(slow.id, timeout_s=30)).state == "COMPLETED"
     seen = await client.get_job("train", slow)
     assert [one.cause for one in seen.history] == ["preempted", ""]
     assert seen.retries_used == 0
 
 
 async def test_a_result_is_used_again_until_the_code_changes(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client, project = single.client, tmp_path / "project"
+    client, project = shared.client, tmp_path / "project"
     project.mkdir()
     jobs = "[{id: a, file: count.py, cache: 1h, artifacts: {out: [made]}}]"
     (project / "p.yaml").write_text(f"name: p\njobs: {jobs}\n")
@@ -50,7 +50,7 @@ async def test_a_result_is_used_again_until_the_code_changes(
     for code in ("1", "1", "2"):
         (project / "count.py").write_text(f"open('made', 'w').write('{code}')\n")
         run = await client.submit_yaml(project / "p.yaml")
-        assert (await single.wait_over(run.id, timeout_s=30)).state == "COMPLETED"
+        assert (await shared.wait_over(run.id, timeout_s=30)).state == "COMPLETED"
         attempts.append((await client.get_job("a", run)).attempts)
         made = await client.fetch_artifact("a:made", tmp_path / code, run)
         assert made is not None

@@ -18,9 +18,9 @@ QUICK = {"health": {"http": "/", "interval": 0.1, "min_healthy": 0}, "drain": 0}
 
 
 async def test_replicas_are_spread_replaced_rolled_back_and_moved(
-    cluster: Cluster, tmp_path: Path
+    two_workers: Cluster, tmp_path: Path
 ) -> None:
-    client, masters = cluster.client, ("--masters", ",".join(cluster.addresses))
+    client, masters = two_workers.client, ("--masters", ",".join(two_workers.addresses))
 
     def file(version: str, *, migration: str = "true", replicas: int = 2) -> str:
         db = {**server(tmp_path, "db", **QUICK), "id": "db"}
@@ -60,6 +60,6 @@ async def test_replicas_are_spread_replaced_rolled_back_and_moved(
     await wait_until(status, has_moved, timeout_s=30)
 
     async def alive() -> int:
-        return sum(one.is_alive for one in cluster.workers)
+        return sum(one.is_alive for one in two_workers.workers)
 
-    await wait_until(alive, lambda count: count == len(cluster.workers) - 1, timeout_s=30)
+    await wait_until(alive, lambda count: count == len(two_workers.workers) - 1, timeout_s=30)

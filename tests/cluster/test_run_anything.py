@@ -16,7 +16,7 @@ from tests.cluster.cluster import Cluster, titan, wait_until
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
 
-async def test_a_command_or_script_runs_as_if_it_ran_here(single: Cluster, tmp_path: Path) -> None:
+async def test_a_command_or_script_runs_as_if_it_ran_here(shared: Cluster, tmp_path: Path) -> None:
     here = tmp_path / "project"
     here.mkdir()
     (here / ".gitignore").write_text("secret\n")
@@ -25,7 +25,7 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(single: Cluster, tmp_p
     (here / "train.py").write_text(
         "import helper, os, sys\nprint(helper.word, *sys.argv[1:], os.environ['A'])\nsys.exit(3)\n"
     )
-    env = {"TITAN_MASTERS": single.addresses[0]}
+    env = {"TITAN_MASTERS": shared.addresses[0]}
 
     async def run(*words: str) -> tuple[int, str, str]:
         return await titan("run", *words, env=env, cwd=here)
@@ -37,11 +37,11 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(single: Cluster, tmp_p
     assert await run("--", "ls") == (0, "helper.py\ntrain.py\n", "")
     assert await run("--", "echo a | tr a b; exit 4") == (4, "b\n", "")
     assert await run("--", "echo a; echo b >&2; echo c") == (0, "a\nc\n", "b\n")
-    assert await single.client.fetch_logs("echo") in ("a\nb\nc\n", "a\nc\nb\n")
+    assert await shared.client.fetch_logs("echo") in ("a\nb\nc\n", "a\nc\nb\n")
     code, out, err = await run("--", "python3", "-c", "raise ValueError('x')")
     assert (code, out) == (1, "")
     assert err.endswith("ValueError: x\n")
-    assert (await single.client.get_job("python3")).reason.endswith("ValueError: x")
+    assert (await shared.client.get_job("python3")).reason.endswith("ValueError: x")
     mine = f"{sys.executable} -m titan run -i --"
     line = f"{mine} cat < .gitignore; echo x | {mine} cat"
     piped = await asyncio.create_subprocess_shell(line, cwd=here, env=os.environ | env, stdout=-1)
@@ -51,21 +51,21 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(single: Cluster, tmp_p
     assert "did you mean git?" in err
     code, out, _ = await run("--detach", "--", "true")
     assert code == 0
-    assert (await single.wait_over(out.strip(), timeout_s=20)).state == "COMPLETED"
+    assert (await shared.wait_over(out.strip(), timeout_s=20)).state == "COMPLETED"
     code, out, _ = await run("--json", "--", "true")
     assert json.loads(out)["state"] == "COMPLETED"
 
 
-async def test_one_run_has_a_job_for_each_line(single: Cluster, tmp_path: Path) -> None:
+async def test_one_run_has_a_job_for_each_line(shared: Cluster, tmp_path: Path) -> None:
     names = ["a b", "it's", '"$(id)"', "gone", "-n"]
     (tmp_path / "list").write_text("\n".join(names))
-    env = {"TITAN_MASTERS": single.addresses[0]}
+    env = {"TITAN_MASTERS": shared.addresses[0]}
     line = 'test {} != gone && printf "%s|" "{}"'
     code, out, err = await titan("run", "--each", "list", "--", line, env=env, cwd=tmp_path)
     assert (code, out) == (1, "".join(f"{name}|" for name in names if name != "gone"))
     assert "1 of 5 failed" in err
     assert "test.4  gone" in err
-    (run,) = await single.client.list_runs()
+    (run,) = await shared.client.list_runs()
     assert f"titan rerun {run.id}" in err
     assert run.jobs == {"COMPLETED": 4, "FAILED": 1}
     code, out, _ = await titan("rerun", run.id, "--follow", env=env)
@@ -83,26 +83,26 @@ async def test_one_run_has_a_job_for_each_line(single: Cluster, tmp_path: Path) 
 
 
 async def test_a_service_is_there_when_the_command_comes_back(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     line = "exec python3 -m http.server --bind 127.0.0.1 $TITAN_PORT"
-    env = {"TITAN_MASTERS": single.addresses[0]}
+    env = {"TITAN_MASTERS": shared.addresses[0]}
     code, out, err = await titan("run", "--service", "--", line, env=env, cwd=tmp_path)
     assert code == 0, err
-    (service,) = await single.client.list_services()
+    (service,) = await shared.client.list_services()
     assert out == f"http://{service.address}\n"
-    await single.client.stop_service(service.name)
+    await shared.client.stop_service(service.name)
     code, _, err = await titan(
         "run", "--service", "--", "exit 3", env=env, cwd=tmp_path, timeout_s=60
     )
     assert code != 0
-    assert await wait_until(single.client.list_services, lambda left: not left, timeout_s=20) == []
+    assert await wait_until(shared.client.list_services, lambda left: not left, timeout_s=20) == []
 
 
-async def test_ctrl_c_asks_at_a_terminal(single: Cluster, tmp_path: Path) -> None:
+async def test_ctrl_c_asks_at_a_terminal(shared: Cluster, tmp_path: Path) -> None:
     ours, theirs = os.openpty()
     words = (sys.executable, "-m", "titan", "run", "--", "echo begun; sleep 600")
-    env = os.environ | {"TITAN_MASTERS": single.addresses[0], "TERM": "xterm"}
+    env = os.environ | {"TITAN_MASTERS": shared.addresses[0], "TERM": "xterm"}
     process = await asyncio.create_subprocess_exec(
         *("setsid", "--ctty", "--wait", *words),
         **{"stdin": theirs, "stdout": theirs, "stderr": theirs, "env": env, "cwd": tmp_path},
@@ -127,5 +127,5 @@ async def test_ctrl_c_asks_at_a_terminal(single: Cluster, tmp_path: Path) -> Non
         os.close(ours)
         if process.returncode is None:
             process.kill()
-    (run,) = await single.client.list_runs()
+    (run,) = await shared.client.list_runs()
     assert run.state == "CANCELLED"

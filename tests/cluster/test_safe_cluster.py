@@ -6,11 +6,14 @@ import os
 import re
 import signal
 import sys
+import tempfile
 from pathlib import Path
 
 import aiohttp
 import pytest
 
+from tests.cluster import forks
+from tests.cluster.cluster import NO_ENGINE, own_python, written
 from titan.cli.local import quiet_ports
 from titan.errors import NotLeader
 from titan.sdk import AsyncClient
@@ -29,16 +32,19 @@ class Machines:
         self.folder = folder
         self.running = []
         self.names = []
-        self.env = {**os.environ, "XDG_CONFIG_HOME": str(folder / "ann")}
+        self._workers = []
+        self.env = {**os.environ, **own_python(), "XDG_CONFIG_HOME": str(folder / "ann")}
 
-    async def start(self, name, *words):
+    async def start(self, name, command, *words):
+        first = NO_ENGINE if command == "worker" else ()
+        words = (command, *first, *words, "--data", str(self.folder / name))
         with (self.folder / f"{name}.log").open("wb") as log:
-            process = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", "titan.cli.main", *words, "--data", str(self.folder / name),
-                stdout=log, stderr=log, env=self.env,
-            )  # fmt: skip
+            spawned = forks.spawn(words, stdout=log, stderr=log, env=self.env, name=name)
+        process = forks.Process(spawned)
         self.running.append(process)
         self.names.append(name)
+        if command == "worker":
+            self._workers.append(process)
         return process
 
     async def begin(self, *words, person="ann"):
@@ -51,9 +57,13 @@ class Machines:
         )  # fmt: skip
 
     async def titan(self, *words, person="ann"):
-        process = await self.begin(*words, person=person)
-        out, _ = await process.communicate()
-        return process.returncode, out.decode()
+        env = {**self.env, "XDG_CONFIG_HOME": str(self.folder / person)}
+        with tempfile.TemporaryFile() as out:
+            process = forks.Process(forks.spawn(words, stdout=out, stderr=out, env=env))
+            try:
+                return await process.wait(), written(out)
+            finally:
+                process.kill()
 
     async def said(self, name, pattern):
         log = self.folder / f"{name}.log"
@@ -87,12 +97,12 @@ class Machines:
         return ["--masters", first]
 
     async def stop(self):
-        """End everything that was started."""
-        for process in self.running:
-            if process.returncode is None:
-                process.send_signal(signal.SIGTERM)
-        for process in self.running:
-            await asyncio.wait_for(process.wait(), 20)
+        """End everything that was started: workers first and at once, while they have masters."""
+        for processes, number in ((self._workers, signal.SIGINT), (self.running, signal.SIGTERM)):
+            for process in processes:
+                process.send_signal(number)
+            for process in processes:
+                await asyncio.wait_for(process.wait(), 20)
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ async def test_a_sub_run_outlives_the_leader(cluster: Cluster, tmp_path: Path) -
 
 
 async def test_pipelines_are_saved_shown_run_and_deleted_by_name(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     path = tmp_path / "nightly.yaml"
     hello = {"id": "hello", "command": "echo day=$TITAN_PARAM_day copies=$TITAN_PARAM_copies"}
@@ -58,29 +58,29 @@ async def test_pipelines_are_saved_shown_run_and_deleted_by_name(
         "copies": 2,
     }
     write_pipeline(path, [hello], parameters=parameters)
-    assert await call(single, "pipelines", "save", str(path)) == "nightly version 1\n"
-    assert await call(single, "pipelines", "save", str(path)) == "nightly version 1\n"
+    assert await call(shared, "pipelines", "save", str(path)) == "nightly version 1\n"
+    assert await call(shared, "pipelines", "save", str(path)) == "nightly version 1\n"
     write_pipeline(path, [hello, {"id": "bye", "command": "true"}], parameters=parameters)
-    said = json.loads(await call(single, "pipelines", "save", str(path), "--json"))
+    said = json.loads(await call(shared, "pipelines", "save", str(path), "--json"))
     assert said == {"name": "nightly", "version": 2}
-    assert "day (string, required), copies=2" in await call(single, "pipelines", "list")
+    assert "day (string, required), copies=2" in await call(shared, "pipelines", "list")
     shown = json.loads(
-        await call(single, "pipelines", "show", "nightly", "--version", "1", "--json")
+        await call(shared, "pipelines", "show", "nightly", "--version", "1", "--json")
     )
     assert (shown["versions"], shown["jobs"], shown["list"][0]["id"]) == ([1, 2], 1, "hello")
-    assert "echo day=" in await call(single, "pipelines", "show", "nightly")
+    assert "echo day=" in await call(shared, "pipelines", "show", "nightly")
     wrong = await call(
-        single, "pipelines", "run", "nightly", "--param", "day=sun", "--param", "copies=x", code=2
+        shared, "pipelines", "run", "nightly", "--param", "day=sun", "--param", "copies=x", code=2
     )
     assert "day must be one of mon, tue" in wrong
     assert "copies must be a whole number" in wrong
-    await call(single, "pipelines", "run", "nightly", "--param", "day=mon", "--version", "1")
-    assert "day=mon copies=2" in await call(single, "logs", "hello")
-    run = await call(single, "pipelines", "run", "nightly", "--param", "day=tue", "--detach")
-    assert (await single.wait_over(run.strip(), timeout_s=20)).pipeline_version == 2
-    assert await call(single, "pipelines", "delete", "nightly") == "deleted 2 versions of nightly\n"
-    await call(single, "pipelines", "run", "nightly", code=4)
-    await call(single, "pipelines", "show", "nightly", code=4)
+    await call(shared, "pipelines", "run", "nightly", "--param", "day=mon", "--version", "1")
+    assert "day=mon copies=2" in await call(shared, "logs", "hello")
+    run = await call(shared, "pipelines", "run", "nightly", "--param", "day=tue", "--detach")
+    assert (await shared.wait_over(run.strip(), timeout_s=20)).pipeline_version == 2
+    assert await call(shared, "pipelines", "delete", "nightly") == "deleted 2 versions of nightly\n"
+    await call(shared, "pipelines", "run", "nightly", code=4)
+    await call(shared, "pipelines", "show", "nightly", code=4)
 
 
 async def test_scripts_and_tasks_start_them_and_recursion_ends(
@@ -142,9 +142,9 @@ async def start_over_http(single: Cluster) -> None:
 
 
 async def test_a_sub_run_gets_what_its_parents_have_put_out(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client = single.client
+    client = shared.client
     hello = {"id": "hello", "command": "echo $TITAN_PARAM_rows $TITAN_PARAM_day > $TITAN_OUTPUT"}
     inner = write_pipeline(
         tmp_path / "inner.yaml", [hello], parameters={"rows": {"type": "int"}, "day": ""}
@@ -161,9 +161,9 @@ async def test_a_sub_run_gets_what_its_parents_have_put_out(
         job["depends_on"] = "measure"
     outer = write_pipeline(tmp_path / "outer.yaml", jobs, parameters={"day": "monday"})
     run = str(await client.submit_yaml(outer))
-    assert (await single.wait_over(run, timeout_s=30)).state == "FAILED"
+    assert (await shared.wait_over(run, timeout_s=30)).state == "FAILED"
     assert await client.get_output("load", run) == {"hello": "7 on monday"}
-    bad = (await single.jobs(run))["bad"]
+    bad = (await shared.jobs(run))["bad"]
     assert bad.reason == "with: rows: ${{ outputs.measure.lines }}: key 'lines' not found in (rows)"
     sub = TitanJob(
         "sdk",

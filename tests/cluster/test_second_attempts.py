@@ -25,21 +25,21 @@ if me.number == 1:
 """
 
 
-async def test_jobs_that_a_task_adds_again_are_those_that_are_there(single: Cluster) -> None:
+async def test_jobs_that_a_task_adds_again_are_those_that_are_there(shared: Cluster) -> None:
     lead = TitanJob("lead", script_content=LEAD, retry_backoff_ms=100)
-    run = await single.client.submit_dag("agent", [lead])
+    run = await shared.client.submit_dag("agent", [lead])
     assert await run.wait(60) == "COMPLETED"
     jobs = {job.id: job.attempts for job in await run.jobs()}
     assert jobs == {"lead": 2, "child": 1, "left": 1, "behind": 1}
 
 
 async def test_calls_that_a_task_makes_again_take_the_results_that_are_there(
-    single: Cluster,
+    shared: Cluster,
     many: Any,  # noqa: F811
 ) -> None:
-    call = await single.client.submit(many.agent, "charged")
+    call = await shared.client.submit(many.agent, "charged")
     assert await call.result(timeout=60) == [[1, 2, 3], [1, 1], 10]
-    found = [await single.client.store_get(f"charged-{n}") for n in (1, 2, 3, "equal", "bad")]
+    found = [await shared.client.store_get(f"charged-{n}") for n in (1, 2, 3, "equal", "bad")]
     assert found == ["1", "1", "1", "2", "2"]
     jobs = [job for job in await call.jobs() if job.id != "agent"]
     assert sorted(job.attempts for job in jobs) == [1, 1, 1, 1, 1, 2]
@@ -47,11 +47,11 @@ async def test_calls_that_a_task_makes_again_take_the_results_that_are_there(
 
 @pytest.mark.parametrize("how", ["cancel", "timeout"])
 async def test_the_end_of_a_task_reaches_its_children_unless_they_are_detached(
-    single: Cluster,
+    shared: Cluster,
     many: Any,  # noqa: F811
     how: str,
 ) -> None:
-    client = single.client
+    client = shared.client
     patient = many.patient.options(timeout=3) if how == "timeout" else many.patient
     call = await client.submit(patient)
     if how == "cancel":
@@ -59,7 +59,7 @@ async def test_the_end_of_a_task_reaches_its_children_unless_they_are_detached(
         async def begun() -> int:
             return sum(".sleep." in job.id for job in await call.jobs())
 
-        await single.wait_until(begun, lambda found: found == 2, timeout_s=30)
+        await shared.wait_until(begun, lambda found: found == 2, timeout_s=30)
         await client.cancel("patient", call.id)
     await call.wait(60)
     states = {job.id.split(".")[1]: job.state for job in await call.jobs() if "." in job.id}

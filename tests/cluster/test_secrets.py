@@ -95,13 +95,13 @@ async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
     assert holding(cluster.data, backup.parent) == []
 
 
-async def test_the_example_of_the_manual_does_as_it_says(single: Cluster, tmp_path: Path) -> None:
+async def test_the_example_of_the_manual_does_as_it_says(shared: Cluster, tmp_path: Path) -> None:
     text = (ROOT / "docs/workflows/secrets.md").read_text()
     (example,) = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
     (said,) = re.findall(r"titan logs load\n(.*?)```", text, re.DOTALL)
     (tmp_path / "etl.yaml").write_text(example)
-    await single.client.set_secret("PG_PASSWORD", VALUE, pipelines=["etl-*"])
-    at = ("--masters", single.addresses[0])
+    await shared.client.set_secret("PG_PASSWORD", VALUE, pipelines=["etl-*"])
+    at = ("--masters", shared.addresses[0])
     code, _, err = await titan("run", str(tmp_path / "etl.yaml"), *at)
     assert code == 0, err
     assert (await titan("logs", "load", *at))[1] == said

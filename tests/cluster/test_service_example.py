@@ -25,18 +25,18 @@ def commands() -> list[tuple[list[str], int]]:
     return found
 
 
-async def test_the_readme_is_true(single: Cluster) -> None:
+async def test_the_readme_is_true(shared: Cluster) -> None:
     said = []
     for (program, *arguments), expected in commands():
         assert program == "titan"
         if arguments[0] == "logs":
-            await single.wait_until(
-                lambda: single.client.get_job("call"),
+            await shared.wait_until(
+                lambda: shared.client.get_job("call"),
                 lambda job: job.state == "COMPLETED",
                 timeout_s=15,
             )
         code, out, err = await titan(
-            *arguments, cwd=FOLDER, env={"TITAN_MASTERS": ",".join(single.addresses)}
+            *arguments, cwd=FOLDER, env={"TITAN_MASTERS": ",".join(shared.addresses)}
         )
         assert code == expected, (arguments, out, err)
         said.append(out or err)

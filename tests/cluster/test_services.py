@@ -127,55 +127,57 @@ async def test_a_service_is_kept_alive_found_and_stopped_with_all_it_started(
 
 
 async def test_a_port_conflict_fails_fast_and_names_the_holder(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     (port, strange), *_ = quiet_ports(1)
-    ident = await run(single, server(tmp_path, port=port), folder=tmp_path)
-    view = await is_healthy(single)
+    ident = await run(shared, server(tmp_path, port=port), folder=tmp_path)
+    view = await is_healthy(shared)
     other = server(tmp_path, port=port) | {"id": "other"}
-    loser = await run(single, other, folder=tmp_path)
-    await single.wait_over(loser, timeout_s=10)
-    assert (await single.jobs(loser))["other"].reason == (
+    loser = await run(shared, other, folder=tmp_path)
+    await shared.wait_over(loser, timeout_s=10)
+    assert (await shared.jobs(loser))["other"].reason == (
         f"port {port} of worker {view.worker} is held by service 'web' of run {ident} "
         f"(attempt {view.attempt})"
     )
     listening = await asyncio.start_server(lambda r, w: None, "127.0.0.1", strange)
     async with listening:
         other = server(tmp_path, port=strange) | {"id": "other"}
-        loser = await run(single, other, folder=tmp_path)
-        await single.wait_over(loser, timeout_s=10)
-    reason = (await single.jobs(loser))["other"].reason
+        loser = await run(shared, other, folder=tmp_path)
+        await shared.wait_over(loser, timeout_s=10)
+    reason = (await shared.jobs(loser))["other"].reason
     assert reason.startswith(
         f"its port is in use: port {strange} is in use by process {os.getpid()} ("
     )
 
 
-async def test_a_service_moves_when_its_worker_is_killed(cluster: Cluster, tmp_path: Path) -> None:
-    await run(cluster, server(tmp_path), folder=tmp_path)
-    view = await is_healthy(cluster)
-    names = {worker.id: worker.name for worker in await cluster.list_workers()}
-    kill(next(one for one in cluster.workers if one.name == names[view.worker]))
-    moved = await is_healthy(cluster, after=view.attempt, not_on=view.worker)
+async def test_a_service_moves_when_its_worker_is_killed(
+    two_workers: Cluster, tmp_path: Path
+) -> None:
+    await run(two_workers, server(tmp_path), folder=tmp_path)
+    view = await is_healthy(two_workers)
+    names = {worker.id: worker.name for worker in await two_workers.list_workers()}
+    kill(next(one for one in two_workers.workers if one.name == names[view.worker]))
+    moved = await is_healthy(two_workers, after=view.attempt, not_on=view.worker)
     await all_dead(pids(tmp_path)[0])
     assert moved.restarts == 0
     assert ask(moved.address) == "v1"
 
 
 async def test_a_bad_version_on_a_fixed_port_gives_way_to_the_old_one(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
     (port, _), *_ = quiet_ports(1)
     file = write_pipeline(tmp_path / "web.yaml", [server(tmp_path, port=port)])
-    old = await single.client.deploy_services(file)
-    view = await is_healthy(single)
+    old = await shared.client.deploy_services(file)
+    view = await is_healthy(shared)
     assert (view.run, view.version, view.address) == (old.id, "current", f"127.0.0.1:{port}")
     bad = write_pipeline(tmp_path / "bad.yaml", [server(tmp_path, "mute", port=port)])
-    masters = ("--masters", ",".join(single.addresses))
+    masters = ("--masters", ",".join(shared.addresses))
     code, _out, err = await titan("services", "deploy", str(bad), "--timeout", "2", *masters)
     assert code == 1
     assert "it was not healthy in time: cannot connect to 127.0.0.1:" in err
     assert "rolled back: web" in err
-    view = await is_healthy(single, after=view.attempt)
+    view = await is_healthy(shared, after=view.attempt)
     assert (view.run, ask(view.address)) == (old.id, "v1")
     await all_dead([pid for life in pids(tmp_path)[:-1] for pid in life])
 
@@ -225,11 +227,11 @@ async def test_a_replacement_goes_on_when_the_leader_dies_in_the_middle(
     assert await cluster.client.fetch_logs("web", old.id) == "serving v1\n"
 
 
-async def test_python_stops_and_deploys_too(single: Cluster, tmp_path: Path) -> None:
+async def test_python_stops_and_deploys_too(shared: Cluster, tmp_path: Path) -> None:
     def stop() -> str:
         from titan.sdk import TitanClient
 
-        with TitanClient(single.addresses) as client:
+        with TitanClient(shared.addresses) as client:
             job = TitanJob(
                 "idle", command="sleep 1000", job_type="SERVICE", health={"command": "true"}
             )

@@ -1,0 +1,125 @@
+"""Clusters for the tests of every folder. `shared` costs least; see CONTRIBUTING.md for the choice."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster import Cluster, running
+from titan.errors import Conflict
+from titan.limits import NAMESPACES_MAX
+
+FAILED = pytest.StashKey[bool]()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):
+    report = yield
+    if report.when == "call":
+        item.stash[FAILED] = report.failed
+    return report
+
+
+def _own(request: pytest.FixtureRequest, folder: Path, **shape: int):
+    made = Cluster(folder / "cluster", **shape)
+    return running(made, has_failed=lambda: request.node.stash.get(FAILED, False))
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
+    """The test's own three masters and two workers of four slots."""
+    async with _own(request, tmp_path, masters=3, workers=2, slots=4) as ready:
+        await ready.wait_http()
+        yield ready
+
+
+@pytest.fixture
+async def two_workers(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
+    """The test's own master and two workers of four slots."""
+    async with _own(request, tmp_path, masters=1, workers=2, slots=4) as ready:
+        yield ready
+
+
+@pytest.fixture
+async def single(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
+    """The test's own master and worker of two slots."""
+    async with _own(request, tmp_path, masters=1, workers=1, slots=2) as ready:
+        yield ready
+
+
+class SharedProcesses:
+    """The master and worker behind `shared`. They start on first use, and again after `stop`."""
+
+    def __init__(self, folders: pytest.TempPathFactory) -> None:
+        self._folders = folders
+        self._cluster: Cluster | None = None
+        self._uses = 0
+
+    def in_new_namespace(self) -> Cluster:
+        if self._uses == NAMESPACES_MAX:
+            self.stop()
+        if self._cluster is None:
+            self._cluster = Cluster(self._folders.mktemp("shared"), masters=1, workers=1, slots=2)
+            self._cluster.processes.start()
+        self._uses += 1
+        return self._cluster.in_namespace(f"test-{self._uses}")
+
+    def stop(self) -> None:
+        if self._cluster is not None:
+            self._cluster.processes.stop()
+        self._cluster, self._uses = None, 0
+
+
+@pytest.fixture(scope="session")
+def shared_processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedProcesses]:
+    made = SharedProcesses(tmp_path_factory)
+    yield made
+    made.stop()
+
+
+@pytest.fixture
+async def shared(
+    shared_processes: SharedProcesses,
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+) -> AsyncIterator[Cluster]:
+    """A new namespace on an idle master and worker of two slots, which all tests of a process share.
+
+    Clients and commands that the test starts are in that namespace too, by `TITAN_NAMESPACE`.
+    """
+    made, is_reusable = shared_processes.in_new_namespace(), False
+    try:
+        await made.wait_ready()
+        monkeypatch.setenv("TITAN_NAMESPACE", made.client.namespace)
+        yield made
+        if not request.node.stash.get(FAILED, False):
+            await _end_all_work(made)
+            is_reusable = True
+    finally:
+        await made.client.close()
+        if not is_reusable:
+            made.show_logs()
+            shared_processes.stop()
+
+
+async def _end_all_work(cluster: Cluster) -> None:
+    """Leave the next test an idle worker. Fails if this test has changed or added a member."""
+    assert not cluster.processes.dead(), "a test that ends a member needs a cluster of its own"
+    client = cluster.client
+    for schedule in await client.list_schedules():
+        await client.delete_schedule(schedule.name)
+    for trigger in await client.list_triggers():
+        await client.delete_trigger(trigger.name)
+
+    async def workers() -> list[tuple[str, int]]:
+        for run in await client.list_runs(sys.maxsize):
+            if not run.over:
+                with contextlib.suppress(Conflict):  # it has just ended
+                    await client.cancel(run.id)
+        return [(one.state, one.running) for one in await client.list_workers()]
+
+    await cluster.wait_until(workers, lambda seen: seen == [("online", 0)], timeout_s=30)
