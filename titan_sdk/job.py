@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from titan import sdk
+from titan.files.text_files import read_text
 from titan.sdk.jobs.shared_folder import python_script, shell_script
-from titan.spec.text_files import read_text
 
 
 class TitanJob(sdk.TitanJob):

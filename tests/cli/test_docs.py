@@ -13,8 +13,8 @@ import pytest
 from titan import extras, limits
 from titan.cli.main import ENTRIES
 from titan.cli.worker import worker
+from titan.pipeline_file.loader import load_pipeline
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS
-from titan.spec.yaml_file import load_pipeline
 from tools.docs.common import Undocumented
 from tools.docs.hooks import GENERATORS, PLACEHOLDER, generate
 

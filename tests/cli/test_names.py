@@ -16,10 +16,10 @@ from titan.api.attention import GetAttention
 from titan.api.names import MatchName
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun, SubmitRun
+from titan.calls.values import encode_argument, encode_call
 from titan.cli.main import cli
 from titan.errors import UserError
 from titan.sdk.transport.retry import Transport
-from titan.spec.call_values import encode_argument, encode_call
 from titan.spec.model import Call
 
 # ruff: noqa: F811  the fixture

@@ -12,7 +12,7 @@ from titan.cli import main as cli_main
 from titan.cli.env_file import read_env_file
 from titan.cli.many import items_of
 from titan.errors import UserError
-from titan.spec.yaml_file import load_pipeline
+from titan.pipeline_file.loader import load_pipeline
 
 FORMS = [("utf-8", "\r"), ("utf-8-sig", "\n"), ("utf-16", "\r\n"), ("utf-32", "\n")]
 

@@ -10,9 +10,9 @@ from titan.cli import main as cli_main
 from titan.cli.work import Asked, Words, work_of
 from titan.cli.work_environment import missing_package_hint
 from titan.errors import UserError
+from titan.pipeline_file.loader import load_pipeline
 from titan.sdk import TitanJob
 from titan.spec.environments import EnvironmentSpec, SetupSpec
-from titan.spec.yaml_file import load_pipeline
 
 PROJECT = '[project]\nname = "a"\n'
 

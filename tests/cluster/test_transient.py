@@ -14,10 +14,10 @@ import pytest_asyncio
 from bench.titan.certified import certify
 from tests.cluster.cluster import Cluster, kill, running
 from titan.errors import TransientResult
+from titan.files.fast_digests import is_fast_digest
 from titan.limits import TRANSIENT_ATTEMPTS_MAX
 from titan.sdk import AsyncClient, pipeline
 from titan.security.login import VARIABLE
-from titan.spec.fast_digests import is_fast_digest
 
 pytestmark = [
     pytest.mark.cluster,

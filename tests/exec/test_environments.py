@@ -17,7 +17,7 @@ from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import is_alive, order, until
 from tests.exec.wheels import make_wheel, offline
 from titan.exec.warden import procfs
-from titan.spec.requirements import check, lines_of
+from titan.project.requirements import check, lines_of
 from titan.wire.messages import KillAttempt
 
 pytestmark = pytest.mark.timeout(120)

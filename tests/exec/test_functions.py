@@ -13,10 +13,11 @@ import pytest
 from tests.exec.fake_master import FakeMaster, read_log
 from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import RUN, is_alive, order, until
+from titan.calls import pickles
+from titan.calls.values import decode_result, encode_argument, encode_call
 from titan.exec.functions import host, idle, launcher, pool
 from titan.exec.launch.command_line import PACKAGE_ROOT
-from titan.spec import call_pickles
-from titan.spec.call_values import Ref, decode_result, encode_argument, encode_call
+from titan.spec.call_values import Ref
 from titan.spec.model import Call
 from titan.wire.messages import KillAttempt, LogEnd, ReadLog
 
@@ -443,11 +444,11 @@ async def test_pickles_are_decoded_by_the_task_that_chose_them_only(
     master: FakeMaster, start: StartWorker, do: Caller
 ) -> None:
     await start(slots=1)
-    data = bytes(call_pickles.serialize(([complex(1, 2), 3], {}), "x"))
+    data = bytes(pickles.serialize(([complex(1, 2), 3], {}), "x"))
     one = Call(module="mod", name="add", args=data, serializer="pickle")
     master.say(order(1, call=one, bundle=do.digest))
     pickled = (await result(master, 1)).output
-    assert call_pickles.load_result(pickled) == 4 + 2j
+    assert pickles.load_result(pickled) == 4 + 2j
     taker = call("total", [Ref(0)], inputs=("a",))
     master.say(order(2, call=taker, bundle=do.digest, results=(pickled,)))
     assert "give this task serializer='pickle' too" in (await result(master, 2)).detail

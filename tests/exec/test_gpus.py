@@ -10,12 +10,12 @@ import pytest
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import order, until
+from titan.calls.values import decode_result, encode_call
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.gpus import Card, Cards, find_gpus
 from titan.exec.isolation import sandbox
 from titan.exec.isolation.container import Engine
 from titan.ids import AttemptId
-from titan.spec.call_values import decode_result, encode_call
 from titan.spec.model import Call, JobSpec
 from titan.spec.values import resources
 

@@ -13,20 +13,13 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import Running, StartWorker, bundle, result
 from tests.exec.support import order, until
 from tests.exec.test_functions import CODE, call
+from titan.calls import arguments, pickles
+from titan.calls.values import PICKLED, decode_result, encode_argument, encode_call, encode_result
 from titan.exec.functions import codec as resolving
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
 from titan.limits import OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
-from titan.spec import call_arguments, call_pickles
-from titan.spec.call_values import (
-    PICKLED,
-    Large,
-    Ref,
-    decode_result,
-    encode_argument,
-    encode_call,
-    encode_result,
-)
+from titan.spec.call_values import Large, Ref
 from titan.spec.model import BlobRef, Call
 from titan.wire.messages import KillAttempt
 
@@ -193,7 +186,7 @@ async def test_pickles_travel_as_blobs_too(
     master: FakeMaster, start: StartWorker, digest: str, how: dict[str, Any]
 ) -> None:
     await start(slots=1)
-    given = call_arguments.from_objects([BIG, Ref(0)], {}, "x")
+    given = arguments.from_objects([BIG, Ref(0)], {}, "x")
     blobs = tuple(put(master, bytes(one)) for one in given.blobs)
     one = Call(
         module="mod",
@@ -204,19 +197,19 @@ async def test_pickles_travel_as_blobs_too(
         serializer="pickle",
         **how,
     )
-    theirs = put(master, call_pickles.dump_result(b"x" * 100_000))
+    theirs = put(master, pickles.dump_result(b"x" * 100_000))
     master.say(order(1, call=one, bundle=digest, results=(b"",), large_results={0: theirs}))
     found = (await result(master, 1)).output
-    assert call_pickles.load_result(found) == [len(BIG), 100_000]
+    assert pickles.load_result(found) == [len(BIG), 100_000]
     one = Call(
         module="mod",
         name="big",
         serializer="pickle",
-        args=bytes(call_pickles.serialize(([70_000], {}), "")),
+        args=bytes(pickles.serialize(([70_000], {}), "")),
         **how,
     )
     master.say(order(2, call=one, bundle=digest))
     ended = await result(master, 2)
     data = master.blobs[ended.artifacts.output]  # type: ignore[union-attr]
     assert data.startswith(PICKLED)
-    assert call_pickles.load_result(data) == b"x" * 70_000
+    assert pickles.load_result(data) == b"x" * 70_000

@@ -7,7 +7,7 @@ import pytest
 from titan.errors import NotFound
 from titan.exec.files import left_files
 from titan.exec.files.left_files import LeftFiles
-from titan.spec.fileset import changed_since
+from titan.files.fileset import changed_since
 from titan.wire.messages import FetchLeftFiles
 
 

@@ -15,8 +15,8 @@ from titan.api.files import PublishCheckpoint
 from titan.exec.files import attempts, checkpoints
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.workspaces.workspace import Workspace
+from titan.files import fileset
 from titan.ids import JobId
-from titan.spec import fileset
 
 ODD = r"""import os
 for folder in (b".", os.environb[b"TITAN_CHECKPOINT_DIR"]):

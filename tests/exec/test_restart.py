@@ -15,10 +15,10 @@ from tests.exec.fake_master import read_log
 from tests.exec.running import bundle, log_text, result
 from tests.exec.support import RUN, is_alive, order, until
 from tests.exec.test_functions import call
+from titan.calls.values import decode_result
 from titan.cli.local import quiet_ports
 from titan.exec.handover import inheritance
 from titan.exec.warden import procfs
-from titan.spec.call_values import decode_result
 from titan.spec.service import HealthSpec
 from titan.wire.messages import KillAttempt, ReadLog
 

@@ -12,7 +12,8 @@ from tests.exec.running import bundle, result
 from tests.exec.support import order, until
 from tests.exec.test_functions import call
 from tests.exec.test_large_values import put, put_out, values_on
-from titan.spec.call_values import Ref, decode_result, serialize_result
+from titan.calls.values import decode_result, serialize_result
+from titan.spec.call_values import Ref
 from titan.spec.model import BlobRef
 
 FIRST = np.arange(400_000.0)

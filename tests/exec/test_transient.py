@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from titan.calls.buffers import Buffers
 from titan.errors import AccessDenied, NotFound
 from titan.exec.config import WorkerConfig
 from titan.exec.files.attempts import AttemptFiles
@@ -20,13 +21,12 @@ from titan.exec.functions import output
 from titan.exec.transient.peers import PeerLinks
 from titan.exec.transient.results import ResultWriter, TransientResults
 from titan.exec.workspaces.workspace import Workspace
+from titan.files import fileset
+from titan.files.fast_digests import is_fast_digest, new_hasher
 from titan.ids import Digest
 from titan.limits import FAST_DIGEST_BYTES_MIN, HASH_PIECE_BYTES
 from titan.security import certificates
 from titan.security.credentials import Credentials
-from titan.spec import fileset
-from titan.spec.call_buffers import Buffers
-from titan.spec.fast_digests import is_fast_digest, new_hasher
 from titan.spec.manifest import Manifest
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt

@@ -11,8 +11,8 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import order
 from tests.exec.test_limits import needs
+from titan.calls.values import encode_call
 from titan.exec.isolation.cgroups import Cgroup
-from titan.spec.call_values import encode_call
 from titan.spec.model import Call
 
 pytestmark = pytest.mark.timeout(60)

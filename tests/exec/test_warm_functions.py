@@ -12,9 +12,9 @@ import pytest
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import is_alive, order, until
+from titan.calls.values import decode_result, encode_argument, encode_call
 from titan.exec.functions import pool
 from titan.exec.warden.masking import RotatingLog
-from titan.spec.call_values import decode_result, encode_argument, encode_call
 from titan.spec.model import Call, CallSetup
 
 SECRET = "hunter2-is-secret"

@@ -21,9 +21,9 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.trees import below
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
 from titan.limits import GIB
+from titan.project.bundle import bundle_project
+from titan.project.bundle_parts import Kind, ListedGroup, Member
 from titan.spec.blob_index import BlobIndex
-from titan.spec.bundle import bundle_project
-from titan.spec.bundle_parts import Kind, ListedGroup, Member
 
 pytestmark = pytest.mark.usefixtures("stat_indexes")
 

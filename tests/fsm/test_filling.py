@@ -23,10 +23,10 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.master.leader.dispatch import run_message
+from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk.edits import read_fields
 from titan.spec.model import JobSpec
 from titan.spec.versions import needed_version
-from titan.spec.yaml_file import parse_pipeline
 
 
 def jobs_of(text: str) -> tuple[JobSpec, ...]:

@@ -37,9 +37,9 @@ from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import REPLICA_DRAIN_MS_MIN, SCALE_DOWN_WINDOW_MS, SCALE_UP_WINDOW_MS
 from titan.master.leader.replicas import Stabilizer, replicas_for
 from titan.master.metrics import services as metrics
+from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec
 from titan.spec.model import JobSpec
-from titan.spec.project_environment import find_declaration
 from titan.spec.service import DEFAULT_DRAIN_MS, HealthSpec, ReplicasSpec, RestartSpec
 from titan.spec.version_gates import Since
 from titan.spec.volumes import VolumeSpec

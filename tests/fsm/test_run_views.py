@@ -19,6 +19,7 @@ from titan.api.origins import origin_words, parameter_words
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.runs import GetRun, ListRuns, RetryJob
 from titan.api.schedules import BackfillSchedule, FireSchedule, SetSchedule
+from titan.calls.values import encode_argument, encode_call
 from titan.cli.job_table import print_folded
 from titan.errors import NotFound, UserError
 from titan.fsm.budgets.views import _counts
@@ -28,7 +29,6 @@ from titan.limits import FOLDED_CALLS_MIN, SHOWN_VALUE_CHARS_MAX
 from titan.master.http.folds import Folds
 from titan.master.http.grid import GridQuery, ParameterGrid, get_grid
 from titan.master.http.grid_axes import expected_dates, expected_times
-from titan.spec.call_values import encode_argument, encode_call
 from titan.spec.cron import Calendar
 from titan.spec.model import Call, Input, ScheduleSpec
 

@@ -10,9 +10,9 @@ import pytest
 from titan.api.cache import ScanRequest
 from titan.errors import InvalidSpec
 from titan.master.blobs.scanning import scan_bundle
+from titan.pipeline_file.written_form import job_form
+from titan.project.bundle import bundle_files, bundle_project
 from titan.sdk import TitanJob, task
-from titan.spec.bundle import bundle_files, bundle_project
-from titan.spec.yaml_form import job_form
 
 FILES = {"src/a.c": b"1", "build.sh": b"1", "README.md": b"1"}
 

@@ -19,8 +19,8 @@ from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest
 from titan.master.objects import storage, upkeep
 from titan.master.objects.bucket import Credentials, presign
+from titan.project.bundle import bundle_project
 from titan.sdk import AsyncClient
-from titan.spec.bundle import bundle_project
 from titan.wire.messages import FinishObject, GetBlob, StartObject
 
 MIB = limits.MIB

@@ -12,8 +12,8 @@ from titan.api.runs import AddJobs
 from titan.fsm.runs.submitted import submitted_jobs
 from titan.ids import JobId
 from titan.master.http.sources import _specs
-from titan.spec.yaml_file import parse_pipeline
-from titan.spec.yaml_writer import to_yaml
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.writer import to_yaml
 
 
 def test_instances_are_made_anew() -> None:

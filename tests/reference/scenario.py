@@ -29,10 +29,10 @@ from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import is_ready
+from titan.pipeline_file.loader import parse_pipeline
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.model import ScheduleSpec
 from titan.spec.operations import ExpressionError
-from titan.spec.yaml_file import parse_pipeline
 
 with suppress(
     ImportError

@@ -16,8 +16,8 @@ from titan.fsm.views import read
 from titan.master.leader.dispatch import run_message
 from titan.master.leader.ranks import variables
 from titan.master.leader.transient import may_stay
+from titan.pipeline_file.written_form import job_form
 from titan.spec.manifest import FileEntry, manifest_of
-from titan.spec.yaml_form import job_form
 
 OF_RANKS = variables([""], rank=0, port=0)
 

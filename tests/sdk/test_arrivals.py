@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from titan.calls.parameters import Parameters
+from titan.calls.values import decode_call, encode_result
 from titan.sdk import Task, pipeline, task
-from titan.spec.call_types import Parameters
-from titan.spec.call_values import decode_call, encode_result
 
 if TYPE_CHECKING:
     from decimal import Decimal

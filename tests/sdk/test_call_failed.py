@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from titan.calls.exceptions import dump_error
 from titan.errors import Unavailable
 from titan.limits import CALL_ERROR_BYTES_MAX
 from titan.progress import CallProgress
 from titan.sdk.call_failed import CallFailed, call_failed
-from titan.spec.call_errors import dump_error
 
 LOADED: list[str] = []
 

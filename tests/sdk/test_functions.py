@@ -21,6 +21,8 @@ from hypothesis import strategies as st
 
 import titan.sdk
 from tests.sdk.fake_cluster import FakeCluster
+from titan.calls import pickles
+from titan.calls.values import decode_call
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.sdk import Node, Task, TitanClient, TitanJob, pipeline, task
 from titan.sdk.calls import CallFailed, _layout
@@ -30,8 +32,6 @@ from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import call_graph
 from titan.sdk.graph.projects import SCRIPT_MODULE, Imports, home_of
 from titan.sdk.graph.task import check_size
-from titan.spec import call_pickles
-from titan.spec.call_values import decode_call
 from titan.spec.model import Call
 
 HERE = Path(__file__).parent
@@ -189,7 +189,7 @@ def test_a_method_is_called_with_its_object_and_a_partial_with_what_it_has() -> 
     assert Tools().double(3) == 6
     graph, node = call_graph(Model(2).predict, (3,), {})
     call = call_of(graph, node.id)
-    (model, x), _ = call_pickles.loads(call.args)
+    (model, x), _ = pickles.loads(call.args)
     assert (model.factor, x) == (2, 3)
     graph, node = call_graph(functools.partial(add, 1), (2,), {})  # type: ignore[arg-type]
     assert decode_call(call_of(graph, node.id).args, ()) == ([1, 2], {})
@@ -266,7 +266,7 @@ def test_pickle_is_a_choice_of_the_task() -> None:
         with pytest.raises(TypeError, match="the arguments of anything: it cannot be pickled"):
             anything(lambda: None)
     call = call_of(p, "anything")
-    assert call_pickles.loads(call.args, ["one"]) == ([["one", {1j}]], {})
+    assert pickles.loads(call.args, ["one"]) == ([["one", {1j}]], {})
     assert call.serializer == "pickle"
 
 

@@ -21,9 +21,9 @@ from titan.errors import InvalidSpec
 from titan.ids import Digest, RunId
 from titan.master.http import declarations, submitting
 from titan.master.http.endpoint import Call
+from titan.project.bundle import Bundle
 from titan.sdk import TitanClient
 from titan.sdk.caller import owner
-from titan.spec.bundle import Bundle
 from titan.spec.model import Input, PipelineSpec
 
 RICH = """

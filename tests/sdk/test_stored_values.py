@@ -7,10 +7,10 @@ import types
 
 import pytest
 
+from titan.calls.values import encode_stored
 from titan.errors import LimitExceeded
 from titan.ids import Digest
 from titan.sdk import Pipeline, ValueRef, task
-from titan.spec.call_values import encode_stored
 from titan.spec.worker_versions import needs_new_worker
 
 

@@ -8,10 +8,10 @@ from tests.fsm.driver import MachineDriver, job
 from titan.api.files import PublishBlob, PublishCheckpoint
 from titan.api.runs import SubmitRun
 from titan.errors import Conflict
+from titan.files.fileset import manifest_of
 from titan.master.blobs.access import BlobAccess
 from titan.master.worker_access import WorkerGuard
 from titan.security.permissions import SUBMIT, Principal
-from titan.spec.fileset import manifest_of
 from titan.spec.manifest import FileEntry
 from titan.spec.worker_policy import WorkerPolicy
 from titan.wire.handler import Refusing

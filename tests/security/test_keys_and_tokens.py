@@ -3,10 +3,10 @@
 import pytest
 
 from titan.errors import UserError
+from titan.files.data_folders import KEYRING
 from titan.security import passwords
 from titan.security.keyring import Keyring, KeyringMissing, new_secrets_key
 from titan.security.tokens import ACCESS, JOIN, Token, matches
-from titan.spec.data_folders import KEYRING
 
 
 @pytest.mark.parametrize("kind", [JOIN, ACCESS])

@@ -17,6 +17,7 @@ from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import AccessDenied, UserError
 from titan.exec.app import Worker
 from titan.exec.config import WorkerConfig
+from titan.files.data_folders import CREDENTIALS
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, JoinToken, Root, User
 from titan.master import gateway, security
@@ -29,7 +30,6 @@ from titan.security.enrolling import Renewal
 from titan.security.keyring import new_secrets_key
 from titan.security.permissions import ROLES, Principal
 from titan.security.tokens import ACCESS, JOIN, Token
-from titan.spec.data_folders import CREDENTIALS
 from titan.spec.model import TriggerSpec
 from titan.wire.messages import (
     ROLE_CLIENT,

@@ -32,10 +32,10 @@ from titan.api.notes import AddNote
 from titan.api.runs import AddJobs, CancelJob, CancelRun, GetRun, RetryJob, RunView, SubmitRun
 from titan.errors import Conflict, NotFound, TitanError
 from titan.ids import Digest, JobId, RunId, new_run_id
+from titan.project.bundle import bundle_entries
+from titan.project.bundle_entry import Entry
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.handles import AsyncRunHandle
-from titan.spec.bundle import bundle_entries
-from titan.spec.bundle_entry import Entry
 from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import parse_pipeline
 from titan.spec.budgets import BudgetSpec, changed, given, problem_of
-from titan.spec.yaml_file import parse_pipeline
 
 JOBS = "jobs: [{id: a, command: 'true'}]\n"
 

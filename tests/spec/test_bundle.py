@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from titan.errors import Conflict, InvalidSpec, LimitExceeded
 from titan.limits import MIB
-from titan.spec import bundle as bundles
-from titan.spec.bundle import Bundle, bundle_files, bundle_project
-from titan.spec.yaml_file import parse_pipeline
+from titan.pipeline_file.loader import parse_pipeline
+from titan.project import bundle as bundles
+from titan.project.bundle import Bundle, bundle_files, bundle_project
 
 
 def contents(bundle: Bundle) -> dict[str, tarfile.TarInfo]:

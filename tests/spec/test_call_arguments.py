@@ -8,11 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from titan.calls import arguments
+from titan.calls.arguments import Arguments, from_objects, from_values
+from titan.calls.pickles import loads
+from titan.calls.values import decode_call, serialize_argument
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
-from titan.spec import call_arguments
-from titan.spec.call_arguments import Arguments, from_objects, from_values
-from titan.spec.call_pickles import loads
-from titan.spec.call_values import Ref, decode_call, serialize_argument
+from titan.spec.call_values import Ref
 
 
 def values(*args: Any, **kwargs: Any) -> Arguments:
@@ -93,7 +94,7 @@ def test_whatever_their_sizes_they_come_back(sizes: list[int], named: dict[str, 
 
 
 def test_a_value_without_large_parts_is_never_split(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(call_arguments, "CALL_VALUE_BYTES_MAX", 100)
+    monkeypatch.setattr(arguments, "CALL_VALUE_BYTES_MAX", 100)
     found = values("x" * 90)
     assert (len(found.blobs), found.args_are_blob) == (0, False)
     found = values("x" * 90, "y" * 90)  # neither is worth a blob of its own

@@ -14,19 +14,14 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
+from titan.calls import pickles
+from titan.calls.buffers import ALIGNMENT, Buffers
+from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
 from titan.exec.functions import mapping
 from titan.exec.functions.mapping import ValueFiles
 from titan.sdk import task
 from titan.sdk.graph.values import Snapshots
-from titan.spec import call_pickles
-from titan.spec.call_buffers import ALIGNMENT, Buffers
-from titan.spec.call_values import (
-    PICKLED,
-    CannotTravel,
-    decode_call,
-    decode_result,
-    serialize_result,
-)
+from titan.spec.call_values import CannotTravel
 
 LARGE = np.arange(60_000, dtype="f8")
 ARRAYS = {
@@ -44,7 +39,7 @@ ARRAYS = {
 
 
 def pickled(value: object) -> Buffers:
-    return call_pickles.serialize(value, "result", prefix=PICKLED)
+    return pickles.serialize(value, "result", prefix=PICKLED)
 
 
 def arrived(value: object) -> Any:
@@ -56,7 +51,7 @@ def arrived(value: object) -> Any:
 @pytest.mark.parametrize("name", ARRAYS)
 def test_an_array_arrives_equal_and_writable(name: str, buffer: Any, serialize: Any) -> None:
     sent = ARRAYS[name]
-    found = call_pickles.load_result(buffer(bytes(serialize({"x": (1, [sent])}))))["x"][1][0]
+    found = pickles.load_result(buffer(bytes(serialize({"x": (1, [sent])}))))["x"][1][0]
     assert found.shape == sent.shape
     assert (
         found.dtype
@@ -77,7 +72,7 @@ def test_a_large_array_is_never_copied_and_changes_stay_private(
     file = tmp_path / "value"
     file.write_bytes(bytes(content))
     data = ValueFiles().read(str(file))
-    _, first, second = call_pickles.load_result(data)
+    _, first, second = pickles.load_result(data)
     for array in (first, second):
         assert np.shares_memory(array, np.asarray(data))
         assert array.ctypes.data % ALIGNMENT == 0
@@ -103,7 +98,7 @@ def test_any_unpickler_reads_a_pickle_with_buffers() -> None:
     frozen = LARGE.copy()
     frozen.flags.writeable = False
     data = bytes(pickled([LARGE, "between", frozen, LARGE]))
-    for found in (pickle.loads(data[len(PICKLED) :]), call_pickles.load_result(bytearray(data))):
+    for found in (pickle.loads(data[len(PICKLED) :]), pickles.load_result(bytearray(data))):
         assert found[1] == "between"
         assert found[0] is found[3]
         assert (found[0].flags.writeable, found[2].flags.writeable) == (True, False)
@@ -112,7 +107,7 @@ def test_any_unpickler_reads_a_pickle_with_buffers() -> None:
 
 def test_a_buffer_of_another_class_comes_back_as_a_bytearray() -> None:
     data = bytes(pickled(pickle.PickleBuffer(bytearray(100_000))))
-    assert type(call_pickles.load_result(bytearray(data))) is bytearray
+    assert type(pickles.load_result(bytearray(data))) is bytearray
 
 
 @pytest.mark.parametrize("value", [np.array([{}]), np.ma.masked_array([1, 2], [0, 1])])

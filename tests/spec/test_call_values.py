@@ -20,18 +20,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from titan.spec import call_pickles
-from titan.spec.call_annotations import as_type
-from titan.spec.call_values import (
+from titan.calls import pickles
+from titan.calls.conversion import as_type
+from titan.calls.values import (
     PICKLED,
-    CannotTravel,
-    Ref,
     decode_call,
     decode_result,
     encode_argument,
     encode_call,
     encode_result,
 )
+from titan.spec.call_values import CannotTravel, Ref
 
 
 class Colour(enum.Enum):
@@ -215,16 +214,16 @@ def test_outputs_of_scripts_are_read_as_well_as_they_can_be() -> None:
 
 
 def test_a_pickle_is_never_unpickled_unless_asked() -> None:
-    data = call_pickles.dump_result(uuid.UUID(int=5))
+    data = pickles.dump_result(uuid.UUID(int=5))
     assert decode_result(data) == data
     assert data.startswith(PICKLED)
-    assert call_pickles.load_result(data) == uuid.UUID(int=5)
+    assert pickles.load_result(data) == uuid.UUID(int=5)
 
 
 def test_pickled_arguments_may_refer_to_results_too() -> None:
-    data = bytes(call_pickles.serialize(([Ref(0), {1, 2}], {}), "x"))
-    assert call_pickles.loads(data, [decimal.Decimal(1)]) == ([decimal.Decimal(1), {1, 2}], {})
+    data = bytes(pickles.serialize(([Ref(0), {1, 2}], {}), "x"))
+    assert pickles.loads(data, [decimal.Decimal(1)]) == ([decimal.Decimal(1), {1, 2}], {})
     with pytest.raises(CannotTravel, match="cannot be pickled"):
-        bytes(call_pickles.serialize(lambda: None, "x"))
+        bytes(pickles.serialize(lambda: None, "x"))
     with pytest.raises(pickle.UnpicklingError):
         pickle.loads(data)

@@ -10,11 +10,11 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.ids import JobId
+from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk import TitanJob
 from titan.sdk.runs import checked
 from titan.spec.model import JobSpec
 from titan.spec.versions import needed_version
-from titan.spec.yaml_file import parse_pipeline
 
 
 def read(text: str) -> tuple[JobSpec, ...]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from titan.spec.crontab import Entry, Problem, read
+from titan.pipeline_file.crontab import Entry, Problem, read
 
 
 def lines(text, has_users=False):

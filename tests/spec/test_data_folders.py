@@ -9,11 +9,11 @@ import pytest
 from titan.cli.up import remembered_ports
 from titan.errors import UserError
 from titan.exec.datadir import DataDir
+from titan.files.data_folders import entries, mark
+from titan.files.fileset import Incomplete, find, look_at
 from titan.ids import new_master_id
 from titan.master.membership.identity import Identity, save_identity
-from titan.spec.bundle import bundle_project
-from titan.spec.data_folders import entries, mark
-from titan.spec.fileset import Incomplete, find, look_at
+from titan.project.bundle import bundle_project
 
 
 def put(path: Path, text: str = "x") -> None:

@@ -5,8 +5,8 @@ import random
 import pytest
 from blake3 import blake3
 
-from titan.spec.fast_digests import SEGMENT_BYTES, is_fast_digest, new_hasher
-from titan.spec.fileset import digest_of
+from titan.files.fast_digests import SEGMENT_BYTES, is_fast_digest, new_hasher
+from titan.files.fileset import digest_of
 
 DATA = random.Random(0).randbytes(2 * SEGMENT_BYTES + 1)
 

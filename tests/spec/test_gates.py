@@ -9,10 +9,10 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.ids import JobId
+from titan.pipeline_file.loader import parse_pipeline
 from titan.spec.gates import approvers, form, with_gates
 from titan.spec.model import Approvers, Input, JobSpec
 from titan.spec.versions import needed_version
-from titan.spec.yaml_file import parse_pipeline
 
 
 def job(name: str, *parents: str, **fields: Any) -> JobSpec:

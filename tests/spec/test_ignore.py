@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from titan.errors import InvalidSpec
-from titan.spec.ignore import walk
-from titan.spec.yaml_file import load_pipeline
+from titan.pipeline_file.loader import load_pipeline
+from titan.project.ignore import walk
 
 
 def put(root: Path, **files: str) -> None:

@@ -8,12 +8,12 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.ids import JobId
+from titan.pipeline_file.loader import LoadedPipeline, parse_pipeline
+from titan.pipeline_file.written_form import job_form
 from titan.sdk import TitanJob
 from titan.sdk.runs import checked
 from titan.spec.model import JobSpec
 from titan.spec.versions import needed_version
-from titan.spec.yaml_file import LoadedPipeline, parse_pipeline
-from titan.spec.yaml_form import job_form
 
 
 def load(text: str) -> LoadedPipeline:

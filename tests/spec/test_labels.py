@@ -9,10 +9,10 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.limits import LABEL_VALUE_CHARS_MAX, LABELS_PER_RUN_MAX
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.written_form import pipeline_form
 from titan.spec.json_schema import json_schema
 from titan.spec.labels import has_labels, problem_of, read, read_filters, read_pairs
-from titan.spec.yaml_file import parse_pipeline
-from titan.spec.yaml_form import pipeline_form
 
 JOBS = "jobs: [{id: a, command: 'true'}]\n"
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.written_form import pipeline_form
 from titan.spec.channels import read_mail, shown, why_not_address
 from titan.spec.notify import KINDS, Rules, read_rules, written_rules
-from titan.spec.yaml_file import parse_pipeline
-from titan.spec.yaml_form import pipeline_form
 
 JOBS = "\njobs: [{id: a, command: 'true'}]\n"
 MAIL = "mailto:ann@example.org?smtp=mail.example.org"

@@ -5,10 +5,10 @@ import pytest
 from titan.errors import InvalidSpec
 from titan.exec.python.builds import reason_in
 from titan.exec.python.installers import required_python
+from titan.pipeline_file.loader import load_pipeline
+from titan.pipeline_file.written_form import job_form
+from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec, SetupSpec
-from titan.spec.project_environment import find_declaration
-from titan.spec.yaml_file import load_pipeline
-from titan.spec.yaml_form import job_form
 
 PROJECT = '[project]\nname = "a"\ndependencies = ["six"]\n'
 BARE = '[project]\nname = "a"\n'

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from titan.errors import InvalidSpec
-from titan.spec import fileset
-from titan.spec.bundle import bundle_project
-from titan.spec.file_metadata import Link, not_after
+from titan.files import fileset
+from titan.files.file_metadata import Link, not_after
+from titan.project.bundle import bundle_project
 
 
 def git(folder: Path, *words: str) -> None:

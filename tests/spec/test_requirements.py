@@ -8,8 +8,8 @@ import pytest
 from pip._internal.req.req_file import preprocess
 
 from titan.errors import InvalidSpec
-from titan.spec.requirements import check, lines_of, read
-from titan.spec.yaml_file import load_pipeline
+from titan.pipeline_file.loader import load_pipeline
+from titan.project.requirements import check, lines_of, read
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from tests.fsm.driver import MachineDriver
 from titan.api.pipeline_commands import run_command, save_command
 from titan.api.pipelines import SubmitSaved
 from titan.errors import InvalidSpec
-from titan.spec.yaml_file import parse_pipeline
+from titan.pipeline_file.loader import parse_pipeline
 
 JOBS = "jobs: [{id: a, command: 'echo ${{ params.scheduled_time_ms }}'}]\n"
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import load_pipeline
+from titan.pipeline_file.written_form import job_form
 from titan.sdk import TitanJob
 from titan.spec.secrets import filled_in, is_allowed, names_in
-from titan.spec.yaml_file import load_pipeline
-from titan.spec.yaml_form import job_form
 
 WANTED = {"PG": "${{ secrets.PG }}", "URL": "pg://u:${{secrets.PG}}@h", "T": "${{ secrets.TOKEN }}"}
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from titan.api.services import ServiceStatus
 from titan.errors import InvalidSpec, UserError
 from titan.ids import RunId
+from titan.pipeline_file.loader import load_pipeline
+from titan.pipeline_file.service_plan import fingerprints
+from titan.pipeline_file.written_form import job_form
 from titan.sdk.service_plan import Plan, make_plan
-from titan.spec.service_plan import fingerprints
-from titan.spec.yaml_file import load_pipeline
-from titan.spec.yaml_form import job_form
 
 FILE = """
 name: shop

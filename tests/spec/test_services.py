@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk import TitanJob
 from titan.spec.model import JobSpec
 from titan.spec.service import HealthSpec, RestartSpec
-from titan.spec.yaml_file import parse_pipeline
 
 
 def service(tmp_path: Path, *lines: str) -> JobSpec:

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import load_pipeline
 from titan.spec import sharing
 from titan.spec.model import Concurrency, PipelineSpec
-from titan.spec.yaml_file import load_pipeline
 
 
 def load(folder: Path, text: str) -> PipelineSpec:

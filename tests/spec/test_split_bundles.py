@@ -18,12 +18,12 @@ from titan.api.commands import encode_command
 from titan.api.files import LinkBlobs, PublishBlob, RenewBlobs
 from titan.errors import Conflict
 from titan.limits import ENTRY_BYTES_MAX, INDEX_PARTS_MAX
-from titan.spec import bundle_split, ignore_rules, stat_index
+from titan.project import bundle_split, ignore_rules, stat_index
+from titan.project.bundle import bundle_project
+from titan.project.bundle_parts import PIECE_BYTES, read_groups, read_times, write_tar
+from titan.project.bundle_upload import store_parts
+from titan.project.stat_index import Status
 from titan.spec.blob_index import BlobIndex
-from titan.spec.bundle import bundle_project
-from titan.spec.bundle_parts import PIECE_BYTES, read_groups, read_times, write_tar
-from titan.spec.bundle_upload import store_parts
-from titan.spec.stat_index import Status
 
 pytestmark = pytest.mark.usefixtures("stat_indexes")
 

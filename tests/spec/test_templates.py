@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import load_pipeline
+from titan.pipeline_file.written_form import job_form
 from titan.sdk import TitanJob
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import declared, filled_in, is_template
-from titan.spec.yaml_file import load_pipeline
-from titan.spec.yaml_form import job_form
 
 DATA = {
     "outputs": {"a": {"rows": 7, "share": 0.5, "name": "x", "ok": True, "all": [1]}},

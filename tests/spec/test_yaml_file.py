@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.ids import JobId
 from titan.limits import PROBLEMS_MAX
+from titan.pipeline_file.loader import LoadedPipeline, load_pipeline, parse_pipeline
 from titan.spec.model import Approvers, Input, JobSpec, PipelineSpec
-from titan.spec.yaml_file import LoadedPipeline, load_pipeline, parse_pipeline
 
 
 @pytest.fixture
@@ -352,7 +352,7 @@ def test_a_billion_laughs_end_early(project: Path, kind: str) -> None:
 def test_a_file_that_is_too_large_is_refused_unread(
     project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.spec.yaml_file.YAML_BYTES_MAX", 100)
+    monkeypatch.setattr("titan.pipeline_file.loader.YAML_BYTES_MAX", 100)
     with pytest.raises(LimitExceeded, match="larger than 100 bytes"):
         load(project, "jobs: [{id: a, command: x}]" + "#" * 100)
 

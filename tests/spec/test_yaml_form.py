@@ -9,9 +9,9 @@ import pytest
 
 from titan.errors import UserError
 from titan.ids import JobId
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.written_form import pipeline_form
 from titan.spec.model import JobSpec, PipelineSpec
-from titan.spec.yaml_file import parse_pipeline
-from titan.spec.yaml_form import pipeline_form
 
 FULL = r"""
 name: demo

@@ -9,10 +9,10 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.limits import PROBLEMS_MAX
+from titan.pipeline_file.loader import LoadedPipeline, parse_pipeline
 from titan.sdk import TitanJob
 from titan.spec import ancestry, graph
 from titan.spec.inputs import fill_typed
-from titan.spec.yaml_file import LoadedPipeline, parse_pipeline
 
 
 def load(text: str) -> LoadedPipeline:

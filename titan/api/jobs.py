@@ -153,4 +153,4 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     output: bytes = b""
     blob: BlobRef | None = None
     transient: bool = False  # clients cannot read `blob`
-    raised: bytes = b""  # the exception that ended a call: see `spec/call_errors.py`
+    raised: bytes = b""  # the exception that ended a call: see `titan/calls/exceptions.py`

@@ -33,7 +33,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     notify: Since4[NotifyRules] = {}  # who is told what of each of its runs
     source: Since5[GitSource | None] = None  # where it comes from
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
-    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
 

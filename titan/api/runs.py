@@ -48,7 +48,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     labels: Since2[dict[str, str]] = {}
     notify: Since4[NotifyRules] = {}  # who is told what of it
     concurrency: Since6[tuple[Concurrency, ...]] = ()
-    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     no_cache: Since7[bool] = False  # run every job, even if its result is cached
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
     open_ms: Since7[int] = 0  # it stays open for so long: see `KeepRunOpen`

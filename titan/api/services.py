@@ -39,10 +39,10 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     bundle: Digest = Digest("")
     parameters: dict[str, str | int | float | bool | None] = {}
     owner: str = ""
-    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
     action: Since7[str] = ""  # one of `ACTIONS`
-    fingerprints: Since7[dict[JobId, dict[str, str]]] = {}  # see `spec/service_plan.py`
+    fingerprints: Since7[dict[JobId, dict[str, str]]] = {}  # see `pipeline_file/service_plan.py`
     kept: Since7[dict[JobId, RunId]] = {}  # services of the file that go on running, and where
     scales: Since7[dict[JobId, ReplicasSpec]] = {}  # for some of those
 

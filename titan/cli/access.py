@@ -14,11 +14,11 @@ from titan.cli import ask, offboarding, output
 from titan.cli.groups import Group
 from titan.cli.options import Decorator, json_option, masters_option
 from titan.errors import Conflict, UserError
+from titan.files.data_folders import CREDENTIALS
+from titan.files.text_files import read_stream
 from titan.sdk.transport.discovery import first_masters
 from titan.spec import scalars
-from titan.spec.data_folders import CREDENTIALS
 from titan.spec.durations import seconds_in
-from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.api.security import TrustView

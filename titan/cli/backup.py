@@ -15,8 +15,8 @@ from titan.cli import ask, output, recovery_key
 from titan.cli.options import json_option, masters_option
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import ConnectionLost, NotFound, TitanError, UserError
+from titan.files import text_files
 from titan.limits import MIB
-from titan.spec import text_files
 from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
 if TYPE_CHECKING:

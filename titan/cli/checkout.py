@@ -153,8 +153,8 @@ async def _unpack_code(
     client: AsyncClient, order: RunAttempt, files: Path, *, archive: Path
 ) -> None:
     from titan.exec.workspaces.archives import unpack
-    from titan.spec.bundle_parts import read_times
-    from titan.spec.file_metadata import restore_times
+    from titan.files.file_metadata import restore_times
+    from titan.project.bundle_parts import read_times
 
     if order.bundle:
         await client._get_bundle(order.bundle, archive)

@@ -21,13 +21,13 @@ from titan.cli import ask, output, pipeline_changes
 from titan.cli.local_files import note
 from titan.cli.options import json_option, masters_option
 from titan.errors import InvalidSpec, UserError
+from titan.files.text_files import read_stream
 from titan.ids import Digest, JobId
 from titan.limits import CRONTAB_BYTES_MAX
+from titan.pipeline_file import crontab
 from titan.sdk.caller import owner
-from titan.spec import crontab
 from titan.spec.cron import zone_of
 from titan.spec.model import JobSpec, PipelineSpec, ScheduleSpec
-from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient

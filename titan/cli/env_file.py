@@ -11,8 +11,8 @@ from dotenv.variables import Variable, parse_variables
 
 from titan.cli import output
 from titan.errors import UserError
+from titan.files.text_files import read_text
 from titan.spec.secrets import why_not_name
-from titan.spec.text_files import read_text
 
 
 def read_env_file(path: Path, *, around: Mapping[str, str]) -> dict[str, str]:

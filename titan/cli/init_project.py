@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.errors import InvalidSpec
+from titan.project.environment import DECLARING_FILES, Declaration, find_declaration, table
 from titan.spec.environments import EnvironmentSpec
-from titan.spec.project_environment import DECLARING_FILES, Declaration, find_declaration, table
 
 _NODE: Final = (  # lock file, program, install command
     ("package-lock.json", "npm", "npm ci"),

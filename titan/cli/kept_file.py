@@ -10,11 +10,11 @@ from titan.api.pipeline_commands import save_command
 from titan.api.schedules import DeleteSchedule
 from titan.cli import ask, output, pipeline_changes
 from titan.errors import AccessDenied, NotFound
+from titan.pipeline_file.loader import LoadedPipeline
 from titan.sdk.caller import owner
 from titan.sdk.runs import Parameter
 from titan.spec.model import PipelineSpec
 from titan.spec.triggers import in_words
-from titan.spec.yaml_file import LoadedPipeline
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient

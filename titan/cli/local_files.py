@@ -67,7 +67,7 @@ def _is_input(word: str) -> bool:
 
 
 def _why_missing(paths: Sequence[str], folder: Path | None) -> Iterator[str]:
-    from titan.spec.ignore import how_to_include, walk
+    from titan.project.ignore import how_to_include, walk
 
     uploaded: set[str] = set()
     if paths and folder is not None:

@@ -15,9 +15,9 @@ from titan.cli import ask, output
 from titan.cli.options import json_option, masters_option, own_files_options
 from titan.config import split_addresses
 from titan.errors import UserError
+from titan.files import text_files
 from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.transport.discovery import first_masters
-from titan.spec import text_files
 
 if TYPE_CHECKING:
     from titan.api.sign_in import Me

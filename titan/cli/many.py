@@ -17,9 +17,9 @@ from titan.cli.attached import last_line, tell_remark
 from titan.cli.interrupts import Gate
 from titan.cli.text import Styled, Text, is_screen, log_line
 from titan.errors import LimitExceeded, UserError
+from titan.files.text_files import numbered_items
 from titan.ids import JobId, RunId
 from titan.limits import JOBS_PER_RUN_MAX, MIB
-from titan.spec.text_files import numbered_items
 from titan.wire.log_streams import STDERR
 
 if TYPE_CHECKING:

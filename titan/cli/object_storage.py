@@ -11,7 +11,7 @@ import msgspec
 from titan.api.objects import StorageLocation
 from titan.cli import ask, output
 from titan.cli.options import json_option, masters_option
-from titan.spec import text_files
+from titan.files import text_files
 from titan.spec.byte_sizes import format_size
 
 if TYPE_CHECKING:

@@ -71,7 +71,7 @@ def save(
     Examples:
       titan pipelines save pipeline.yaml
     """
-    from titan.spec.yaml_file import load_pipeline
+    from titan.pipeline_file.loader import load_pipeline
 
     spec = load_pipeline(file).spec
     called = name or spec.name

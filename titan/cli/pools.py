@@ -12,8 +12,8 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import amounts, duration_ms, json_option, masters_option, seconds_option
 from titan.errors import UserError
+from titan.files.text_files import read_text
 from titan.limits import POOL_WORKERS_MAX, SLOTS_PER_WORKER_MAX, TIME_LIMIT_MS_MIN
-from titan.spec.text_files import read_text
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient

@@ -12,13 +12,13 @@ from titan.api.pipeline_commands import save_command
 from titan.api.pipelines import SavePipeline
 from titan.cli.git_checkout import Checkout
 from titan.errors import InvalidSpec, TitanError, UserError
+from titan.files import text_files
 from titan.ids import Digest
 from titan.limits import YAML_BYTES_MAX
-from titan.spec import text_files
-from titan.spec.ignore_rules import Rules, is_ignored, lines_of, spec_of
+from titan.pipeline_file.loader import LoadedPipeline, load_pipeline
+from titan.pipeline_file.tree import Node, SourceText, read_tree
+from titan.project.ignore_rules import Rules, is_ignored, lines_of, spec_of
 from titan.spec.problems import Problems
-from titan.spec.yaml_file import LoadedPipeline, load_pipeline
-from titan.spec.yaml_tree import Node, SourceText, read_tree
 
 _JOBS_KEY: Final = re.compile(
     r"""^(?:\s*\{\s*|\s+(?="))?["']?(jobs|tasks)["']?\s*:""", re.MULTILINE

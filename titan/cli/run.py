@@ -109,7 +109,7 @@ def deploy(
         _deploy(submission, masters, as_json=as_json)
         return
     from titan.cli.kept_file import keep_file, remove_old_starts, starts_by_itself
-    from titan.spec.yaml_file import load_pipeline
+    from titan.pipeline_file.loader import load_pipeline
 
     loaded = load_pipeline(pipeline)
     if when is not None:
@@ -425,8 +425,8 @@ def read_parameters(file: Path, pairs: tuple[str, ...]) -> dict[str, Parameter]:
     """`--param` values as the file declares them. Raises `UserError` with everything that is wrong."""
     if not pairs:
         return {}
+    from titan.pipeline_file.loader import load_pipeline
     from titan.spec.inputs import fill_typed
-    from titan.spec.yaml_file import load_pipeline
 
     spec, given = load_pipeline(file).spec, read_pairs(pairs)
     values, wrong = fill_typed(spec.inputs, given, undeclared=spec.undeclared, complete=False)

@@ -14,9 +14,9 @@ from titan.cli import ask, output, recovery_key
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
+from titan.files.text_files import read_stream
 from titan.limits import SECRET_BYTES_MAX, SECRET_BYTES_MIN
 from titan.spec.secrets import why_not_name, why_not_value
-from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient

@@ -11,8 +11,8 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.errors import UserError
+from titan.files.text_files import read_stream
 from titan.security.permissions import ROLES
-from titan.spec.text_files import read_stream
 
 if TYPE_CHECKING:
     from titan.api.sign_in import Provider

@@ -12,7 +12,7 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import json_option, masters_option
 from titan.cli.targets import among
-from titan.spec.text_files import read_stream
+from titan.files.text_files import read_stream
 from titan.spec.triggers import STARTED, in_words
 
 if TYPE_CHECKING:

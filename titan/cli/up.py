@@ -29,7 +29,7 @@ from titan.cli.paths import EXISTING_FILE
 from titan.cli.restarts import Restarts
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
-from titan.spec import data_folders
+from titan.files import data_folders
 
 READY_TIMEOUT_S: Final = 30.0
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine

@@ -40,7 +40,7 @@ def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
 
 def _looked_at(file: Path) -> dict[str, Any]:
     """The file with what HTTP says of a declaration, and how many jobs it has."""
-    from titan.spec.yaml_file import parse_pipeline
+    from titan.pipeline_file.loader import parse_pipeline
 
     if is_script(file):
         raise UserError(f"{file} is a script, not a pipeline", hint=f"titan run {file}")

@@ -23,7 +23,7 @@ from titan.cli.work_environment import Inputs
 from titan.config import PORT_MAX
 from titan.errors import UserError
 from titan.limits import NODES_MAX
-from titan.spec.layout import is_no_project
+from titan.project.layout import is_no_project
 from titan.spec.problems import nearest
 
 SCRIPTS: Final = (".py", ".sh")

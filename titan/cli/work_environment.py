@@ -65,7 +65,7 @@ def job_fields(asked: Asked, *, words: Sequence[str], folder: Path | None) -> di
         }
     defaults = {}
     if folder is not None and not asked.image:
-        from titan.spec.project_defaults import read_defaults
+        from titan.project.defaults import read_defaults
 
         defaults = read_defaults(folder / "pyproject.toml")
     if asked.setup:
@@ -89,7 +89,7 @@ def _script_of(words: Sequence[str], folder: Path | None) -> str:
     """The script of `python SCRIPT`, if it has inline metadata."""
     if folder is None or len(words) < 2 or words[0] not in _PYTHON_PROGRAMS:
         return ""
-    from titan.spec.project_environment import declared_in
+    from titan.project.environment import declared_in
 
     script = os.path.normpath(words[1])
     return script if script.endswith(".py") and declared_in(folder, script=script) == script else ""
@@ -106,7 +106,7 @@ def check_environment(
     wanted = environments.wanted(spec)
     if wanted is None or wanted.source in inputs.files:
         return
-    from titan.spec.project_environment import find_declaration
+    from titan.project.environment import find_declaration
 
     root = folder or (script.parent if script is not None else None)
     name = "" if script is None or root is None else os.path.relpath(script, root)
@@ -122,7 +122,7 @@ def missing_package_hint(
     output: str, program: str, *, spec: JobSpec, folder: Path | None, script: Path | None
 ) -> str:
     """Which option provides the module or program that a failed job did not find; "" if none does."""
-    from titan.spec.project_environment import declared_in
+    from titan.project.environment import declared_in
 
     module = environments.missing_module(output)
     if spec.isolation == "container" or not (module or program):

@@ -199,7 +199,7 @@ def worker(
 
 
 def _read_token(file: BinaryIO) -> str:
-    from titan.spec.text_files import read_stream
+    from titan.files.text_files import read_stream
 
     token = read_stream(file, bytes_max=4 * KIB).strip()
     if not token:

@@ -78,8 +78,8 @@ from titan.exec.warden.client import kill_leftovers
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.shared_folder import open_shared
+from titan.files.data_folders import CREDENTIALS
 from titan.ids import AttemptId, new_incarnation
-from titan.spec.data_folders import CREDENTIALS
 from titan.spec.version_gates import Since
 from titan.wire.channel import Channel
 from titan.wire.messages import (

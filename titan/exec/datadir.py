@@ -10,8 +10,8 @@ from typing import Final
 
 from titan.atomic_files import replace_file
 from titan.errors import Fatal
+from titan.files import data_folders
 from titan.ids import WorkerId, new_worker_id
-from titan.spec import data_folders
 
 log = logging.getLogger(__name__)
 

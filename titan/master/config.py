@@ -10,11 +10,11 @@ import msgspec
 
 from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, is_loopback, join_address, split_address
 from titan.errors import UserError
+from titan.files.data_folders import CREDENTIALS
 from titan.master.http.trusted_proxies import TrustedProxies
 from titan.master.public_url import PublicUrl
 from titan.security.keyring import holds_authority
 from titan.security.own_files import OwnFiles
-from titan.spec.data_folders import CREDENTIALS
 
 
 class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):

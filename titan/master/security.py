@@ -26,6 +26,7 @@ from titan.api.commands import refuse_unreadable
 from titan.api.security import AddJoinToken, RecordLogin, TrustRoot, UseJoinToken
 from titan.config import split_address
 from titan.errors import AccessDenied, ConnectionLost, TitanError, Unavailable, UserError
+from titan.files.data_folders import CREDENTIALS
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.security.handlers import can_log_in
 from titan.fsm.state.model import State
@@ -62,7 +63,6 @@ from titan.security.own_files import holder_by_subject
 from titan.security.permissions import EVERYBODY, MASTER, ON_MASTER, ROLES, Principal
 from titan.security.seals import Seals
 from titan.security.tokens import JOIN, Token, matches
-from titan.spec.data_folders import CREDENTIALS
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.distrust import distrust

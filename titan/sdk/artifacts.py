@@ -22,13 +22,7 @@ from titan.api.files import (
 )
 from titan.api.transient import unreadable
 from titan.errors import Conflict, NotFound, TransientResult, UserError
-from titan.ids import Digest, RunId, is_digest
-from titan.limits import LIST_PAGE_MAX, PACK_SPAN_BYTES
-from titan.sdk.blobs import BlobsApi
-from titan.sdk.left_files import LeftFilesApi
-from titan.sdk.packed_files import PackedFile, spans_of
-from titan.spec.bundle import bundle_project
-from titan.spec.file_metadata import (
+from titan.files.file_metadata import (
     Listing,
     ancestor_in,
     is_real_folder,
@@ -37,8 +31,14 @@ from titan.spec.file_metadata import (
     read_listing,
     restore_times,
 )
+from titan.files.fileset import all_found, hashed, look_at, store
+from titan.ids import Digest, RunId, is_digest
+from titan.limits import LIST_PAGE_MAX, PACK_SPAN_BYTES
+from titan.project.bundle import bundle_project
+from titan.sdk.blobs import BlobsApi
+from titan.sdk.left_files import LeftFilesApi
+from titan.sdk.packed_files import PackedFile, spans_of
 from titan.spec.file_names import readable, to_name, to_text
-from titan.spec.fileset import all_found, hashed, look_at, store
 from titan.spec.globs import clean, matches
 
 UPLOADS: Final = "uploads/"  # keys of files that were uploaded by their own names
@@ -120,7 +120,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         Use it with `TitanJob(..., bundle=digest)` or
         `TitanJob("a", "<name>.zip/main.py", is_archive=True)`. It is kept under the key
         `uploads/<name>`; the name defaults to the folder's. Raises the errors of
-        `titan.spec.bundle.bundle_project`, such as `LimitExceeded`.
+        `titan.project.bundle.bundle_project`, such as `LimitExceeded`.
         """
         name = to_text(name or Path(folder).resolve().name) or "project"
         with await asyncio.to_thread(bundle_project, folder) as bundle:

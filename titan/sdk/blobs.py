@@ -21,12 +21,12 @@ from titan.atomic_files import replacing
 from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
 from titan.limits import UPLOAD_BYTES_PER_S_MIN
+from titan.project.bundle import Bundle
+from titan.project.bundle_parts import read_groups, write_tar
+from titan.project.bundle_upload import store_parts
 from titan.sdk.jobs.packing import digest_of
 from titan.sdk.transport.session import ClientCore
 from titan.spec.blob_index import INDEX_BYTES_MAX, BlobIndex, is_index
-from titan.spec.bundle import Bundle
-from titan.spec.bundle_parts import read_groups, write_tar
-from titan.spec.bundle_upload import store_parts
 from titan.spec.version_gates import Since
 from titan.wire.blob_transfer import HashedFile, upload
 from titan.wire.connection import Connection

@@ -6,9 +6,9 @@ import contextlib
 import functools
 from typing import Any, Final
 
+from titan.calls.exceptions import ORIGINAL, copy_as, read_error, restore
 from titan.errors import TitanError, UserError
 from titan.sdk.graph.projects import modules_here
-from titan.spec.call_errors import ORIGINAL, copy_as, read_error, restore
 from titan.spec.environments import missing_module
 
 # Loops, `except*` and handlers of Titan's own errors would take these for something that happened here.

@@ -22,6 +22,7 @@ from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanE
 from titan.ids import Digest, JobId, RunId, new_run_id
 from titan.limits import CALLS_AWAITED_MAX, LIST_PAGE_MAX, RESULTS_WATCHED_MAX, WAIT_JOBS_MAX
 from titan.progress import QUIET_S, CallProgress, has_terminal
+from titan.project.bundle import Bundle
 from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - released programs import it here
 from titan.sdk.call_failed import call_failed
@@ -45,7 +46,6 @@ from titan.sdk.streams import items_of
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.values import ValuesApi
-from titan.spec.bundle import Bundle
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.wire.messages import Read, ReadDone
@@ -508,7 +508,7 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _value(self, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
-        from titan.spec.call_values import decode_result
+        from titan.calls.values import decode_result
 
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
         return job.task.typed_result(data) if isinstance(job, Node) else decode_result(data)

@@ -17,15 +17,15 @@ from titan.api.mutations import UseCode
 from titan.api.pipeline_commands import run_command
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import Digest, RunId, new_run_id
+from titan.pipeline_file.source_file import SourceFile
+from titan.project.bundle import Bundle
+from titan.project.layout import is_no_project
 from titan.sdk.caller import labels_of, owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import Parameter, RunsApi
 from titan.sdk.stored_project import StoredProject
 from titan.spec import partial
-from titan.spec.bundle import Bundle
-from titan.spec.layout import is_no_project
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
-from titan.spec.source_file import SourceFile
 from titan.spec.version_gates import Since
 
 _log = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ class CodeApi(RunsApi):
         *,
         interactive: bool = False,
     ) -> AsyncRunHandle:
-        from titan.spec.yaml_file import load_pipeline
+        from titan.pipeline_file.loader import load_pipeline
 
         earlier = RunId(inputs_from)
         loaded = await asyncio.to_thread(load_pipeline, path)
@@ -132,7 +132,7 @@ class CodeApi(RunsApi):
                 if await asyncio.to_thread(stored.is_in, folder):
                     changed = await asyncio.to_thread(stored.differences, folder)
         if source is not None and source.name not in changed:
-            from titan.spec.yaml_file import load_pipeline
+            from titan.pipeline_file.loader import load_pipeline
 
             try:
                 local = (await asyncio.to_thread(load_pipeline, folder / source.name)).source.text
@@ -162,7 +162,7 @@ class CodeApi(RunsApi):
         return edit
 
     async def _from_pipeline(self, run: object, code: CodeView, place: Path) -> UseCode:
-        from titan.spec.yaml_file import load_pipeline
+        from titan.pipeline_file.loader import load_pipeline
 
         if await asyncio.to_thread(place.is_dir):
             place /= (await self._source(code)).name

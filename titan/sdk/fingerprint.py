@@ -13,8 +13,9 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from titan.spec.call_code import variables_of
-from titan.spec.call_values import CannotTravel, encode_argument, fields_of
+from titan.calls.by_value import variables_of
+from titan.calls.values import encode_argument, fields_of
+from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, float, complex)
 _PROTOCOL: Final = 4  # the last one in which arrays give their content as plain bytes

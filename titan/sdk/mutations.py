@@ -106,7 +106,7 @@ class MutationsApi(CodeApi):
 
     async def _yaml_edit(self, path: str | os.PathLike[str]) -> Add:
         """The edit that adds the jobs of a file; the cluster has their files by then."""
-        from titan.spec.yaml_file import load_pipeline
+        from titan.pipeline_file.loader import load_pipeline
 
         loaded = await asyncio.to_thread(lambda: load_pipeline(path, open_world=True))
         async with self._bundled(loaded) as (bundle, times):

@@ -67,7 +67,7 @@ class PipelinesApi(RunsApi):
         wanted, limit, tags = _declared(parameters or {}), budget_of(budget), labels_of(labels)
         rules = notify_of(notify)
         if isinstance(jobs, str | os.PathLike):
-            from titan.spec.yaml_file import load_pipeline
+            from titan.pipeline_file.loader import load_pipeline
 
             loaded = await asyncio.to_thread(load_pipeline, jobs)
             check_count(name, len(loaded.spec.jobs))

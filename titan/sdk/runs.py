@@ -24,6 +24,7 @@ from titan.api.transient import unreadable
 from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.ids import Digest, JobId, RunId, is_run_id, new_run_id
 from titan.limits import STAGES_IN_FLIGHT_MAX
+from titan.project.bundle import Bundle
 from titan.sdk.artifacts import UPLOADS, ArtifactsApi
 from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner
@@ -38,7 +39,6 @@ from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
 from titan.sdk.signals import SignalsApi
 from titan.spec import ancestry, conditions, graph, job_texts
-from titan.spec.bundle import Bundle
 from titan.spec.file_names import to_text
 from titan.spec.gates import gates_among, with_gates
 from titan.spec.globs import needs_of
@@ -47,9 +47,9 @@ from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
+    from titan.pipeline_file.loader import LoadedPipeline
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.node import Node
-    from titan.spec.yaml_file import LoadedPipeline
 
 Parameter = str | int | float | bool | None
 _QUICK_JOBS_MAX: Final = 32
@@ -205,7 +205,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
         """
-        from titan.spec.yaml_file import load_pipeline
+        from titan.pipeline_file.loader import load_pipeline
 
         limit, tags = budget_of(budget), labels_of(labels)
         loaded = await asyncio.to_thread(load_pipeline, path)

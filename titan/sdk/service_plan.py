@@ -46,7 +46,7 @@ def make_plan(
     volumes: Collection[str] = (),
 ) -> Plan:
     """Compare the file's services with the running ones. `volumes` exist already. Raises `UserError`."""
-    from titan.spec.service_plan import selected, without
+    from titan.pipeline_file.service_plan import selected, without
 
     jobs = selected(jobs, only) if only else jobs
     plan = Plan([], (), {}, {}, {})
@@ -88,8 +88,8 @@ def _with_new_volumes(
 def _change(
     spec: JobSpec, fingerprint: dict[str, str], status: ServiceStatus | None, *, force: bool
 ) -> ServiceChange:
+    from titan.pipeline_file.service_plan import FILES, differences
     from titan.spec.replicas import in_words
-    from titan.spec.service_plan import FILES, differences
 
     if status is None:
         detail = f"replicas: {in_words(spec.replicas)}" if spec.replicas else ""

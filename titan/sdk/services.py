@@ -34,7 +34,7 @@ from titan.sdk.service_plan import Plan, make_plan
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.spec.yaml_file import LoadedPipeline
+    from titan.pipeline_file.loader import LoadedPipeline
 
 _POLL_S: Final = 0.2
 _OVER: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
@@ -179,7 +179,7 @@ class ServicesApi(RunsApi):
         only: Sequence[str],
         force: bool,
     ) -> Plan:
-        from titan.spec.service_plan import fingerprints
+        from titan.pipeline_file.service_plan import fingerprints
 
         checked = deploy_command(
             loaded.spec, run=RunId(""), bundle=Digest(""), wait_ms=1, parameters=parameters
@@ -305,6 +305,6 @@ def _wait_ms(timeout_s: float) -> int:
 
 
 async def _load(path: str | os.PathLike[str]) -> LoadedPipeline:
-    from titan.spec.yaml_file import load_pipeline
+    from titan.pipeline_file.loader import load_pipeline
 
     return await asyncio.to_thread(load_pipeline, path)

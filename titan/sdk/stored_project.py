@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.errors import UserError
-from titan.spec import import_roots
-from titan.spec.bundle import Bundle, bundle_files, bundle_project
+from titan.project import import_roots
+from titan.project.bundle import Bundle, bundle_files, bundle_project
 
 _GENERATED: Final = ".titan"  # what the client has put beside the project's own files
 EXTERNAL_LIST: Final = f"{_GENERATED}/external"  # the top-level names that `--in` has brought
@@ -27,7 +27,7 @@ class StoredProject(NamedTuple):
 
     @classmethod
     def read(cls, archive: Path, *, scratch: Path) -> StoredProject:
-        """Blocks. Raises `UserError` for what `titan.spec.bundle` has not written."""
+        """Blocks. Raises `UserError` for what `titan.project.bundle` has not written."""
         files: dict[str, bytes] = {}
         links: dict[str, str] = {}
         extras: dict[str, Path] = {}

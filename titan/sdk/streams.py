@@ -93,7 +93,7 @@ async def items_of(
 
 
 def _plain_item(data: bytes) -> Any:
-    from titan.spec.call_values import PICKLED, decode_result
+    from titan.calls.values import PICKLED, decode_result
 
     if data.startswith(PICKLED):
         raise UserError("the items are pickled", hint="read them with the call's stream()")

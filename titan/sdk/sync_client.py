@@ -1348,7 +1348,7 @@ class TitanClient(ClientBase):
         Use it with `TitanJob(..., bundle=digest)` or
         `TitanJob("a", "<name>.zip/main.py", is_archive=True)`. It is kept under the key
         `uploads/<name>`; the name defaults to the folder's. Raises the errors of
-        `titan.spec.bundle.bundle_project`, such as `LimitExceeded`.
+        `titan.project.bundle.bundle_project`, such as `LimitExceeded`.
         """
         return self._call(self._there().upload_project_folder(folder, name))
 

@@ -8,13 +8,13 @@ import io
 from collections.abc import Mapping
 from typing import TypeVar
 
+from titan.calls.buffers import Buffers
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX, CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX
 from titan.sdk.blobs import BlobsApi
 from titan.sdk.graph.task import check_size
 from titan.sdk.graph.values import Snapshots, ValueRef
-from titan.spec.call_buffers import Buffers
 from titan.wire.messages import BlobList, BlobMissing
 
 T = TypeVar("T")
@@ -81,15 +81,16 @@ class ValuesApi(BlobsApi):
 
 
 def _serialized(value: object, serializer: str) -> tuple[Buffers, bool]:
-    from titan.spec import call_pickles, call_values
+    from titan.calls import pickles, values
+    from titan.spec.call_values import CannotTravel
 
     if serializer:
         with_code = serializer == "cloudpickle"
-        return call_pickles.serialize(
-            value, "the value", with_code=with_code, prefix=call_values.PICKLED
+        return pickles.serialize(
+            value, "the value", with_code=with_code, prefix=values.PICKLED
         ), True
     try:
-        return call_values.encode_stored(value)
-    except call_values.CannotTravel as error:
+        return values.encode_stored(value)
+    except CannotTravel as error:
         error.add_note("hint: use client.put(value, serializer='pickle')")
         raise

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from titan.atomic_files import make_folder_durably, replace_file
 from titan.errors import Conflict, Fatal, UserError
+from titan.files.data_folders import KEYRING
 from titan.limits import DROPPED_KEYS_MAX
-from titan.spec.data_folders import KEYRING
 
 AUTHORITY: Final = "authority"
 SECRETS: Final = "secrets"

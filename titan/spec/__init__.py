@@ -1,1 +1,1 @@
-"""What users declare: pipelines and jobs, from YAML or the SDK, validated before anything is sent."""
+"""Definitions of pipelines and jobs, and their validation. Nothing here uses files or processes."""

@@ -2,6 +2,6 @@
 
 from typing import Final
 
-RAISED: Final = b"\xc1e"  # the exception of a failed call follows: see `call_errors.py`
-BY_VALUE: Final = "__titan_cloudpickle__"  # the module of a pickled function: see `call_code.py`
+RAISED: Final = b"\xc1e"  # the exception of a failed call follows: see `titan/calls/exceptions.py`
+BY_VALUE: Final = "__titan_cloudpickle__"  # the module of a pickled function: `calls/by_value.py`
 INVOKE_PREFIX: Final = "a call of "  # begins the name of an executor's call, and no function's

@@ -1,6 +1,6 @@
 """The `environment` and `setup` fields of a job: their structs, how they are written, and their rules.
 
-Pure. `project_environment.py` finds the files that `environment` refers to.
+Pure. `titan/project/environment.py` finds the files that `environment` refers to.
 """
 
 from __future__ import annotations

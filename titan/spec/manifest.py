@@ -39,7 +39,7 @@ class FileEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class FileMetadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Modification times and links of a set; see `file_metadata.py`."""
+    """Modification times and links of a set; see `titan/files/file_metadata.py`."""
 
     times: tuple[int, ...] = ()  # nanoseconds, one for each of the manifest's `files`
     times_blob: Digest = Digest("")  # instead, one for each entry of its listing

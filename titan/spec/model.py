@@ -1,7 +1,7 @@
 """The declared form of a job and a pipeline, as it travels and as the state machine keeps it.
 
 These structs are the normal form: v1 names are translated, units are integers, defaults are merged,
-files are paths inside a content-addressed bundle. `titan.spec.yaml_file` and `titan.sdk` produce it.
+files are paths inside a content-addressed bundle. `titan.pipeline_file.loader` and `titan.sdk` produce it.
 Encoded with omitted defaults, so a plain job costs tens of bytes. Field names are on disk: none is renamed
 or used again, and a new one says since which version it is there (`versions.py`).
 """
@@ -80,7 +80,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
 
     module: str
     name: str  # qualified: `make`, `Tools.make`
-    args: bytes = b""  # see `call_values.py`; empty when there are none
+    args: bytes = b""  # see `titan/calls/values.py`; empty when there are none
     inputs: tuple[JobId, ...] = ()  # jobs whose outputs `args` refers to, by position
     path: str = ""  # file in the bundle to import as `module`, which no import would find
     serializer: str = (

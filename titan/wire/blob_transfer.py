@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO
 
 from titan.errors import Conflict, ConnectionLost, ProtocolError, TimedOut, Unavailable
+from titan.files.fast_digests import new_hasher
 from titan.ids import Digest
 from titan.limits import (
     BLOB_BATCH_BYTES,
@@ -22,7 +23,6 @@ from titan.limits import (
     BLOB_SMALL_BYTES,
     CHUNK_BYTES,
 )
-from titan.spec.fast_digests import new_hasher
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 from titan.wire.in_threads import keep_transfer_buffers, undisturbed

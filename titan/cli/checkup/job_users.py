@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from titan.cli.checkup.findings import Finding, judged
 from titan.cli.checkup.processes import MASTER, Process
-from titan.spec.data_folders import CREDENTIALS
+from titan.files.data_folders import CREDENTIALS
 
 
 def look(processes: Sequence[Process]) -> Iterator[Finding]:

@@ -22,10 +22,10 @@ import psutil
 from titan import __version__
 from titan.cli.checkup.findings import NOTE, OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import MASTER, WORKER, Process
+from titan.files.data_folders import CREDENTIALS
 from titan.limits import DESCRIPTORS_RESERVED, DISK_RESERVE_BYTES, GIB, MIB
 from titan.security.certificates import validity
 from titan.security.credentials import Credentials
-from titan.spec.data_folders import CREDENTIALS
 from titan.wire.own_troubles import ends_soon, low_bytes
 from titan.wire.room import WANTED
 

@@ -16,11 +16,11 @@ from titan.cli.checkup import integrations, recovery
 from titan.cli.checkup.findings import OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import WORKER, Process, members
 from titan.errors import TimedOut, TitanError
+from titan.files.data_folders import CREDENTIALS
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.security.certificates import digests_of
 from titan.security.credentials import Credentials
 from titan.security.login import find
-from titan.spec.data_folders import CREDENTIALS
 from titan.wire.endpoint import ask_roots, dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import (

@@ -33,6 +33,9 @@ from titan.exec.log_fields import about
 from titan.exec.transient.results import ResultWriter, TransientResults
 from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
+from titan.files import fileset
+from titan.files.fast_digests import is_fast_digest
+from titan.files.fileset import Found, Incomplete, Store
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
     BLOB_SMALL_BYTES,
@@ -45,10 +48,7 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.spec import fileset
-from titan.spec.fast_digests import is_fast_digest
 from titan.spec.file_names import readable
-from titan.spec.fileset import Found, Incomplete, Store
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since

@@ -23,10 +23,10 @@ from titan.exec.files.download import BlobSource, download
 from titan.exec.files.single_flight import SingleFlight
 from titan.exec.launch.command_line import CannotStart
 from titan.exec.lru import Lru
+from titan.files.fast_digests import is_fast_digest
+from titan.files.fileset import digest_of
 from titan.ids import Digest, is_digest
 from titan.limits import LOANS_MAX, METADATA_BYTES_MAX
-from titan.spec.fast_digests import is_fast_digest
-from titan.spec.fileset import digest_of
 from titan.wire.in_threads import remove_file, undisturbed
 
 log = logging.getLogger(__name__)

@@ -25,9 +25,9 @@ from titan.exec.attempt_errors import reason_of
 from titan.exec.host.job_user import JobUser
 from titan.exec.log_fields import about
 from titan.exec.workspaces.workspace import refuse_link
+from titan.files.fileset import Look, Seen, Store, all_found, look_at, sha256_of, store
 from titan.ids import AttemptId, Digest
 from titan.limits import MANIFEST_FILES_MAX
-from titan.spec.fileset import Look, Seen, Store, all_found, look_at, sha256_of, store
 from titan.spec.manifest import FileEntry, Manifest
 
 log = logging.getLogger(__name__)

@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 from titan.errors import NotFound, Unavailable
 from titan.exec.launch.command_line import CannotStart
+from titan.files.fast_digests import is_fast_digest
 from titan.ids import Digest
 from titan.limits import OBJECT_OUTAGE_S, OBJECT_RECHECK_MS
-from titan.spec.fast_digests import is_fast_digest
 from titan.wire.blob_transfer import HashedFile
 from titan.wire.in_threads import BatchWriter, remove_file
 from titan.wire.object_transfer import StoreOutage

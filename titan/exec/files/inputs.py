@@ -11,9 +11,7 @@ from typing import Final, NamedTuple, NoReturn
 
 from titan.exec.files.cache import FileCache
 from titan.exec.launch.command_line import CannotStart
-from titan.ids import Digest, JobId
-from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LARGE_FILE_BYTES
-from titan.spec.file_metadata import (
+from titan.files.file_metadata import (
     Listing,
     ancestor_in,
     is_real_folder,
@@ -22,6 +20,8 @@ from titan.spec.file_metadata import (
     read_listing,
     restore_times,
 )
+from titan.ids import Digest, JobId
+from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LARGE_FILE_BYTES
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
 from titan.spec.manifest import FileEntry, Manifest

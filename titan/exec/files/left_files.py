@@ -21,6 +21,7 @@ import msgspec
 from titan.errors import NotFound
 from titan.exec.lru import Lru
 from titan.exec.workspaces.trees import remove_tree
+from titan.files.fileset import Found
 from titan.limits import (
     CHUNK_BYTES,
     LEFT_ON_WORKER_BYTES_MAX,
@@ -28,7 +29,6 @@ from titan.limits import (
     LEFT_ON_WORKER_S,
 )
 from titan.spec.file_names import to_name
-from titan.spec.fileset import Found
 from titan.wire.channel import Stream
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import FetchLeftFiles, Message, Ok

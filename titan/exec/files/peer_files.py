@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from titan.exec.workspaces.workspace import Workspace, refuse_link
+from titan.files import fileset
 from titan.ids import AttemptId
-from titan.spec import fileset
 from titan.spec.file_names import readable
 from titan.wire.messages import RunAttempt
 

@@ -19,23 +19,18 @@ from typing import Any
 
 import msgspec
 
+from titan.calls.buffers import Readable, Serialized, has_prefix
+from titan.calls.by_value import SCRIPT_MODULE, OtherPython, check_python, load_function
+from titan.calls.conversion import as_type, check_arrival, is_plain
+from titan.calls.parameters import IMPORTING, Parameters, as_received, hints_of
+from titan.calls.setup import run_once
+from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
 from titan.exec.functions.driving import drain, run_coroutine
 from titan.exec.functions.mapping import ValueFiles
 from titan.exec.functions.protocol import CallOrder
 from titan.limits import OUTPUT_BLOB_BYTES_MAX
-from titan.spec.call_annotations import as_type, check_arrival, is_plain
-from titan.spec.call_buffers import Readable, Serialized, has_prefix
-from titan.spec.call_code import SCRIPT_MODULE, OtherPython, check_python, load_function
 from titan.spec.call_marks import BY_VALUE, INVOKE_PREFIX
-from titan.spec.call_setup import run_once
-from titan.spec.call_types import IMPORTING, Parameters, as_received, hints_of
-from titan.spec.call_values import (
-    PICKLED,
-    CannotTravel,
-    decode_call,
-    decode_result,
-    serialize_result,
-)
+from titan.spec.call_values import CannotTravel
 
 
 class CallFailed(Exception):
@@ -183,10 +178,10 @@ def _arguments(
     given = [read(large[n]) if n in large else one for n, one in enumerate(order.inputs)]
     data = blobs.pop() if order.args_are_blob else order.args
     if order.serializer == "pickle":
-        from titan.spec import call_pickles
+        from titan.calls import pickles
 
-        inputs = [call_pickles.load_result(one) for one in given]
-        args, kwargs = call_pickles.loads(data, inputs, blobs, modules={"__main__": order.module})
+        inputs = [pickles.load_result(one) for one in given]
+        args, kwargs = pickles.loads(data, inputs, blobs, modules={"__main__": order.module})
         return args, kwargs
     for one in given:
         if has_prefix(one, PICKLED):
@@ -204,8 +199,8 @@ def _arguments(
 
 def _streamed(generator: Any, order: CallOrder) -> list[Any]:
     """The items as they were when they were yielded; readers get each of them meanwhile."""
+    from titan.calls.pickles import load_result
     from titan.sdk.task.item_sender import ItemSender
-    from titan.spec.call_pickles import load_result
 
     items: list[Any] = []
     size_bytes = 0
@@ -243,10 +238,10 @@ def _encoded(result: Any, order: CallOrder) -> Serialized:
         return b""
     data: Serialized
     if order.serializer == "pickle":
-        from titan.spec import call_pickles
+        from titan.calls import pickles
 
         try:
-            data = call_pickles.serialize(
+            data = pickles.serialize(
                 result, "result", with_code=order.module == BY_VALUE, prefix=PICKLED
             )
         except CannotTravel as error:

@@ -16,7 +16,7 @@ def run(path: str) -> int:
     from titan.exec.functions.host import _report
     from titan.exec.functions.output import put_out
     from titan.exec.functions.protocol import FAILED_MARK, order_decoder
-    from titan.spec import import_roots
+    from titan.project import import_roots
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())

@@ -17,7 +17,7 @@ from typing import Final
 from titan.exec.host import gpus
 from titan.exec.launch import secret_env
 from titan.exec.launch.command_line import CannotStart
-from titan.spec.data_folders import CREDENTIALS
+from titan.files.data_folders import CREDENTIALS
 from titan.wire.messages import RunAttempt
 
 _INHERITED: Final = (

@@ -1,4 +1,4 @@
-"""Tells running jobs that the cluster is unreachable: see `titan/spec/outage_marker.py`."""
+"""Tells running jobs that the cluster is unreachable: see `titan/files/outage_marker.py`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from titan.spec.outage_marker import NAME
+from titan.files.outage_marker import NAME
 
 _PERIOD_MS: Final = 2_000  # longer than an election, much shorter than a client's deadline
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from titan.api.files import KeepLogs
 from titan.errors import Conflict, TitanError
 from titan.exec.files.master_links import MasterLinks
+from titan.files.fileset import sha256_of
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import (
     LOG_PACK_ATTEMPTS_MAX,
@@ -24,7 +25,6 @@ from titan.limits import (
     LOG_SHIP_TRIES_MAX,
     LOGS_UNSHIPPED_MAX,
 )
-from titan.spec.fileset import sha256_of
 from titan.wire.in_threads import remove_file
 from titan.wire.log_pack import PackWriter
 

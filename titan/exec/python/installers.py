@@ -13,7 +13,7 @@ from typing import Any, Final
 from titan.exec.isolation.limits import NotPrepared
 from titan.exec.python import pip_config
 from titan.exec.python.builds import Builder
-from titan.spec.project_environment import Declaration, requirement_lines, table
+from titan.project.environment import Declaration, requirement_lines, table
 
 POETRY: Final = ("--from", "poetry>=2.1,<3", "--with", "poetry-plugin-export>=1.9,<2", "poetry")
 # The same in pip's and in uv's words. They are for `uv pip`: a lock file names its own indexes.

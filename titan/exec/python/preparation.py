@@ -23,9 +23,10 @@ from titan.exec.python.project_recipe import ProjectRecipe
 from titan.exec.python.provisioning import Provisioner, Target
 from titan.exec.python.requirements_recipe import RequirementsRecipe
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
-from titan.spec import environments, namespaces, requirements
+from titan.project import requirements
+from titan.project.environment import Declaration, find_declaration
+from titan.spec import environments, namespaces
 from titan.spec.model import JobSpec
-from titan.spec.project_environment import Declaration, find_declaration
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)

@@ -20,10 +20,10 @@ from titan.exec.log_fields import about
 from titan.exec.transient.fetching import HeldSource, InputLost
 from titan.exec.transient.holdings import Holdings
 from titan.exec.transient.peers import PeerLinks, PeerServer
+from titan.files.fast_digests import is_fast_digest, new_hasher
+from titan.files.fileset import Store
 from titan.ids import Digest
 from titan.limits import CHUNK_BYTES
-from titan.spec.fast_digests import is_fast_digest, new_hasher
-from titan.spec.fileset import Store
 from titan.spec.manifest import Manifest
 from titan.spec.version_gates import Since
 from titan.wire.channel import Channel

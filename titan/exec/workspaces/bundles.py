@@ -22,10 +22,10 @@ from titan.exec.launch.command_line import CannotStart
 from titan.exec.lru import Lru
 from titan.exec.workspaces.archives import ArchiveRefused, unpack
 from titan.exec.workspaces.trees import below, digest_of_tree, remove_tree
+from titan.files.fileset import sha256_of
 from titan.ids import Digest, is_digest
 from titan.limits import BUNDLE_BYTES_MAX
 from titan.spec.blob_index import INDEX_BYTES_MAX, is_index
-from titan.spec.fileset import sha256_of
 
 log = logging.getLogger(__name__)
 

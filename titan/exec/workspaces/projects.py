@@ -25,10 +25,10 @@ from titan.exec.workspaces.archives import NAME_BYTES_MAX, PATH_BYTES_MAX
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
 from titan.exec.workspaces.trees import below
+from titan.files.file_metadata import not_after
 from titan.ids import Digest
 from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, MIB, PROJECT_PATHS_MAX, PROJECTS_LOADED_MAX
-from titan.spec.bundle_parts import Content, Group, Kind, read_groups, read_times
-from titan.spec.file_metadata import not_after
+from titan.project.bundle_parts import Content, Group, Kind, read_groups, read_times
 
 _NOT_NAMES: Final = frozenset((b"", b".", b".."))
 # Yields files with their contents. Each content must be consumed before the next is asked for.

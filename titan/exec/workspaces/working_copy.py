@@ -22,7 +22,7 @@ from titan.exec.workspaces.inotify import WatchBudget, Watcher
 from titan.exec.workspaces.projects import FOLDER, Item, Project, Reader
 from titan.exec.workspaces.trees import remove_tree
 from titan.limits import WORKSPACE_UNWATCHED_MAX
-from titan.spec.bundle_parts import Kind
+from titan.project.bundle_parts import Kind
 
 log = logging.getLogger(__name__)
 

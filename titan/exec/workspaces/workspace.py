@@ -20,9 +20,9 @@ from titan.exec.workspaces.fingerprint import Fingerprint
 from titan.exec.workspaces.projects import Project
 from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.working_copy import WorkingCopy
+from titan.files.fast_digests import new_hasher
 from titan.ids import Digest
 from titan.limits import MIB, OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
-from titan.spec.fast_digests import new_hasher
 
 _OUTPUT_NAME: Final = "output"
 _MODE: Final = 0o700

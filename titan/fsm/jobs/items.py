@@ -12,9 +12,9 @@ import msgspec
 
 from titan.api.fanouts import CALLS
 from titan.api.states import JobState
+from titan.calls.values import text_in_extension
 from titan.fsm.state.model import Job, Run
 from titan.limits import NAMED_ARGUMENTS_BYTES_MAX
-from titan.spec.call_values import text_in_extension
 from titan.spec.conditions import ITEM
 from titan.spec.shown_values import masked, shortened
 

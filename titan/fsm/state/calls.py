@@ -17,4 +17,4 @@ class CallRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     attempt: AttemptId
     batches: tuple[ItemBatch, ...] = ()
     size_bytes: int = 0  # of the batches
-    raised: bytes = b""  # opaque here: see `titan/spec/call_errors.py`
+    raised: bytes = b""  # opaque here: see `titan/calls/exceptions.py`

@@ -200,7 +200,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # as declared
     skipped: Since6[bool] = False  # as a whole, by `on_limit`: it has achieved nothing
     is_backfill: Since7[bool] = False  # started by a backfill of its schedule
-    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     # What was submitted: see `runs/submitted.py`.
     submitted_jobs: Since7[int] = 0  # the first so many of `jobs`; 0: not recorded
     submitted_specs: Since7[dict[JobId, bytes] | None] = None  # of those that have changed since

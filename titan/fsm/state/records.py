@@ -210,7 +210,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     notify: Since4[Rules] = {}  # of each of its runs
     source: Since5[GitSource | None] = None  # the newest commit that says the same
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
-    source_file: Since7[Digest] = Digest("")  # the submitted YAML: see `spec/source_file.py`
+    source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
 
     @property
@@ -442,7 +442,7 @@ class DeployedRevision(msgspec.Struct, kw_only=True):
 
     since: ClassVar[int] = 7
     number: int
-    fingerprint: dict[str, str]  # see `titan/spec/service_plan.py`
+    fingerprint: dict[str, str]  # see `titan/pipeline_file/service_plan.py`
 
 
 class Rollout(msgspec.Struct, kw_only=True):

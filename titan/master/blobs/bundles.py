@@ -11,8 +11,8 @@ from titan.errors import LimitExceeded
 from titan.ids import Digest
 from titan.limits import BUNDLE_BYTES_MAX, BUNDLE_LISTING_BYTES_MAX
 from titan.master.blobs.keeper import BlobKeeper
+from titan.project.bundle_parts import read_groups, write_tar
 from titan.spec.blob_index import MAGIC, is_index
-from titan.spec.bundle_parts import read_groups, write_tar
 
 
 async def write_archive(blobs: BlobKeeper, digest: Digest, *, out: IO[bytes]) -> None:

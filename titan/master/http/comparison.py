@@ -23,7 +23,7 @@ from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.outputs import OutputView, shown
 from titan.master.http.sources import run_named
-from titan.spec.yaml_form import job_form
+from titan.pipeline_file.written_form import job_form
 
 
 class ComparisonQuery(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from titan.errors import UserError
-from titan.spec.text_files import NotText, text_of
+from titan.files.text_files import NotText, text_of
 
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1  # what travels between masters, and lies on disk
 _EXACT_MAX: Final = 2**53  # above it a fraction may have been another whole number

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.files.text_files import NotText, text_of
+from titan.pipeline_file.tree import SourceText, read_tree
 from titan.spec.problems import Problems
 from titan.spec.stores import redacted
-from titan.spec.text_files import NotText, text_of
 from titan.spec.triggers import FILES
-from titan.spec.yaml_tree import SourceText, read_tree
 
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _HIDDEN: Final = "# Hidden from viewers: a trigger URL in this file contains a password.\n"

@@ -23,8 +23,8 @@ from titan.fsm.triggers.handlers import of_pipeline
 from titan.ids import Digest
 from titan.master.http.api import Api, Done
 from titan.master.http.sources import load_source_file
+from titan.pipeline_file.source_file import SourceFile
 from titan.spec.model import PipelineSpec, TriggerSpec
-from titan.spec.source_file import SourceFile
 from titan.spec.version_gates import Since
 
 

@@ -22,6 +22,7 @@ import msgspec
 from titan.api.pipelines import GetPipeline, PipelineView
 from titan.api.rules import Can
 from titan.errors import Conflict, LimitExceeded, NotFound, UserError
+from titan.files.file_metadata import touched
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.pipelines.handlers import jobs_of
 from titan.fsm.runs.submitted import submitted_jobs
@@ -41,17 +42,16 @@ from titan.master.http.masked_sources import masked_file, masked_text
 from titan.master.http.pipelines import VersionQuery
 from titan.master.http.runs import ReadQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
+from titan.pipeline_file.source_file import SourceFile
+from titan.pipeline_file.writer import to_yaml
+from titan.pipeline_file.written_form import bundles_of, pipeline_form
+from titan.project.bundle import Bundle
+from titan.project.bundle_entry import Entry
+from titan.project.bundle_parts import read_groups, read_times, write_tar
 from titan.spec.blob_index import is_index
 from titan.spec.budgets import BudgetSpec
-from titan.spec.bundle import Bundle
-from titan.spec.bundle_entry import Entry
-from titan.spec.bundle_parts import read_groups, read_times, write_tar
-from titan.spec.file_metadata import touched
 from titan.spec.file_names import readable
 from titan.spec.model import JobSpec, Scalar
-from titan.spec.source_file import SourceFile
-from titan.spec.yaml_form import bundles_of, pipeline_form
-from titan.spec.yaml_writer import to_yaml
 
 _TOO_LARGE: Final = (
     f"a project of more than {EDITED_PROJECT_BYTES_MAX // MIB} MiB cannot be edited here"

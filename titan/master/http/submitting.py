@@ -15,9 +15,9 @@ from titan.errors import Conflict
 from titan.ids import Digest, RunId
 from titan.limits import CHUNK_BYTES
 from titan.master.http.api import Api
+from titan.project.bundle import Bundle
+from titan.project.bundle_upload import store_parts
 from titan.spec.blob_index import BlobIndex
-from titan.spec.bundle import Bundle
-from titan.spec.bundle_upload import store_parts
 from titan.wire.channel import Stream
 from titan.wire.messages import BlobList, BlobMissing, GetBlob, PutBlob
 

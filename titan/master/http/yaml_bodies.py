@@ -20,11 +20,11 @@ import msgspec
 
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.limits import DRAFT_FILES_MAX, DRAFT_NAME_BYTES_MAX
-from titan.spec.bundle import Bundle, bundle_entries
-from titan.spec.bundle_entry import Entry
+from titan.pipeline_file.loader import LoadedPipeline, parse_pipeline
+from titan.pipeline_file.source_file import SourceFile
+from titan.project.bundle import Bundle, bundle_entries
+from titan.project.bundle_entry import Entry
 from titan.spec.problems import Problem, Problems
-from titan.spec.source_file import SourceFile
-from titan.spec.yaml_file import LoadedPipeline, parse_pipeline
 
 _FILE: Final = "pipeline.yaml"
 _REQUIREMENTS: Final = ".titan-requirements"  # read at once, and never packed

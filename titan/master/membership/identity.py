@@ -13,8 +13,8 @@ import msgspec
 
 from titan.atomic_files import replace_file
 from titan.errors import Fatal, UserError
+from titan.files import data_folders
 from titan.ids import MasterId, new_master_id
-from titan.spec import data_folders
 
 IDENTITY_FILE: Final = "identity.json"
 _WORKER_FILE = "worker-id"  # of titan.exec: what tells that a directory is a worker's

@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.errors import UserError
+from titan.files.text_files import read_text
 from titan.fsm.state.model import State
 from titan.master.key_escrow import unreadable_secrets
 from titan.security import recovery
 from titan.security.keyring import AUTHORITY, Key, Keyring, merged, unpacked
 from titan.spec.namespaces import spelt
-from titan.spec.text_files import read_text
 
 _NAMED_MAX: Final = 10
 

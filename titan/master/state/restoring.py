@@ -19,12 +19,12 @@ from titan.atomic_files import make_folder_durably, move_durably
 from titan.consensus import restore as consensus
 from titan.consensus.disk import OsDisk
 from titan.errors import UserError
+from titan.files.data_folders import KEYRING
 from titan.fsm import new_age
 from titan.ids import Digest
 from titan.master.membership.identity import IDENTITY_FILE, load_identity, save_identity
 from titan.master.state.replica import Replica
 from titan.master.state.restored_keys import KeySources, restore_keys
-from titan.spec.data_folders import KEYRING
 
 Bring = Callable[[Digest, Path], bool]
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
+from titan.calls.parameters import IMPORTING
 from titan.errors import UserError
-from titan.spec.call_types import IMPORTING
 
 _SDK: Final = str(Path(__file__).parent.parent)
 _HINT: Final = 'move the submitting code under `if __name__ == "__main__":`'

@@ -11,6 +11,7 @@ from itertools import starmap
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, UserError
 from titan.limits import CALL_BLOBS_MAX
 from titan.sdk.graph.node import Node
@@ -18,13 +19,12 @@ from titan.sdk.graph.projects import FunctionHome, home_by_value, home_in_module
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
-from titan.spec.call_code import INVOKE
 
 if TYPE_CHECKING:
+    from titan.calls.buffers import Serialized
     from titan.ids import Digest
     from titan.sdk.budgets import Budget
     from titan.sdk.sync_client import RunHandle, TitanClient
-    from titan.spec.call_buffers import Serialized
     from titan.spec.call_values import Large, Ref
     from titan.spec.model import BlobRef, CallSetup, JobSpec
 
@@ -268,7 +268,7 @@ class Pipeline:
     def apply_defaults(self, defaults: Mapping[str, Any]) -> None:
         """Applies the project's `[tool.titan]` settings to the pipeline's jobs."""
         if defaults:
-            from titan.spec.project_defaults import with_defaults
+            from titan.project.defaults import with_defaults
 
             self._specs = [with_defaults(spec, defaults) for spec in self._specs]
 

@@ -21,12 +21,12 @@ import msgspec
 
 import titan
 from titan.errors import InvalidSpec, LimitExceeded, UserError
+from titan.files import data_folders
+from titan.project.import_roots import FILE_NAME, ImportRoots
 from titan.sdk.graph.projects import bundle_here, is_installed
-from titan.spec import data_folders
-from titan.spec.import_roots import FILE_NAME, ImportRoots
 
 if TYPE_CHECKING:
-    from titan.spec.bundle import Bundle
+    from titan.project.bundle import Bundle
 
 log = logging.getLogger(__name__)
 
@@ -85,7 +85,7 @@ def environment_root(home: Path, *, is_wanted: bool) -> Path | None:
         return root
     if not is_wanted:
         return None
-    from titan.spec.project_environment import DECLARING_FILES
+    from titan.project.environment import DECLARING_FILES
 
     return root or _project_above(home, names=(*DECLARING_FILES, "package.json"))
 
@@ -93,7 +93,7 @@ def environment_root(home: Path, *, is_wanted: bool) -> Path | None:
 @functools.lru_cache(maxsize=64)
 def defaults_of(root: Path) -> Mapping[str, Any]:
     """The project's `[tool.titan]` settings. Raises `InvalidSpec`."""
-    from titan.spec.project_defaults import read_defaults
+    from titan.project.defaults import read_defaults
 
     return read_defaults(root / _PYPROJECT)
 
@@ -146,7 +146,7 @@ def _editable_installs(root: Path) -> Iterator[tuple[Path, Path]]:
 @functools.lru_cache(maxsize=64)
 def packed(layout: ProjectLayout, pid: int, edition: int, *, split: bool) -> Bundle:  # noqa: ARG001 - cache keys
     """The bundle, packed once per process and edition of `imports_of`. Raises as `bundle_project`."""
-    from titan.spec.bundle import bundle_project
+    from titan.project.bundle import bundle_project
 
     if not layout.imports:
         return bundle_project(layout.root, split=split).shared()
@@ -160,7 +160,7 @@ def packed(layout: ProjectLayout, pid: int, edition: int, *, split: bool) -> Bun
 
 
 def _pack_with_imports(layout: ProjectLayout, *, split: bool) -> Bundle:
-    from titan.spec.bundle import bundle_project
+    from titan.project.bundle import bundle_project
 
     root, home = layout.root, layout.imports[0]
     path = [os.path.relpath(folder, root) for folder in layout.imports]

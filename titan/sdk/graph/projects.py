@@ -18,8 +18,8 @@ from importlib.machinery import ModuleSpec
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from titan.calls.by_value import SCRIPT_MODULE
 from titan.errors import UserError
-from titan.spec.call_code import SCRIPT_MODULE
 from titan.spec.call_marks import BY_VALUE
 
 _SEND_CODE: Final = 'serialize the code: @task(serializer="cloudpickle")'

@@ -25,20 +25,20 @@ from typing import (
     overload,
 )
 
+from titan.calls.setup import run_once
 from titan.errors import UserError
 from titan.limits import CALL_BLOB_BYTES_MAX, CALL_BLOBS_BYTES_MAX
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.graph.warm import keep_warm_ms, setup_of
-from titan.spec.call_setup import run_once
 
 if TYPE_CHECKING:
     from typing import Unpack
 
+    from titan.calls.arguments import Arguments
+    from titan.calls.buffers import Readable
+    from titan.calls.parameters import Parameters
     from titan.ids import Digest
-    from titan.spec.call_arguments import Arguments
-    from titan.spec.call_buffers import Readable
-    from titan.spec.call_types import Parameters
     from titan.spec.model import Call, JobSpec
 
 P = ParamSpec("P")
@@ -217,7 +217,7 @@ class Task(Generic[P, R]):
         Raises `TypeError` if an argument does not match the signature or cannot be serialized, and
         `LimitExceeded` if the arguments are too large.
         """
-        from titan.spec.call_arguments import Arguments, from_objects
+        from titan.calls.arguments import Arguments, from_objects
 
         bound = self._signature.bind(*args, **kwargs)
         if not bound.args and not bound.kwargs:
@@ -235,7 +235,7 @@ class Task(Generic[P, R]):
 
     def code(self) -> bytes:
         """Serializes the function by value. Raises `TypeError` or `LimitExceeded`."""
-        from titan.spec.call_code import dump_function
+        from titan.calls.by_value import dump_function
 
         data = dump_function(self.__wrapped__, setup=self.setup)
         check_size(len(data), f"{self.__qualname__} with the variables that it uses")
@@ -247,8 +247,9 @@ class Task(Generic[P, R]):
         return Snapshots().take(self.code())
 
     def _encode_values(self, bound: inspect.BoundArguments, where: Any, stored: Sized) -> Arguments:
-        from titan.spec.call_arguments import from_values
-        from titan.spec.call_values import CannotTravel, has_arrays, serialize_argument
+        from titan.calls.arguments import from_values
+        from titan.calls.values import has_arrays, serialize_argument
+        from titan.spec.call_values import CannotTravel
 
         references: list[object] = []
 
@@ -277,7 +278,7 @@ class Task(Generic[P, R]):
 
     @functools.cached_property
     def _parameters(self) -> Parameters:
-        from titan.spec.call_types import Parameters
+        from titan.calls.parameters import Parameters
 
         return Parameters(self.__wrapped__, self.__qualname__)
 
@@ -304,18 +305,18 @@ class Task(Generic[P, R]):
 
     @functools.cached_property
     def _returns(self) -> Any:
-        from titan.spec.call_types import hints_of
+        from titan.calls.parameters import hints_of
 
         return hints_of(self.__wrapped__).get("return", Any)
 
     def _typed(self, data: Readable, *, is_item: bool) -> Any:
-        from titan.spec.call_annotations import as_type
-        from titan.spec.call_buffers import has_prefix
-        from titan.spec.call_values import PICKLED, decode_result
+        from titan.calls.buffers import has_prefix
+        from titan.calls.conversion import as_type
+        from titan.calls.values import PICKLED, decode_result
 
         if self.is_pickled and has_prefix(data, PICKLED):
+            from titan.calls.pickles import load_result
             from titan.sdk.graph.projects import modules_here
-            from titan.spec.call_pickles import load_result
 
             return load_result(data, modules=modules_here())
         hint = self._returns

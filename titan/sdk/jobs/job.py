@@ -337,14 +337,15 @@ class TitanJob:
         if name == "requirements" and isinstance(value, str | os.PathLike):
             if self.bundle is not None:
                 return os.fspath(value)
-            from titan.spec import requirements
+            from titan.project import requirements
 
             return requirements.read(value)  # it does not travel, so its lines do
         return value
 
     @staticmethod
     def _check_isolation(spec: JobSpec, problems: Any) -> None:
-        from titan.spec import conditions, isolation, requirements, secrets
+        from titan.project import requirements
+        from titan.spec import conditions, isolation, secrets
 
         if fault := (
             isolation.why_not_declared(spec) or conditions.why_not(spec) or secrets.why_not(spec)

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.ids import Digest
 from titan.limits import BUNDLE_BYTES_MAX, BUNDLE_FILES_MAX, BUNDLE_UNPACKED_BYTES_MAX, MIB
+from titan.project.bundle import Bundle, bundle_files, bundle_project
+from titan.project.ignore import how_to_include
+from titan.project.layout import lay_out
 from titan.sdk.jobs.job import TitanJob
-from titan.spec.bundle import Bundle, bundle_files, bundle_project
-from titan.spec.ignore import how_to_include
-from titan.spec.layout import lay_out
 from titan.spec.model import JobSpec
 
 _INLINE: Final = ".titan"  # folder of scripts that were given as text

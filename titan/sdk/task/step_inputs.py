@@ -18,10 +18,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from titan.calls.by_value import variables_of
+from titan.calls.values import encode_argument, fields_of
 from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
 from titan.sdk.graph.projects import is_installed
-from titan.spec.call_code import variables_of
-from titan.spec.call_values import CannotTravel, encode_argument, fields_of
+from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 _STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))

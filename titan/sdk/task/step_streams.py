@@ -12,9 +12,9 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Any, Self
 
+from titan.calls import pickles
 from titan.errors import LimitExceeded
 from titan.limits import OUTPUT_BLOB_BYTES_MAX
-from titan.spec import call_pickles
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -35,9 +35,9 @@ class RecordedStream:
     def add(self, item: Any) -> None:
         """Raises `CannotTravel`, and `LimitExceeded` once the stream is too large to record."""
         try:
-            data = call_pickles.dump_result(item)
+            data = pickles.dump_result(item)
         except CannotTravel:
-            data = call_pickles.dump_result(item, with_code=True)
+            data = pickles.dump_result(item, with_code=True)
         self.size += len(data)
         if self.size > OUTPUT_BLOB_BYTES_MAX:
             raise LimitExceeded(f"a step's stream can have at most {OUTPUT_BLOB_BYTES_MAX} bytes")
@@ -45,7 +45,7 @@ class RecordedStream:
 
     def items(self) -> Iterator[Any]:
         """New copies of the items."""
-        return (call_pickles.load_result(data) for data in self.pickles)
+        return (pickles.load_result(data) for data in self.pickles)
 
     def replay(self) -> Stream | AsyncStream:
         """A stream of the kind that was recorded."""
@@ -61,7 +61,7 @@ def is_stream(value: Any) -> bool:
     if not isinstance(value, Iterator | AsyncIterator) or isinstance(value, io.IOBase):
         return False
     try:
-        call_pickles.dump_result(value, with_code=True)
+        pickles.dump_result(value, with_code=True)
     except CannotTravel:
         return True
     return False

@@ -33,6 +33,10 @@ import msgspec
 from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
 from titan.api.steps import WAIT_WORK, GetStepValues, RecordStep, StepValue
+from titan.calls import pickles
+from titan.calls.conversion import as_type
+from titan.calls.parameters import hints_of
+from titan.calls.values import PICKLED, decode_result, encode_result
 from titan.errors import Conflict, LimitExceeded, UserError
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import (
@@ -49,15 +53,7 @@ from titan.sdk.task.own_secrets import OwnSecrets
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_streams import RecordedStream
-from titan.spec import call_pickles
-from titan.spec.call_annotations import as_type
-from titan.spec.call_types import hints_of
-from titan.spec.call_values import (
-    PICKLED,
-    CannotTravel,
-    decode_result,
-    encode_result,
-)
+from titan.spec.call_values import CannotTravel
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 
@@ -327,7 +323,7 @@ class Steps:
     async def _loaded(self, doing: Doing, value: bytes, blob: str) -> Any:
         data = await self._client._fetched(Digest(blob)) if blob else value
         if data.startswith(PICKLED):
-            loaded = call_pickles.load_result(data)
+            loaded = pickles.load_result(data)
             return loaded.replay() if isinstance(loaded, RecordedStream) else loaded
         hint = hints_of(doing.work).get("return")
         plain = decode_result(data)
@@ -387,9 +383,9 @@ def _pickled(value: Any, doing: Doing) -> bytes:
             hint="pass the async function itself: await titan.sdk.step(name, function, *arguments)",
         )
     try:
-        return call_pickles.dump_result(value)
+        return pickles.dump_result(value)
     except CannotTravel:  # of a class that nobody can import, as those of a notebook
-        return call_pickles.dump_result(value, with_code=True)
+        return pickles.dump_result(value, with_code=True)
 
 
 def _awaited(hint: Any) -> Any:

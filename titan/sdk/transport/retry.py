@@ -34,6 +34,7 @@ from titan.errors import (
     Unavailable,
     UnknownOutcome,
 )
+from titan.files.outage_marker import is_worker_disconnected
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import (
     CLIENT_ATTEMPT_TIMEOUT_S,
@@ -46,7 +47,6 @@ from titan.limits import (
 )
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
-from titan.spec.outage_marker import is_worker_disconnected
 from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import dial

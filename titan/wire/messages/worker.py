@@ -183,7 +183,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
 
     @property
     def has_fast_digests(self) -> bool:
-        """Whether its large files are hashed as transient ones are (`titan/spec/fast_digests.py`)."""
+        """Whether its large files are hashed as transient ones are (`titan/files/fast_digests.py`)."""
         return self.is_transient or self.is_recomputed
 
     def __repr__(self) -> str:

@@ -1,5 +1,5 @@
 // `${{ … }}` in a pipeline's YAML may stand without quotes, also where YAML would take its signs for its own. For the
-// time of reading and writing they are out of its sight, as the masters do it (`titan/spec/yaml_tree.py`).
+// time of reading and writing they are out of its sight, as the masters do it (`titan/pipeline_file/tree.py`).
 
 import { Literal } from "../api/json";
 

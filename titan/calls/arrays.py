@@ -1,0 +1,160 @@
+"""NumPy arrays as `.npy`, and pandas, Polars and Arrow tables as Arrow IPC streams.
+
+Neither format can run code. Each library is imported only when one of its values arrives. A value that
+would not come back as it was is refused with `ValueError`.
+"""
+
+from __future__ import annotations
+
+import io
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+from titan.calls import pandas_tables
+from titan.calls.buffers import Buffers, has_prefix
+
+_NPY_1: Final = b"\x93NUMPY\x01\x00"
+_NPY_HEADER_AT: Final = len(_NPY_1) + 2
+
+
+def kind_of(value: object) -> str:
+    """The name of the value's format; "" if it has none. Subclasses have none: they carry more."""
+    kind = type(value)
+    package = kind.__module__.partition(".")[0]
+    name = f"{package}.{kind.__qualname__}"
+    if package == "pyarrow" and any(base.__qualname__ == "Array" for base in kind.__mro__):
+        return "pyarrow.Array"  # one class for each data type
+    return name if name in _FORMATS else ""
+
+
+def dump(value: Any, kind: str) -> Buffers:
+    """Serializes a value of this kind. Raises `ValueError`."""
+    try:
+        return _FORMATS[kind][0](value)
+    except ImportError as error:
+        raise ValueError(f"a {kind} needs the package {error.name}, which is missing") from None
+    except Exception as error:  # each library has its own errors
+        raise ValueError(f"this {kind} cannot be serialized: {error}") from None
+
+
+def load(data: memoryview, kind: str) -> Any:
+    """Deserializes from a writable buffer, which the value may go on using."""
+    if kind not in _FORMATS:
+        raise ValueError(f"this release of Titan cannot read a {kind}; upgrade it")
+    try:
+        return _FORMATS[kind][1](data)
+    except ModuleNotFoundError as error:
+        error.add_note(f"hint: a value is a {kind}; install {error.name} where it is read")
+        raise
+
+
+def _dump_numpy(array: Any) -> Buffers:
+    import numpy as np
+    from numpy.lib import format as npy
+
+    dtype = array.dtype
+    if dtype.hasobject:
+        raise ValueError(f"its dtype {dtype} holds Python objects")
+    if dtype.metadata or npy.descr_to_dtype(npy.dtype_to_descr(dtype)) != dtype:
+        raise ValueError(f"the .npy format cannot describe its dtype {dtype}")
+    if not array.flags.forc:
+        array = np.ascontiguousarray(array)
+    out = io.BytesIO()
+    try:
+        npy.write_array_header_1_0(out, npy.header_data_from_array_1_0(array))
+    except ValueError:  # field names outside Latin-1 need a later version
+        out = io.BytesIO()
+        npy.write_array(out, array, version=(3, 0), allow_pickle=False)
+        return Buffers(out.getbuffer())
+    return Buffers(out.getvalue(), array.reshape(-1, order="A").view("u1") if array.nbytes else b"")
+
+
+def _load_numpy(data: memoryview) -> Any:
+    import numpy as np
+    from numpy.lib import format as npy
+
+    if not has_prefix(data, _NPY_1):
+        return np.load(io.BytesIO(data), allow_pickle=False)
+    start = _NPY_HEADER_AT + int.from_bytes(data[len(_NPY_1) : _NPY_HEADER_AT], "little")
+    header = io.BytesIO(data[len(_NPY_1) : start])
+    shape, is_fortran, dtype = npy.read_array_header_1_0(header, max_header_size=start)
+    if dtype.hasobject or math.prod(shape) * dtype.itemsize != len(data) - start:
+        raise ValueError("the array's header does not match its data")
+    array = np.ndarray(shape, dtype, data[start:], order="F" if is_fortran else "C")
+    return array if array.flags.aligned else array.copy(order="K")
+
+
+def _dump_arrow(table: Any) -> Buffers:
+    import pyarrow as pa
+
+    out = Buffers()
+    with pa.ipc.new_stream(out, table.schema) as writer:
+        writer.write(table)
+    return out
+
+
+def _open_arrow(data: memoryview) -> Any:
+    import pyarrow as pa
+
+    return pa.ipc.open_stream(pa.py_buffer(data))
+
+
+def _dump_column(column: Any) -> Buffers:
+    import pyarrow as pa
+
+    return _dump_arrow(pa.table({"": column}))
+
+
+def _dump_array(array: Any) -> Buffers:
+    import pyarrow as pa
+
+    return _dump_arrow(pa.record_batch([array], names=[""]))
+
+
+def _dump_polars(frame: Any) -> Buffers:
+    import polars as pl
+
+    sample = frame.head(0)
+    if pl.Object in frame.dtypes or _load_polars(_polars_stream(sample)).schema != frame.schema:
+        raise ValueError("Arrow cannot describe the types of its columns")
+    if frame.height and not frame.width:
+        raise ValueError("it has rows but no columns")
+    return Buffers(_polars_stream(frame))
+
+
+def _polars_stream(frame: Any) -> memoryview:
+    out = io.BytesIO()
+    frame.write_ipc_stream(out)
+    return out.getbuffer()
+
+
+def _load_polars(data: memoryview) -> Any:
+    import polars as pl
+
+    return pl.read_ipc_stream(bytes(data))
+
+
+def _dump_pandas(value: Any) -> Buffers:
+    return _dump_arrow(pandas_tables.to_arrow(value))
+
+
+def _load_pandas(data: memoryview) -> Any:
+    return pandas_tables.from_arrow(_open_arrow(data).read_all())
+
+
+# These names are stored in results: never rename one.
+_FORMATS: Final[dict[str, tuple[Callable[[Any], Buffers], Callable[[memoryview], Any]]]] = {
+    "numpy.ndarray": (_dump_numpy, _load_numpy),
+    "pandas.DataFrame": (_dump_pandas, _load_pandas),
+    "pandas.Series": (_dump_pandas, _load_pandas),
+    "polars.DataFrame": (_dump_polars, _load_polars),
+    "polars.Series": (
+        lambda series: _dump_polars(series.to_frame()),
+        lambda data: _load_polars(data).to_series(),
+    ),
+    "pyarrow.Table": (_dump_arrow, lambda data: _open_arrow(data).read_all()),
+    "pyarrow.RecordBatch": (_dump_arrow, lambda data: _open_arrow(data).read_next_batch()),
+    "pyarrow.ChunkedArray": (_dump_column, lambda data: _open_arrow(data).read_all().column(0)),
+    "pyarrow.Array": (_dump_array, lambda data: _open_arrow(data).read_next_batch().column(0)),
+}

@@ -1,0 +1,82 @@
+"""Functions that travel by value, with cloudpickle: those of notebook cells, lambdas, closures.
+
+Such a call names the module `BY_VALUE`, and its first blob is the function. Like `pickles.py`, this is
+for the user's own processes only.
+
+An executor's function is `operator.call`, and the real one is its first argument. A blob would cost such
+calls a quarter of their rate, so they have the name `INVOKE` instead, which also states the Python version.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+from titan.calls.buffers import Readable
+from titan.spec.call_marks import INVOKE_PREFIX
+
+SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported
+_PYTHON: Final = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
+_PYTHON_CHARS_MAX: Final = 64
+INVOKE: Final = INVOKE_PREFIX + _PYTHON
+
+
+class OtherPython(Exception):
+    """The bytecode is of another version of Python, and could crash this one."""
+
+
+def dump_function(function: Callable[..., Any], *, setup: Callable[[], Any] | None = None) -> bytes:
+    """The function with the present values of the variables that it uses. Raises `CannotTravel`.
+
+    With `setup`, it is the pair of both, which share their globals.
+    """
+    from titan.calls.pickles import serialize
+    from titan.spec.call_values import CannotTravel
+
+    code = function if setup is None else (function, setup)
+    try:
+        return bytes(
+            serialize(code, function.__qualname__, with_code=True, prefix=_PYTHON.encode() + b"\n")
+        )
+    except CannotTravel:
+        for name, value in variables_of(function).items():  # to name the one that is at fault
+            serialize(value, f"{function.__qualname__} uses the variable {name!r}", with_code=True)
+        raise
+
+
+def load_function(data: Readable) -> Any:
+    """What `dump_function` made. Raises `OtherPython`, and whatever importing its modules raises."""
+    from titan.calls.pickles import loads
+
+    python = bytes(data[:_PYTHON_CHARS_MAX]).partition(b"\n")[0]
+    check_python(python.decode())
+    return loads(memoryview(data)[len(python) + 1 :])
+
+
+def check_python(python: str) -> None:
+    """Raise `OtherPython` unless that is this one."""
+    if python != _PYTHON:
+        raise OtherPython(
+            f"it was pickled by {python}, and this is {_PYTHON}; "
+            "give the task a `python` of that version, or put the function into a module"
+        )
+
+
+def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The global and enclosing variables that a function uses, also in functions inside of it."""
+    import contextlib
+    import types
+
+    if not isinstance(function, types.FunctionType):
+        return {}
+    found: dict[str, Any] = {}
+    codes, known = [function.__code__], function.__globals__
+    while codes:
+        code = codes.pop()
+        found |= {name: known[name] for name in code.co_names if name in known}
+        codes += [one for one in code.co_consts if isinstance(one, types.CodeType)]
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # not assigned yet
+            found[name] = cell.cell_contents
+    return found

@@ -1,0 +1,291 @@
+"""Plain data becomes what an annotation names, and nothing becomes something else without a word.
+
+msgspec does most of it. What it takes for no annotation of data (unions of data classes, classes of
+libraries inside of lists) is gone through here, part by part. `check_arrival` compares, where a call is
+made, what was given with what will arrive.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import datetime
+import decimal
+import enum
+import functools
+import types
+import typing
+import uuid
+from collections.abc import Hashable, Iterator
+from pathlib import PurePath
+from typing import Any, Final
+
+import msgspec
+
+from titan.calls.arrays import kind_of
+from titan.calls.values import fields_of, is_model
+from titan.spec.call_annotations import Unknown
+
+_BUILTIN: Final = (
+    bytes,
+    bytearray,
+    datetime.datetime,
+    datetime.date,
+    datetime.time,
+    datetime.timedelta,
+    decimal.Decimal,
+    uuid.UUID,
+)
+_PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
+_UNIONS: Final = (typing.Union, types.UnionType)
+_VALUES: Final = (str, int, float, datetime.date, datetime.timedelta)
+_MAPPINGS: Final = (collections.Counter, collections.OrderedDict)
+
+
+# --- in ----------------------------------------------------------------------------------------------
+
+
+def as_type(value: Any, kind: Any, *, where: str) -> Any:
+    """Plain data as the annotation says. An annotation that says nothing about data leaves it as it is.
+
+    Raises `TypeError` that begins with `where` when the value is not what the annotation says.
+    """
+    if kind is Unknown:
+        return value
+    try:
+        return msgspec.convert(value, kind, builtin_types=_BUILTIN, dec_hook=_foreign)
+    except msgspec.ValidationError as error:
+        raise TypeError(f"{where}: {error}") from None
+    except (TypeError, NotImplementedError):
+        return _by_parts(value, kind)
+    finally:
+        _drop_caches(kind)
+
+
+def _drop_caches(kind: Any) -> None:
+    """msgspec leaves a note on each class that it has read, which cannot be pickled. On a class of a script
+    or a notebook it would break cloudpickle, and with it joblib and Dask."""
+    with contextlib.suppress(TypeError):  # an annotation without a hash
+        for one in _unimportable_classes(kind):
+            with contextlib.suppress(AttributeError):
+                del one.__msgspec_cache__
+
+
+@functools.lru_cache(maxsize=1024)
+def _unimportable_classes(kind: Any) -> tuple[Any, ...]:
+    seen: dict[int, Any] = {}
+    left = [kind]
+    while left:
+        one = left.pop()
+        if id(one) not in seen:
+            seen[id(one)] = one
+            left += [typing.get_origin(one), *typing.get_args(one)]
+            with contextlib.suppress(Exception):  # no class, or annotations that cannot be read
+                left += typing.get_type_hints(one).values()
+    classes = [one for one in seen.values() if isinstance(one, type)]
+    return tuple(one for one in classes if one.__module__ == "__main__" or "<" in one.__qualname__)
+
+
+def _foreign(kind: Any, value: Any) -> Any:
+    kind = typing.get_origin(kind) or kind
+    if not isinstance(kind, type):
+        raise NotImplementedError
+    if _is_one(value, kind, otherwise=False):
+        return value
+    if issubclass(kind, PurePath) and isinstance(value, str | PurePath):
+        return kind(value)
+    if kind is complex and isinstance(value, int | float):
+        return complex(value)
+    if is_model(kind):
+        return kind.model_validate(value)  # type: ignore[attr-defined]
+    if kind in _MAPPINGS and isinstance(value, dict):
+        return kind(value)
+    if issubclass(kind, _VALUES) or _is_of_numpy(kind):
+        with contextlib.suppress(Exception):  # a class that is not made of its value
+            made = kind(value)
+            if made == value:
+                return made
+    raise NotImplementedError
+
+
+def _is_of_numpy(kind: type) -> bool:
+    return any(one.__module__ == "numpy" and one.__name__ == "generic" for one in kind.__mro__)
+
+
+def _by_parts(value: Any, kind: Any) -> Any:
+    origin, parts = typing.get_origin(kind), typing.get_args(kind)
+    if origin is typing.Annotated:
+        return _part(value, parts[0])
+    if origin in _UNIONS:
+        return _member(value, parts)
+    if dataclasses.is_dataclass(kind) and isinstance(kind, type) and isinstance(value, dict):
+        return _data_class(value, kind)
+    if not isinstance(origin, type) or not parts:
+        return value
+    if isinstance(value, dict) and len(parts) == 2 and isinstance(value, origin):
+        return {_part(key, parts[0]): _part(one, parts[1]) for key, one in value.items()}
+    if isinstance(value, list | tuple) and (origin is tuple or isinstance(value, origin)):
+        hints = _hints_of_items(parts, len(value), is_tuple=origin is tuple)
+        made = [_part(one, hint) for one, hint in zip(value, hints, strict=True)]
+        return tuple(made) if origin is tuple else type(value)(made)
+    return value
+
+
+def _part(value: Any, kind: Any) -> Any:
+    try:
+        return as_type(value, kind, where="")
+    except TypeError:
+        return value
+
+
+def _member(value: Any, kinds: tuple[Any, ...]) -> Any:
+    """Of a union: the class that has exactly these fields, then whatever takes the value."""
+    if type(value) in kinds and type(value) is not dict:
+        return value
+    names = value.keys() if isinstance(value, dict) else None
+    exact = [one for one in kinds if names is not None and _names_of(one) == names]
+    for kind in (*exact, *(one for one in kinds if one not in exact)):
+        try:
+            made = msgspec.convert(value, kind, builtin_types=_BUILTIN, dec_hook=_foreign)
+        except (TypeError, NotImplementedError):
+            made = _by_parts(value, kind)
+        except msgspec.ValidationError:
+            continue
+        if made is not value or type(value) is kind:
+            return made
+    return value
+
+
+def _names_of(kind: Any) -> set[str] | None:
+    fields = fields_of(kind) if isinstance(kind, type) else None
+    return None if fields is None else {name for _, name in fields}
+
+
+def _data_class(value: dict[str, Any], kind: type) -> Any:
+    """One with a field that msgspec does not know."""
+    hints, fields = _field_hints(kind), dataclasses.fields(kind)
+    given = {one.name: value[one.name] for one in fields if one.init and one.name in value}
+    try:
+        return kind(**{name: _part(one, hints.get(name, Any)) for name, one in given.items()})
+    except TypeError:  # fields are missing
+        return value
+
+
+@functools.lru_cache(maxsize=1024)
+def _field_hints(kind: Any) -> dict[str, Any]:
+    try:
+        return typing.get_type_hints(kind)
+    except Exception:  # expressions of the user's, which may raise anything
+        return {}
+
+
+# --- out ---------------------------------------------------------------------------------------------
+
+
+def check_arrival(sent: Any, arrived: Any, hint: Any, *, where: str) -> None:
+    """Raise `TypeError` when the annotation makes another value of what was given.
+
+    Where it says nothing, objects arrive as plain data; where it names plain data, as that.
+    """
+    kind: Any = type(sent)
+    if kind in _PLAIN or (sent is arrived and kind_of(sent)):
+        return
+    if getattr(sent, "nanosecond", 0) or getattr(sent, "nanoseconds", 0):
+        raise TypeError(f"{where}: its nanoseconds would be lost; round it to microseconds")
+    if kind in (list, tuple) and isinstance(arrived, list | tuple):
+        if not _PLAIN.issuperset(map(type, sent)):
+            hints = _inner(hint, kind, len(sent))
+            for n, (one, other, said) in enumerate(zip(sent, arrived, hints, strict=False)):
+                check_arrival(one, other, said, where=f"{where}, [{n}]")
+        return
+    if kind is dict and isinstance(arrived, dict):
+        if not _PLAIN.issuperset(map(type, sent.values())):
+            said = _inner(hint, dict, 2)[-1]
+            for key, one in sent.items():
+                check_arrival(one, arrived.get(key), said, where=f"{where}, [{key!r}]")
+        return
+    if kind in (list, tuple, dict):
+        return
+    if type(arrived) is not kind:
+        if _is_other(sent, arrived, hint):
+            raise TypeError(
+                f"{where}: {_said(kind)} would arrive as {_said(type(arrived))}; annotate it with the "
+                "exact class, or give the task serializer='pickle'"
+            )
+        return
+    if is_model(kind) and arrived != sent:
+        raise TypeError(
+            f"{where}: {_said(kind)} would change when serialized; use serializer='pickle'"
+        )
+    attributes = [name for name, _ in fields_of(kind) or ()]
+    said = _field_hints(typing.cast("Hashable", kind)) if attributes else {}
+    for name in attributes:
+        one, other = getattr(sent, name), getattr(arrived, name)
+        check_arrival(one, other, said.get(name), where=f"{where}, .{name}")
+
+
+def is_plain(value: Any) -> bool:
+    """Whether it surely arrives as it is; looks at the value and what it holds, no deeper."""
+    kind = type(value)
+    if kind is dict:
+        value = value.values()
+    return kind in _PLAIN or (kind in (list, tuple, dict) and _PLAIN.issuperset(map(type, value)))
+
+
+def _is_other(sent: Any, arrived: Any, hint: Any) -> bool:
+    has_names = _names_of(type(sent)) is not None or isinstance(sent, enum.Enum)
+    if type(arrived).__qualname__ == type(sent).__qualname__ and has_names:
+        return False  # one class, imported as a script and as a module
+    if isinstance(sent, _VALUES) and bool(arrived == sent):
+        return False
+    if _names_of(type(arrived)) is not None:
+        return True
+    members = list(_members(hint))
+    if any(one in (None, Any, object) or isinstance(one, typing.TypeVar) for one in members):
+        return False
+    if Unknown in members:
+        return has_names
+    meant = [one for one in members if _is_one(sent, one, otherwise=has_names)]
+    return bool(meant) and not any(_is_one(arrived, one, otherwise=False) for one in meant)
+
+
+def _is_one(value: Any, kind: Any, *, otherwise: bool) -> bool:
+    """`otherwise`: for protocols, which cannot be asked."""
+    kind = dict if typing.is_typeddict(kind) else typing.get_origin(kind) or kind
+    try:
+        return isinstance(value, kind)
+    except TypeError:
+        return otherwise
+
+
+def _members(hint: Any) -> Iterator[Any]:
+    origin = typing.get_origin(hint)
+    if origin is typing.Annotated:
+        yield from _members(typing.get_args(hint)[0])
+    elif origin in _UNIONS:
+        for one in typing.get_args(hint):
+            yield from _members(one)
+    else:
+        yield hint
+
+
+def _inner(hint: Any, kind: type, count: int) -> list[Any]:
+    """What the annotation says of the items of a list, tuple or dictionary; None where it says nothing."""
+    for one in _members(hint):
+        origin, parts = typing.get_origin(one), typing.get_args(one)
+        if isinstance(origin, type) and parts and (issubclass(kind, origin) or kind is not dict):
+            if kind is dict:
+                return list(parts)
+            return _hints_of_items(parts, count, is_tuple=origin is tuple)
+    return [None] * count
+
+
+def _hints_of_items(parts: tuple[Any, ...], count: int, *, is_tuple: bool) -> list[Any]:
+    if is_tuple and Ellipsis not in parts:
+        return [*parts, *[None] * count][:count]
+    return [parts[0]] * count
+
+
+def _said(kind: type) -> str:
+    return kind.__qualname__

@@ -1,0 +1,173 @@
+"""The exception of a failed call as bytes, and as an exception again.
+
+Without a serializer it travels as data: class names, arguments and attributes. The reader then imports
+nothing and calls no constructor of the user's; it uses the nearest class that it has already loaded.
+Tasks that chose pickle also send a pickle, which only readers of such tasks load.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from titan.calls.values import decode_result, encode_result
+from titan.limits import CALL_ERROR_BYTES_MAX, CALL_TRACEBACK_CHARS_MAX
+from titan.spec.call_marks import RAISED
+
+ORIGINAL: Final = "__titan_original__"  # of a `CallFailed`: the remote exception that it stands for
+_MESSAGE_CHARS_MAX: Final = 2000
+
+
+class Raised(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An exception. Parts that cannot be serialized, or are too large, are empty."""
+
+    classes: tuple[tuple[str, str], ...]  # module and qualified name, most specific first
+    message: str
+    traceback: str
+    args: bytes = b""
+    attributes: dict[str, bytes] = {}
+    pickle: bytes = b""
+
+
+def dump_error(error: BaseException, *, traceback: str, pickles: bool, with_code: bool) -> bytes:
+    """The output of a call that raised `error`; empty if not even its description can be made."""
+    error = vars(error).get(ORIGINAL) or error
+    if len(traceback) > CALL_TRACEBACK_CHARS_MAX:
+        half = CALL_TRACEBACK_CHARS_MAX // 2
+        traceback = f"{traceback[:half]}\n[...]\n{traceback[-half:]}"
+    with contextlib.suppress(Exception):  # `__str__` is the user's code
+        kinds = [one for one in type(error).__mro__ if issubclass(one, BaseException)]
+        whole = Raised(
+            classes=tuple((one.__module__, one.__qualname__) for one in kinds),
+            message=_valid(str(error)[:_MESSAGE_CHARS_MAX]),
+            traceback=_valid(traceback),
+            args=_as_data(_arguments(error)),
+            attributes={
+                name: data for name, one in _state(error).items() if (data := _as_data([one]))
+            },
+            pickle=_as_pickle(error, with_code=with_code) if pickles else b"",
+        )
+        replace = msgspec.structs.replace
+        for raised in (
+            whole,
+            replace(whole, args=b"", attributes={}) if whole.pickle else whole,
+            replace(whole, pickle=b""),
+            replace(whole, pickle=b"", attributes={}),
+            Raised(whole.classes, whole.message, whole.traceback),
+        ):
+            data = RAISED + msgspec.msgpack.encode(raised)
+            if len(data) <= CALL_ERROR_BYTES_MAX:
+                return data
+    return b""
+
+
+def read_error(data: bytes) -> Raised | None:
+    """What `dump_error` made; None for anything else."""
+    try:
+        return msgspec.msgpack.decode(data.removeprefix(RAISED), type=Raised)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
+
+
+def restore(raised: Raised, *, unpickles: bool, modules: Mapping[str, str]) -> BaseException | None:
+    """The exception, or one of its nearest base class. `modules`: what its modules are called here."""
+    if unpickles and raised.pickle:
+        from titan.calls.pickles import loads
+
+        with contextlib.suppress(Exception):  # such as a class that is not installed here
+            found = loads(raised.pickle, modules=modules)
+            return found if isinstance(found, BaseException) else _build(*found)
+    for kind in _loaded(raised.classes, modules):
+        with contextlib.suppress(Exception):  # such as an extension type
+            args = decode_result(raised.args) if raised.args else (raised.message,)
+            state = {name: decode_result(data)[0] for name, data in raised.attributes.items()}
+            error = _build(kind, args, state)
+            if str(error)[:_MESSAGE_CHARS_MAX] != raised.message and not _is_own(kind, raised):
+                error = _build(kind, (raised.message,), state)  # a subclass made the message
+            return error
+    return None
+
+
+def copy_as(kind: type[BaseException], error: BaseException) -> BaseException:
+    """An instance of `kind`, a subclass of the error's class, with the error's arguments and attributes."""
+    return _build(kind, _arguments(error), _state(error))
+
+
+def _is_own(kind: type, raised: Raised) -> bool:
+    return kind.__qualname__ == raised.classes[0][1]
+
+
+def _loaded(
+    classes: tuple[tuple[str, str], ...], modules: Mapping[str, str]
+) -> Iterator[type[BaseException]]:
+    for module, name in classes:
+        found: Any = sys.modules.get(modules.get(module, module))
+        for part in name.split("."):
+            found = getattr(found, "__dict__", {}).get(part)  # `getattr` could import
+        if isinstance(found, type) and issubclass(found, BaseException):
+            yield found
+
+
+def _builtin_base(kind: type[BaseException]) -> Any:
+    return next(one for one in kind.__mro__ if one.__module__ == "builtins")
+
+
+def _build(kind: type[BaseException], args: Any, state: Mapping[str, Any]) -> BaseException:
+    """Skips the class's own `__init__`, whose parameters need not be its `args`."""
+    base = _builtin_base(kind)
+    error: BaseException = base.__new__(kind, *args)
+    base.__init__(error, *args)
+    for name, value in state.items():
+        if name in _C_FIELDS and isinstance(error, ImportError):
+            setattr(error, name, value)
+        else:
+            vars(error)[name] = list(value) if name == "__notes__" else value
+    return error
+
+
+_C_FIELDS: Final = ("name", "path")  # of `ImportError`, which keeps them outside of `__dict__`
+
+
+def _arguments(error: BaseException) -> tuple[Any, ...]:
+    """`args`, and what built-in classes keep beside them, such as the file name of an `OSError`."""
+    return tuple(_builtin_base(type(error)).__reduce__(error)[1])
+
+
+def _state(error: BaseException) -> dict[str, Any]:
+    state = dict(vars(error))
+    if isinstance(error, ImportError):
+        state |= {name: getattr(error, name) for name in _C_FIELDS}
+    return state
+
+
+def _as_data(value: Any) -> bytes:
+    """Empty unless the value arrives unchanged."""
+    with contextlib.suppress(Exception):
+        data = encode_result(value)
+        if decode_result(data) == value:
+            return data
+    return b""
+
+
+def _as_pickle(error: BaseException, *, with_code: bool) -> bytes:
+    from titan.calls.pickles import serialize
+
+    kind = type(error)
+    is_custom = kind.__reduce__ is not _builtin_base(kind).__reduce__
+    state = _state(error)
+    for value in (
+        error if is_custom else (kind, _arguments(error), state),
+        (kind, _arguments(error), {name: one for name, one in state.items() if _as_data([one])}),
+        (kind, (str(error),), {}),
+    ):
+        with contextlib.suppress(TypeError):
+            return bytes(serialize(value, "the exception", with_code=with_code))
+    return b""
+
+
+def _valid(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()

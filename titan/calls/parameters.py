@@ -1,0 +1,110 @@
+"""What a function's annotations say of its arguments and its result: read once, applied to each call."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import types
+import typing
+from collections.abc import Callable
+from typing import Any, Final
+
+from titan.calls.buffers import Buffers, Readable, Serialized
+from titan.calls.conversion import as_type, check_arrival
+from titan.calls.values import decode_argument
+from titan.spec.call_annotations import Unknown
+
+IMPORTING: Final = (
+    "TITAN_IMPORTING"  # set while a function's module is imported: nothing is submitted
+)
+_FIXED: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_HARMLESS: Final = (
+    frozenset(  # packages whose types run no code of the user's when they are applied
+        ("builtins", "types", "typing", "collections", "numpy", "pandas", "polars", "pyarrow")
+    )
+)
+
+
+class Parameters:
+    """The annotated parameters of a function, called `name` in what is said to people."""
+
+    def __init__(self, function: Callable[..., Any], name: str) -> None:
+        self._name = name
+        hints = {"self": _owner_of(function)} | hints_of(function)
+        self._positional: list[tuple[str, Any]] = []
+        self._named: dict[str, Any] = {}
+        self._rest: Any = None  # of *args
+        self._others: Any = None  # of **kwargs
+        for one in inspect.signature(function).parameters.values():
+            hint = hints.get(one.name)
+            if one.kind in _FIXED:
+                self._positional.append((one.name, hint))
+            if one.kind is inspect.Parameter.VAR_POSITIONAL:
+                self._rest = hint
+            elif one.kind is inspect.Parameter.VAR_KEYWORD:
+                self._others = hint
+            else:
+                self._named[one.name] = hint
+
+    def apply(self, args: list[Any], kwargs: dict[str, Any]) -> None:
+        """Give plain data, in place, the types that the annotations name. Raises `TypeError`."""
+        for n, value in enumerate(args):
+            name, hint = self._positional[n] if n < len(self._positional) else (str(n), self._rest)
+            args[n] = self._typed(value, name, hint)
+        for name, value in kwargs.items():
+            kwargs[name] = self._typed(value, name, self._named.get(name, self._others))
+
+    def check(self, sent: Any, data: Serialized, *, place: int | str) -> None:
+        """Raise `TypeError` when the argument at `place`, which travels as `data`, is not what is
+        annotated, or would arrive as something else."""
+        if isinstance(place, str):
+            name, hint = place, self._named.get(place, self._others)
+        elif place < len(self._positional):
+            name, hint = self._positional[place]
+        else:
+            name, hint = str(place), self._rest
+        arrived = self._typed(as_received(data, hint, decode_argument), name, hint)
+        check_arrival(sent, arrived, hint, where=f"argument {name!r} of {self._name}")
+
+    def _typed(self, value: Any, name: str, hint: Any) -> Any:
+        if hint is None or hint is Any:
+            return value
+        return as_type(value, hint, where=f"argument {name!r} of {self._name}")
+
+
+def as_received(data: Serialized, hint: Any, decode: Callable[[Readable], Any]) -> Any:
+    """What the receiver will decode. Its arrays are the sender's own, unless applying `hint` could run a
+    constructor or validator that changes them."""
+    if isinstance(data, Buffers) and data.preview is not None and _is_harmless(hint):
+        return data.preview()
+    return decode(bytes(data))
+
+
+def _is_harmless(hint: Any) -> bool:
+    module = getattr(typing.get_origin(hint) or hint, "__module__", "builtins")
+    return module.partition(".")[0] in _HARMLESS and all(map(_is_harmless, typing.get_args(hint)))
+
+
+def _owner_of(function: Callable[..., Any]) -> Any:
+    """The class that a method is defined in."""
+    names = function.__qualname__.split(".")[:-1]
+    found: Any = getattr(function, "__globals__", {}).get(names[0]) if names else None
+    for name in names[1:]:
+        found = getattr(found, name, None)
+    return found if isinstance(found, type) else None
+
+
+def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The annotations as types; `Unknown` for each that names what is only there for type checkers."""
+    with contextlib.suppress(Exception):  # expressions of the user's, which may raise anything
+        return typing.get_type_hints(function)
+    plain = inspect.unwrap(function)
+    names = getattr(plain, "__globals__", {})
+    hints: dict[str, Any] = {}
+    for name, said in getattr(plain, "__annotations__", {}).items():
+        alone = types.SimpleNamespace(__annotations__={name: said})
+        try:
+            hints[name] = typing.get_type_hints(alone, names)[name]
+        except Exception:
+            hints[name] = Unknown
+    return hints

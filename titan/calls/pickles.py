@@ -1,0 +1,209 @@
+"""Values of tasks that chose pickle. Only for the user's own processes: a pickle is a program.
+
+Imported by the process of such a task and by the client that submits it, never by a master or a worker.
+
+The large buffers of arrays are never copied. They are written in band, aligned, and listed in a trailer
+after the pickle's STOP. So any unpickler reads the value, also that of an earlier release, while `loads`
+cuts the listed buffers out and passes them out of band (PEP 574).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import io
+import pickle
+import struct
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from titan.calls.buffers import ALIGNMENT, Buffers, Readable, has_prefix
+from titan.calls.values import MARK, PICKLED, decode_result
+from titan.spec.call_values import CannotTravel, Large, Ref
+
+_PLACE: Final = struct.Struct("<QQQ?")  # of a buffer: its opcode, start and end; is it read-only
+_TRAILER: Final = struct.Struct("<I4s")  # the number of places before it, and `_MAGIC`
+_MAGIC: Final = b"\xc1buf"  # no pickle ends like this: its last byte is STOP
+# Other classes may rely on getting a bytearray back.
+_MAPPED_PACKAGES: Final = ("numpy", "pyarrow")
+
+
+class _Output:
+    """Collects what a pickler writes. The pickler hands over each large buffer as it is, directly after
+    its opcode and outside any frame."""
+
+    def __init__(self, prefix: bytes) -> None:
+        self._out = Buffers(prefix)
+        self._start = len(prefix)
+        self._last = b""  # held back: it may end with the opcode of a buffer
+        self._places: list[bytes] = []
+
+    def write(self, piece: Any) -> None:
+        last, self._last = self._last, b""
+        if not isinstance(piece, pickle.PickleBuffer):
+            self._out.write(last)
+            self._last = bytes(piece)  # a bytearray may be changed by the code that pickling runs
+            return
+        data = piece.raw()
+        opcode = _opcode_of(data)
+        package = type(memoryview(piece).obj).__module__.partition(".")[0]
+        if package not in _MAPPED_PACKAGES or not last.endswith(opcode):
+            self._out.write(last + data)
+            return
+        self._out.write(memoryview(last)[: -len(opcode)])
+        self._out.write(_padding(-(len(self._out) + len(opcode)) % ALIGNMENT))
+        at = len(self._out) - self._start
+        start = at + len(opcode)
+        self._places.append(_PLACE.pack(at, start, start + len(data), data.readonly))
+        self._out.write(opcode)
+        self._out.write(data)
+
+    def finish(self) -> Buffers:
+        self._out.write(self._last)
+        if self._places:
+            self._out.write(b"".join(self._places) + _TRAILER.pack(len(self._places), _MAGIC))
+        return self._out
+
+
+def _opcode_of(data: memoryview) -> bytes:
+    """With its argument, for a large in-band buffer."""
+    if data.readonly and len(data) < 2**32:
+        return pickle.BINBYTES + len(data).to_bytes(4, "little")
+    return pickle.BYTEARRAY8 + len(data).to_bytes(8, "little")
+
+
+def _padding(size: int) -> bytes:
+    """Opcodes without effect, of this size or one alignment more."""
+    if size % 2 == 0:
+        return (pickle.NONE + pickle.POP) * (size // 2)
+    return pickle.BININT1 + b"\0" + pickle.POP + _padding((size - 3) % ALIGNMENT)
+
+
+def _split(data: Readable) -> tuple[Readable, list[memoryview]]:
+    """The pickle without its listed buffers, and those. Read-only data stays whole: it has to be copied."""
+    view = memoryview(data)
+    if view.readonly or bytes(view[-len(_MAGIC) :]) != _MAGIC:
+        return data, []
+    count, _ = _TRAILER.unpack(view[-_TRAILER.size :])
+    places = view[-_TRAILER.size - count * _PLACE.size : -_TRAILER.size]
+    rest, buffers, done = bytearray(), [], 0
+    for at, start, end, is_readonly in _PLACE.iter_unpack(places):
+        rest += view[done:at]
+        rest += pickle.NEXT_BUFFER + (pickle.READONLY_BUFFER if is_readonly else b"")
+        buffers.append(view[start:end])
+        done = end
+    return rest + view[done:], buffers
+
+
+class _Pickler(pickle.Pickler):
+    """What is referred to is a number: a job's result from 0 on, a large argument from -1 down."""
+
+    def __init__(self, out: _Output, large: Mapping[int, int]) -> None:
+        super().__init__(out, protocol=5)
+        self._large = large
+
+    def persistent_id(self, value: Any) -> int | None:
+        if isinstance(value, Ref):
+            return value.position
+        if isinstance(value, Large):
+            return -1 - value.position
+        place = self._large.get(id(value))
+        return None if place is None else -1 - place
+
+
+@functools.cache
+def _code_pickler() -> type[_Pickler]:
+    """Takes along the code of functions and classes that nobody can import."""
+    import cloudpickle
+
+    return type("_CodePickler", (_Pickler, cloudpickle.Pickler), {})
+
+
+def _fill_class(fill: Any, kind: type, state: Any) -> Any:
+    """Leave a class alone that comes home in a result. cloudpickle would replace its methods with copies,
+    which no longer see the variables of the notebook."""
+    is_home = getattr(sys.modules.get(kind.__module__), kind.__name__, None) is kind
+    return kind if is_home else fill(kind, state)
+
+
+class _Unpickler(pickle.Unpickler):
+    """`modules`: the names that modules have here, by those they had where the pickle was made."""
+
+    def __init__(
+        self,
+        data: Readable,
+        inputs: Sequence[Any],
+        large: Sequence[Any],
+        modules: Mapping[str, str],
+    ) -> None:
+        rest, buffers = _split(data)
+        super().__init__(io.BytesIO(rest), buffers=buffers)
+        self._inputs = inputs
+        self._large = large
+        self._modules = modules
+
+    def find_class(self, module: str, name: str) -> Any:
+        """A script's classes are in `__main__` where it was started, and in a module where it was not."""
+        if (module, name) == ("cloudpickle.cloudpickle", "_class_setstate"):
+            return functools.partial(_fill_class, super().find_class(module, name))
+        if (here := self._modules.get(module)) is not None:
+            with contextlib.suppress(AttributeError):
+                return super().find_class(here, name)
+        return super().find_class(module, name)
+
+    def persistent_load(self, position: Any) -> Any:
+        return self._inputs[position] if position >= 0 else self._large[-1 - position]
+
+
+def serialize(
+    value: Any,
+    where: str,
+    *,
+    large: Mapping[int, int] = {},
+    with_code: bool = False,
+    prefix: bytes = b"",
+) -> Buffers:
+    """The pickle of a value; parts of it may be `Ref` or `Large`. `large`: the places of the objects, by
+    their `id`, that travel by themselves. `with_code`: by cloudpickle. Raises `CannotTravel`."""
+    out = _Output(prefix)
+    try:
+        (_code_pickler() if with_code else _Pickler)(out, large).dump(value)
+    except Exception as error:
+        raise CannotTravel(value, where, f"it cannot be pickled: {error}") from None
+    return out.finish()
+
+
+def loads(
+    data: Readable,
+    inputs: Sequence[Any] = (),
+    blobs: Sequence[Readable] = (),
+    *,
+    modules: Mapping[str, str] = {},
+) -> Any:
+    """The value, with `inputs` in the place of every reference to a job's result, and what `blobs` hold
+    in the place of large arguments. `modules`: what modules of the pickle are called here.
+
+    Arrays use the memory of `data` and `blobs` if it is writable.
+    """
+    large: list[Any] = []
+    for one in blobs:
+        if has_prefix(one, MARK):  # from `client.put`
+            large.append(load_result(one, modules=modules))
+        else:
+            large.append(_Unpickler(one, inputs, large, modules).load())
+    return _Unpickler(data, inputs, large, modules).load()
+
+
+def dump_result(value: Any, *, with_code: bool = False) -> bytes:
+    """A result; None is no bytes at all."""
+    if value is None:
+        return b""
+    return bytes(serialize(value, "result", with_code=with_code, prefix=PICKLED))
+
+
+def load_result(data: Readable, *, modules: Mapping[str, str] = {}) -> Any:
+    """A job's result, pickled or not."""
+    if not has_prefix(data, PICKLED):
+        return decode_result(data)
+    return loads(memoryview(data)[len(PICKLED) :], modules=modules)

@@ -1,0 +1,1 @@
+"""Pipeline files: YAML into a `PipelineSpec` (`loader.py`) and back (`written_form.py`); crontabs."""

@@ -1,0 +1,183 @@
+"""The files that jobs in a pipeline's YAML name: whether they are there, and their paths in the bundle."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from titan.errors import InvalidSpec
+from titan.pipeline_file.entries import JobRead
+from titan.pipeline_file.jobs import WORK
+from titan.pipeline_file.notes import note_script
+from titan.project import requirements
+from titan.project.defaults import read_defaults
+from titan.project.layout import lay_out
+from titan.spec import environments
+from titan.spec.model import UNATTENDED
+from titan.spec.problems import Problems, did_you_mean
+
+_PACKAGE: Final = re.compile(r"[A-Za-z0-9][\w-]*(?:\[[\w,-]+\])?(?:[=<>~!]=?.*)?")
+_PACKAGES: Final = ("requirements", "requirements_file", "python", "environment")
+
+Locate = Callable[[str], Path | None]  # the local file for a written path; None if it is off limits
+
+
+class FilesReader:
+    """Looks at files named relative to `folder`; every method reports into `problems` and goes on."""
+
+    def __init__(self, problems: Problems, folder: Path, locate: Locate | None = None) -> None:
+        self.paths: dict[str, str] = {}  # see `SourceFile`
+        self.requirements: dict[str, tuple[str, ...]] = {}
+        self._is_local = locate is None
+        self._locate = locate or folder.joinpath
+        self._problems = problems
+        self._folder = folder
+
+    def files(self, reads: list[JobRead], *, is_project: bool) -> dict[str, Path]:
+        """Check the named files and turn their names into paths in the bundle."""
+        for read in reads:
+            if read.attrs.get("type") in UNATTENDED or any(map(read.attrs.get, WORK)):
+                continue
+            written = [name for name in ("file", "command") if name in read.places]
+            if not written:
+                message = "has nothing to run: give it a file or a command"
+                self._problems.add(message, field=read.label, place=read.place)
+            elif written[0] in read.empty:
+                name = written[0]
+                place = read.places[name]
+                self._problems.add("is empty", field=f"{read.label}.{name}", place=place)
+        named = [read for read in reads if read.attrs.get("file")]
+        listed = [read for read in reads if read.attrs.get("requirements_file")]
+        if is_project:
+            self._apply_defaults(reads)
+            for read in named:
+                self._in_project(read, "file")
+            for read in listed:
+                self._in_project(read, "requirements_file")
+                self._check_requirements(read)
+            self._check_environments(reads)
+            return {}
+        for read in reads:
+            if environments.wanted(read.attrs.get("environment")):
+                self._blame(read, "environment", "needs the project; remove 'project: false'")
+        for read in listed:
+            self._read_requirements(read)
+        found = [(read, source) for read in named if (source := self._source(read, "file"))]
+        sources = [source for _, source in found]
+        placed = lay_out(sources, base=self._folder)
+        for read, source in found:
+            if self._exists(read, source):
+                self._look_at(read, source)
+            self.paths[read.attrs["file"]] = placed[source]
+            read.attrs["file"] = placed[source]
+        return {placed[source]: source for source in sources}
+
+    def _apply_defaults(self, reads: list[JobRead]) -> None:
+        try:
+            defaults = read_defaults(self._locate("pyproject.toml"))
+        except InvalidSpec as error:
+            self._problems.add(str(error))
+            return
+        for read in reads:
+            is_run = read.attrs.get("type") not in UNATTENDED
+            for name, value in defaults.items():
+                if is_run and read.attrs.get("isolation") != "container":
+                    read.attrs.setdefault(name, value)
+
+    def _check_environments(self, reads: list[JobRead]) -> None:
+        """Report a missing or invalid declaration once, at the first job that uses it."""
+        users = {
+            (wanted, read.attrs.get("file", "")): read
+            for read in reversed(reads)
+            if (wanted := environments.wanted(read.attrs.get("environment")))
+            and read.attrs.get("type") not in UNATTENDED
+            and not read.attrs.get("artifacts_in")  # they may include the declaration
+        }
+        if not users or not self._is_local:
+            return
+        from titan.project.environment import find_declaration
+
+        problems = {}
+        for (wanted, script), read in users.items():
+            try:
+                find_declaration(self._folder, wanted, script=script)
+            except InvalidSpec as error:
+                hint = f"; {error.hint}" if error.hint else ""
+                problems[str(error).removeprefix("environment: ") + hint] = read
+        for message, read in problems.items():
+            self._blame(read, "environment", message)
+
+    def _check_requirements(self, read: JobRead) -> None:
+        """Find now what the worker would refuse."""
+        source = self._locate(read.attrs["requirements_file"])
+        try:
+            if source is not None and source.is_file() and source.is_relative_to(self._folder):
+                requirements.check(requirements.read(source))
+        except (ValueError, InvalidSpec) as error:
+            self._blame(read, "requirements_file", str(error))
+
+    def _in_project(self, read: JobRead, attr: str) -> None:
+        name = os.path.normpath(read.attrs[attr])
+        if Path(name).is_absolute() or ".." in Path(name).parts[:1]:
+            message = f"{name} is outside the project; with 'project: false' it may be anywhere"
+            self._blame(read, attr, message)
+            return
+        read.attrs[attr] = name.replace(os.sep, "/")
+        source = self._source(read, attr)
+        if source and self._exists(read, source, attr=attr) and attr == "file":
+            self._look_at(read, source)
+
+    def _source(self, read: JobRead, attr: str) -> Path | None:
+        source = self._locate(read.attrs[attr])
+        if source is None:
+            self._blame(read, attr, f"{read.attrs[attr]} is not among the pipeline's files")
+        return source
+
+    def _exists(self, read: JobRead, source: Path, *, attr: str = "file") -> bool:
+        if source.is_file():
+            return True
+        hint = ""
+        if source.parent.is_dir():
+            hint = did_you_mean(source.name, (entry.name for entry in os.scandir(source.parent)))
+        name = read.attrs[attr]
+        if attr == "file":
+            hint = self._written_otherwise(name) or hint
+        if attr == "requirements_file" and _PACKAGE.fullmatch(name):
+            hint = f"; for a package of that name write [{name}]"
+        self._blame(read, attr, f"no such file: {source}{hint}")
+        return False
+
+    def _written_otherwise(self, name: str) -> str:
+        """What to do about a name with more in it than the path of a file."""
+        program, *arguments = name.split()
+        if arguments and (self._folder / program).is_file():
+            return f"; for {program} with arguments write args: [{', '.join(arguments)}]"
+        if (self._folder / name.replace("\\", "/")).is_file():
+            return "; folders are separated by /"
+        return "; ~ is not expanded here" if name.startswith("~") else ""
+
+    def _look_at(self, read: JobRead, source: Path) -> None:
+        note_script(
+            source,
+            self._problems,
+            field=f"{read.label}.file",
+            place=read.places.get("file"),
+            has_packages=any(map(read.attrs.get, _PACKAGES)),
+        )
+
+    def _read_requirements(self, read: JobRead) -> None:
+        """The file does not travel, so its lines do."""
+        name, source = read.attrs["requirements_file"], self._source(read, "requirements_file")
+        if source and self._exists(read, source, attr="requirements_file"):
+            read.attrs["requirements_file"] = ""
+            try:
+                read.attrs["requirements"] = self.requirements[name] = requirements.read(source)
+            except InvalidSpec as error:
+                self._blame(read, "requirements_file", f"{error}; {error.hint}")
+
+    def _blame(self, read: JobRead, attr: str, message: str) -> None:
+        field = attr.removesuffix("_file")
+        self._problems.add(message, field=f"{read.label}.{field}", place=read.places.get(field))

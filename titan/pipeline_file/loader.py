@@ -1,0 +1,310 @@
+"""A pipeline's YAML file into a `PipelineSpec`, with every mistake found at once and located.
+
+Owns the order of reading: tree, known names, what this version does not run, values (`entries.py`),
+jobs and defaults (`jobs.py`), files (`job_files.py`), graph (`checks.py`). What a field means is
+in `titan/spec/fields/`. Reads the file and checks that named files exist.
+`titan/project/bundle.py` packs them.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from titan.errors import InvalidSpec, LimitExceeded
+from titan.limits import INPUTS_MAX, YAML_BYTES_MAX
+from titan.pipeline_file import node_values
+from titan.pipeline_file.checks import (
+    check_conditions,
+    check_expressions,
+    check_graph,
+    check_services,
+    check_triggers,
+    check_truth,
+)
+from titan.pipeline_file.entries import FieldsReader
+from titan.pipeline_file.job_files import FilesReader, Locate
+from titan.pipeline_file.jobs import JobsReader
+from titan.pipeline_file.notes import note_jobs, note_parameters
+from titan.pipeline_file.source_file import SourceFile
+from titan.pipeline_file.tree import Node, SourceText, read_tree
+from titan.project.bundle import Bundle, bundle_files, bundle_project
+from titan.project.ignore import how_to_include
+from titan.spec import conditions, gates, graph, inputs, labels, values
+from titan.spec.fields import DEFAULT_FIELD, ROOT_FIELD
+from titan.spec.file_names import readable
+from titan.spec.model import SCHEDULED_TIME, Concurrency, Input, PipelineSpec
+from titan.spec.problems import Place, Problems
+from titan.spec.values import kind_of
+
+_CRONTAB: Final = re.compile(
+    r"^(?P<when>@[a-z]+|[0-9*][0-9*,/-]*(?:[ \t]+[0-9*][0-9*,/-]*){2}(?:[ \t]+[\w*,/-]+){2})[ \t]+\S",
+    re.MULTILINE,
+)
+
+
+class LoadedPipeline(NamedTuple):
+    """What a file declares, and which local files it needs.
+
+    `project_dir` is the folder that travels (project mode), else None; then `files` maps paths in the
+    bundle to local files. `spec.jobs[*].file` are paths in the bundle either way.
+    """
+
+    spec: PipelineSpec
+    path: Path
+    project_dir: Path | None
+    files: Mapping[str, Path]
+    notes: tuple[str, ...] = ()  # what need not be mended, but may not be what was meant
+    source: SourceFile = SourceFile(text="", name="")
+
+    def pack(self, *, split: bool = False) -> Bundle | None:
+        """The bundle that the jobs need, or None when none of them names a file.
+
+        In project mode the folder travels whenever the pipeline says so, also for jobs that are only
+        commands. Raises `LimitExceeded`, and `InvalidSpec` when an ignore rule leaves a job's file out.
+        """
+        if self.project_dir is None:
+            return bundle_files(self.files) if self.files else None
+        if self.path.exists() and not self.path.is_file():
+            raise InvalidSpec(
+                f"{self.path} is a pipe, so it has no project folder",
+                hint="write 'project: false' into the pipeline, or save it as a file",
+            )
+        bundle = bundle_project(self.project_dir, split=split)
+        missing = [
+            (job, name)
+            for job in self.spec.jobs
+            for name in (job.file, job.requirements_file)
+            if name and name not in bundle.names
+        ]
+        if missing:
+            bundle.close()
+            raise InvalidSpec(
+                problems=tuple(
+                    f"{self.path}: job {job.id!r}: {name} is left out of the bundle"
+                    for job, name in missing
+                ),
+                hint=how_to_include(missing[0][1]),
+            )
+        return bundle
+
+
+def load_pipeline(path: str | os.PathLike[str], *, open_world: bool = False) -> LoadedPipeline:
+    """Read a pipeline's YAML file. With `open_world` unknown parents may be in the run that it joins.
+
+    Raises `FileNotFoundError` (or another `OSError`) when it cannot be opened, `InvalidSpec` with all
+    problems when it cannot run, `LimitExceeded` when it is too large.
+    """
+    file = Path(path)
+    with file.open("rb") as stream:
+        data = stream.read(YAML_BYTES_MAX + 1)
+    if len(data) > YAML_BYTES_MAX:
+        raise LimitExceeded(
+            f"{file} is larger than {YAML_BYTES_MAX} bytes",
+            hint="generate the jobs with the Python SDK, or split the pipeline",
+        )
+    return parse_pipeline(data, path=file, open_world=open_world)
+
+
+def parse_pipeline(
+    data: bytes,
+    *,
+    path: Path,
+    open_world: bool = False,
+    problems: Problems | None = None,
+    locate: Locate | None = None,
+) -> LoadedPipeline:
+    """Read a pipeline from bytes as if `path` held them: names in it are relative to its folder.
+
+    `problems` gets what is found, for who wants more than the text of `InvalidSpec`. `locate` finds
+    the files that jobs name, if they are not simply in that folder.
+    """
+    problems = Problems(str(path)) if problems is None else problems
+    text = SourceText.of(data, problems)
+    tree = None if text is None else read_tree(text, problems=problems)
+    if tree is None or tree.kind != "mapping":
+        if text is not None and (entry := _CRONTAB.search(text.text)):
+            problems.add(_crontab_hint(entry["when"]), place=Place(1, 1))
+        elif not problems:
+            problems.add("must be a mapping with the key 'jobs'", place=Place(1, 1))
+        problems.raise_if_any()
+        raise AssertionError("unreachable: a problem was just added")
+    assert text is not None
+    return _Reader(problems, path, text, open_world=open_world, locate=locate).pipeline(tree)
+
+
+def _crontab_hint(when: str) -> str:
+    field = "type: service" if when == "@reboot" else f"schedule: '{' '.join(when.split())}'"
+    return (
+        "looks like a crontab, not a pipeline; write one YAML file per entry, "
+        f"with its command under 'jobs' and {field}"
+    )
+
+
+class _Reader:
+    """Reads one file; every method reports into `problems` and goes on."""
+
+    def __init__(
+        self,
+        problems: Problems,
+        path: Path,
+        text: SourceText,
+        *,
+        open_world: bool,
+        locate: Locate | None,
+    ) -> None:
+        self._text = text
+        self._open_world = open_world
+        self._problems = problems
+        self._path = path
+        self._folder = Path(os.path.abspath(path)).parent  # noqa: PTH100 - keeps symlinks
+        self._fields = FieldsReader(problems)
+        self._jobs = JobsReader(problems, self._fields)
+        self._files = FilesReader(problems, self._folder, locate)
+
+    def pipeline(self, tree: Node) -> LoadedPipeline:
+        root = dict(self._fields.known(tree, ROOT_FIELD, label="", root=True))
+        plain = {
+            name: self._fields.value(ROOT_FIELD[name], node, label=name)
+            for name, node in root.items()
+            if name in ("name", "version", "project", "schedule", "triggers", "budget", "notify")
+        }
+        if "parameters" in root:
+            root["parameters"] = node_values.by_name(root["parameters"])
+        parameters = self._parameters(root.get("parameters"))
+        usable = {SCHEDULED_TIME: Input("int"), **parameters} if "schedule" in root else parameters
+        tags = self._labels(root.get("labels"), usable)
+        concurrency = self._concurrency(root.get("concurrency"), usable)
+        defaults = self._defaults(root.get("defaults"))
+        if "transient" in root:
+            flag = self._fields.value(ROOT_FIELD["transient"], root["transient"], label="transient")
+            defaults.setdefault("transient", bool(flag))
+        reads = list(self._jobs.jobs(root.get("jobs"), defaults, tree.place))
+        is_project = plain.get("project")
+        if names := graph.names_with_prefix(read.attrs.get("id", "") for read in reads):
+            for read in reads:
+                parents = read.attrs.get("depends_on", ())
+                read.attrs["depends_on"] = tuple(names.get(one, one) for one in parents)
+        files = self._files.files(reads, is_project=is_project is not False)
+        check_services(reads, self._problems)
+        check_graph(reads, self._problems, open_world=self._open_world)
+        check_expressions(reads, self._problems, text=self._text)
+        check_conditions(reads, usable, self._problems, text=self._text)
+        check_truth(reads, root.get("parameters"), self._problems)
+        check_triggers(
+            plain.get("triggers") or {}, root.get("triggers"), parameters, self._problems
+        )
+        name = plain.get("name") or self._stem()
+        self._problems.raise_if_any()
+        spec = PipelineSpec(
+            name=name,
+            version=plain.get("version") or "",
+            parameters={name: one.default for name, one in parameters.items()},
+            inputs=parameters,
+            schedule=plain.get("schedule"),
+            triggers=plain.get("triggers") or {},
+            budget=plain.get("budget"),
+            labels=tags,
+            concurrency=concurrency,
+            notify=plain.get("notify") or {},
+            undeclared=self._undeclared(root.get("parameters"), parameters),
+            jobs=gates.with_gates([self._jobs.spec(read) for read in reads]),
+        )
+        self._problems.raise_if_any()
+        note_jobs(reads, self._problems)
+        folder = None if is_project is False else self._folder
+        source = SourceFile(
+            text=self._text.text,
+            name=readable(self._path.name),
+            paths=self._files.paths,
+            requirements=self._files.requirements,
+            labels=spec.labels,
+            schedule=spec.schedule,
+            triggers=spec.triggers,
+        )
+        return LoadedPipeline(spec, self._path, folder, files, self._problems.notes, source)
+
+    @staticmethod
+    def _undeclared(node: Node | None, parameters: Mapping[str, Input]) -> tuple[str, ...]:
+        written = {} if node is None else node.entries
+        given = {name: node_values.as_input(one) for name, one in written.items()}
+        return inputs.undeclared_among(given, parameters)
+
+    def _stem(self) -> str:
+        """The name of a pipeline that has none of its own."""
+        try:
+            return values.name(readable(self._path.stem))
+        except ValueError:
+            message = "is missing, and the file name is not a valid pipeline name"
+            self._problems.add(message, field="name", place=Place(1, 1))
+            return ""
+
+    def _parameters(self, node: Node | None) -> dict[str, Input]:
+        if node is None or (node.kind == "scalar" and node.value is None):
+            return {}
+        if node.kind != "mapping":
+            message = f"must be a mapping of names to values, not {kind_of(node.plain())}"
+            self._problems.add(message, field="parameters", place=node.place)
+            return {}
+        if len(node.entries) > INPUTS_MAX:
+            message = f"has {len(node.entries)} names; at most {INPUTS_MAX}"
+            self._problems.add(message, field="parameters", place=node.place)
+            return {}
+        found: dict[str, Input] = {}
+        for name, value in node.entries.items():
+            declared, wrong = inputs.declared({name: node_values.as_input(value)}, plain=True)
+            if value.kind == "scalar":
+                self._fields.note_doubts(value, label=f"parameters.{name}")
+            found.update(declared)
+            for message in wrong:
+                said = message.removeprefix(f"{name}: ")
+                self._problems.add(said, field=f"parameters.{name}", place=value.place)
+        note_parameters(found, self._problems, place=node.place)
+        return found
+
+    def _labels(self, node: Node | None, parameters: Mapping[str, Input]) -> dict[str, str]:
+        """Values as they are spelt: `1.10` stays `1.10`. Each problem stands where its label does."""
+        if node is None or (node.kind == "scalar" and node.value is None):
+            return {}
+        if node.kind != "mapping":
+            message = f"must be a mapping of keys to text, not {kind_of(node.plain())}"
+            self._problems.add(message, field="labels", place=node.place)
+            return {}
+        found: dict[str, str] = {}
+        for key, one in node.entries.items():
+            value = one.plain(verbatim=True)
+            if problem := labels.why_not_key(key):
+                self._problems.add(problem, field="labels", place=node.keys[key])
+            elif problem := labels.why_not_value(value):
+                self._problems.add(problem, field=f"labels.{key}", place=one.place)
+            else:
+                found[key] = value
+                source, problem = conditions.why_not_label(value, parameters)
+                if problem:
+                    place = self._text.place_of(source, after=one.place)
+                    self._problems.add(problem, field=f"labels.{key}", place=place)
+        if problem := labels.why_too_many(len(node.entries)):
+            self._problems.add(problem, field="labels", place=node.place)
+        return found
+
+    def _concurrency(
+        self, node: Node | None, parameters: Mapping[str, Input]
+    ) -> tuple[Concurrency, ...]:
+        if node is None:
+            return ()
+        found = self._fields.value(ROOT_FIELD["concurrency"], node, label="concurrency") or ()
+        if problem := conditions.why_not_keys(found, parameters):
+            self._problems.add(problem, field="concurrency", place=node.place)
+        return found
+
+    def _defaults(self, node: Node | None) -> dict[str, Any]:
+        if node is None or (node.kind == "scalar" and node.value is None):
+            return {}
+        if node.kind != "mapping":
+            message = f"must be a mapping of job fields, not {kind_of(node.plain())}"
+            self._problems.add(message, field="defaults", place=node.place)
+            return {}
+        return self._fields.attrs(node, DEFAULT_FIELD, label="defaults").attrs

@@ -1,0 +1,124 @@
+"""What is right in a pipeline's YAML and may not be meant so: told when it is submitted, never refused."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from titan.limits import SCRIPT_LOOKED_AT_BYTES
+from titan.pipeline_file.entries import JobRead
+from titan.spec import job_texts
+from titan.spec.model import DEFAULT_CAPABILITY
+from titan.spec.param_names import shell_name
+from titan.spec.problems import Place, Problems
+
+_LINE: Final = re.compile(rb"(?:cd|ls|rm|cp|mv|sh|[a-z]{3,}[a-z0-9.-]*) +\S")
+_ONE_PROGRAM: Final = (
+    "a list is one program and its arguments, but {!r} looks like a command line; use a | block"
+)
+_ITEM_IN_A_NAME: Final = re.compile(
+    rb"[\w./-]\"?\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})|\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})\"?[./-]"
+)
+_ITEM_HAS_QUOTES: Final = (
+    "$TITAN_ITEM is JSON, so strings are quoted; use $TITAN_ITEM_TEXT in file names"
+)
+_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_INLINE_PACKAGES: Final = re.compile(  # PEP 723
+    rb"^# /// script\s*$(?:\s^#.*$)*?\s^# *dependencies *= *\[\s*(?:#\s*)?[\"']", re.MULTILINE
+)
+_NAMES_OF_FILES: Final = (  # what people write for a path and is no part of its name
+    (re.compile(r"^~/|\$\{?\w"), "is used literally: ~ and environment variables are not expanded"),
+    (re.compile(r"\w\\\w"), "is one name: folders are separated by /"),
+    (re.compile(r"\w/?, *\w"), "is one name: for several, use a list such as [a, b]"),
+)
+_VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)\})")
+_KNOWN_VARIABLES: Final = {"PATH", "HOME", "USER", "PWD", "TMPDIR", "PYTHONPATH", "LD_LIBRARY_PATH"}
+_NOT_OURS: Final = "${{{{ {} }}}} is left unchanged: it is not a Titan expression"
+_SECRETS_ELSEWHERE: Final = "secrets are only substituted in 'env': ${{{{ {} }}}} is left unchanged"
+
+
+def note_jobs(reads: Iterable[JobRead], problems: Problems) -> None:
+    """What fields of jobs have in them that people write for something else."""
+    for read in reads:
+        for name, message in _doubts(read.attrs):
+            if place := read.places.get(name):  # else it is in the defaults
+                problems.note(message, field=f"{read.label}.{name}", place=place)
+
+
+def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Fields, and what to know of them."""
+    for name, source in job_texts.left_alone(attrs):
+        yield (
+            name,
+            (_SECRETS_ELSEWHERE if source.startswith("secrets.") else _NOT_OURS).format(source),
+        )
+    for name, variable in _variables_in(attrs.get("env", {})):
+        about = "it is not expanded; export it in the command"
+        yield "env", f"{name} contains the literal text ${variable}: {about}"
+    program = next(iter(attrs.get("argv", ())), b"")
+    if _LINE.match(program):
+        yield "command", _ONE_PROGRAM.format(program.decode(errors="replace"))
+    if _ITEM_IN_A_NAME.search(attrs.get("shell", b"")) and _has_texts(attrs):
+        yield "command", _ITEM_HAS_QUOTES
+    for name in attrs.get("artifacts_out", ()):
+        for about in (why for form, why in _NAMES_OF_FILES if form.search(name)):
+            yield "artifacts", f"{name!r} {about}"
+            break
+    for tag in attrs.get("requirement", ()):
+        if tag != DEFAULT_CAPABILITY and tag.upper() == DEFAULT_CAPABILITY:
+            about = f"it needs a worker that offers {tag!r}"
+            yield "requirement", f"{tag!r} is not {DEFAULT_CAPABILITY!r}: {about}"
+
+
+def _variables_in(env: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Variables whose text names another one, as a shell would fill it in."""
+    known = _KNOWN_VARIABLES.union(map(_text, env))
+    for name, value in env.items():
+        for found in _VARIABLE.finditer(_text(value)):
+            variable = found[1] or found[2]
+            if variable in known or variable.startswith("TITAN_"):
+                yield _text(name), variable
+                break
+
+
+def _text(value: str | bytes) -> str:
+    return value if isinstance(value, str) else value.decode(errors="replace")
+
+
+def _has_texts(attrs: Mapping[str, Any]) -> bool:
+    """Whether elements of its list are texts, or may be."""
+    return bool(attrs.get("foreach")) or b'"' in attrs.get("foreach_items", b"")
+
+
+def note_parameters(names: Iterable[str], problems: Problems, *, place: Place | None) -> None:
+    """Names that no shell can read."""
+    for name in names:
+        if shell_name(name) != name:
+            message = f"a shell reads it as $TITAN_PARAM_{shell_name(name)}"
+            problems.note(message, field=f"parameters.{name}", place=place)
+
+
+def note_script(
+    script: Path, problems: Problems, *, field: str, place: Place | None, has_packages: bool
+) -> None:
+    """Line ends that a shell takes for text, and packages that a script expects to be installed."""
+    if script.suffix not in (".sh", ".py"):
+        return
+    with script.open("rb") as file:
+        head = file.read(SCRIPT_LOOKED_AT_BYTES)
+    if script.suffix == ".py":
+        if _INLINE_PACKAGES.search(head) and not has_packages:
+            message = f"{script.name} names dependencies in '# /// script'"
+            problems.note(
+                f"{message}; set `environment: auto` to install them", field=field, place=place
+            )
+        return
+    if head.startswith(_MARKS):
+        message = f"{script.name} begins with a byte order mark, which shells treat as text"
+        problems.note(f"{message}; save it as UTF-8 without one", field=field, place=place)
+    if b"\r\n" in head:
+        message = f"{script.name} has Windows (CRLF) line endings, which bash does not support"
+        problems.note(f"{message}; save it with Unix (LF) line endings", field=field, place=place)

@@ -1,0 +1,378 @@
+"""A project folder, or a few files, as one deterministic blob named by its SHA-256.
+
+The same files give the same bytes on every machine: sorted names, no times, no owners, only the
+executable bit kept. The archive is a tar, gzipped when that saves a fifth or more; where the cluster allows
+it, a large project is an index of parts instead (`bundle_split.py`). Memory is bounded: small bundles stay
+in memory, larger ones are written to a temporary file. What is left out of a folder is decided by
+`ignore.py`. Modification times are a second blob, so that touching a file changes neither the digest nor
+what has to be uploaded. Unpacking is the worker's.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import hashlib
+import heapq
+import io
+import logging
+import os
+import stat
+import tarfile
+import tempfile
+import threading
+import weakref
+import zlib
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from types import MappingProxyType, TracebackType
+from typing import IO, Final, cast
+
+import msgspec
+
+from titan.errors import InvalidSpec, LimitExceeded
+from titan.files import data_folders
+from titan.files.file_metadata import mtime_of
+from titan.ids import Digest
+from titan.limits import (
+    BUNDLE_BYTES_MAX,
+    BUNDLE_FILES_MAX,
+    BUNDLE_UNPACKED_BYTES_MAX,
+    KIB,
+    LARGEST_FILES_SHOWN,
+    MIB,
+)
+from titan.project.bundle_entry import Entry, changed, unreadable
+from titan.project.bundle_split import Parts, is_worth_splitting
+from titan.project.git_index import refuse_lfs_pointers
+from titan.project.ignore import walk
+from titan.project.stat_index import StatIndex, Status
+
+log = logging.getLogger(__name__)
+
+_IN_MEMORY_BYTES_MAX: Final = 4 * MIB
+_COPY_BYTES: Final = MIB
+_GZIP_LEVEL: Final = 6
+_SAMPLES: Final = 16
+_SAMPLE_BYTES: Final = 64 * KIB
+_SURELY: Final = 1.1  # nearer to the limit only packing tells
+_PAYS_BELOW: Final = 0.8  # of the plain size; less is not worth the worker's time
+
+
+class _Reader(io.RawIOBase):
+    """A position of its own in a stream that other threads read too."""
+
+    def __init__(self, stream: IO[bytes], turn: threading.Lock) -> None:
+        self._stream = stream
+        self._turn = turn
+        self._at = 0
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        with self._turn:
+            self._stream.seek(self._at)
+            self._at = self._stream.seek(offset, whence)
+        return self._at
+
+    def read(self, size: int = -1) -> bytes:
+        with self._turn:
+            self._stream.seek(self._at)
+            piece = self._stream.read(size)
+        self._at += len(piece)
+        return piece
+
+
+class Bundle:
+    """A packed bundle. Owns its temporary file: close it, or use it in a `with` block."""
+
+    def __init__(self, stream: IO[bytes], digest: Digest, size: int, names: frozenset[str]) -> None:
+        self.digest = digest
+        self.size = size  # of the archive, in bytes
+        self.names = names  # of the files in it
+        self.times = b""  # of a project: msgpack of modification times by file name
+        self.parts: Parts | None = None  # if it is split: then it, and its times, are indexes
+        self._stream = stream
+        self._turn = threading.Lock()
+
+    def rewind(self) -> IO[bytes]:
+        """The archive's bytes from the beginning, whoever else reads them."""
+        return cast("IO[bytes]", _Reader(self._stream, self._turn))
+
+    def shared(self) -> Bundle:
+        """Itself, without an owner: it is closed when nobody holds it, or when the process ends."""
+        weakref.finalize(self, self._stream.close)
+        if self.parts is not None:
+            weakref.finalize(self, self.parts.close)
+        return self
+
+    def close(self) -> None:
+        """Remove the temporary file; again does nothing."""
+        self._stream.close()
+        if self.parts is not None:
+            self.parts.close()
+
+    def __enter__(self) -> Bundle:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        self.close()
+
+
+def bundle_project(
+    folder: str | os.PathLike[str],
+    *,
+    beside: Mapping[str, Path | bytes] = MappingProxyType({}),
+    links: Mapping[str, str] = MappingProxyType({}),
+    split: bool = False,
+) -> Bundle:
+    """Pack a folder without what its ignore files name, and without sockets, pipes and devices.
+
+    `beside`: further files, as `bundle_files` takes them, in place of those of the same names.
+    `links`: further symbolic links, with their targets.
+    `split`: the cluster can store a large project in parts.
+    A symbolic link that leaves the folder stays a link, to the same place on the worker. Raises
+    `NotADirectoryError`, `LimitExceeded` (with the largest files), `InvalidSpec` for what may not be read,
+    and `Conflict` when a file shrinks or vanishes while it is packed.
+    """
+    root = Path(os.path.abspath(folder))  # noqa: PTH100 - a link to a project is fine
+    if not root.is_dir():
+        raise NotADirectoryError(f"{root} is not a directory")
+    data_folders.refuse(root)
+    if str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
+        log.warning("uploading all of %s: keep each project in its own folder", root)
+    found = [entry for entry in _project_entries(root) if entry.name not in beside]
+    refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
+    found += (Entry(name, target=target) for name, target in links.items())
+    found += (_file_entry(name, source) for name, source in beside.items())
+    times = {os.fsencode(one.name): one.mtime_ns for one in found if one.mtime_ns is not None}
+    if split and is_worth_splitting(found):
+        return _pack_split(found, times=times, index=StatIndex(root))
+    bundle = _pack(found)
+    bundle.times = msgspec.msgpack.encode(times) if times else b""
+    return bundle
+
+
+def bundle_files(files: Mapping[str, Path | bytes]) -> Bundle:
+    """Pack single files: path in the bundle → local file or its content. Links are followed.
+
+    Raises `FileNotFoundError`, `LimitExceeded`, `Conflict`; `InvalidSpec` for a path that leaves the
+    bundle.
+    """
+    return _pack(_file_entry(name, source) for name, source in files.items())
+
+
+def bundle_entries(entries: list[Entry], *, split: bool = False) -> Bundle:
+    """Pack entries as they are, for example those of another bundle. Raises `LimitExceeded`."""
+    if split and is_worth_splitting(entries):
+        return _pack_split(entries, times={}, index=None)
+    return _pack(entries)
+
+
+def _file_entry(name: str, source: Path | bytes) -> Entry:
+    parts = name.split("/")
+    if not name or name.startswith("/") or {"", ".", ".."} & set(parts) or "\0" in name:
+        raise InvalidSpec(f"{name!r} cannot be a path in a bundle")
+    if isinstance(source, bytes):
+        return Entry(name, source, len(source))
+    about = source.stat()
+    if not stat.S_ISREG(about.st_mode):
+        raise InvalidSpec(f"{source} is not a regular file")
+    return Entry(name, source, about.st_size, bool(about.st_mode & 0o111))
+
+
+def _project_entries(root: Path) -> list[Entry]:
+    entries: list[Entry] = []
+    leaving: list[str] = []
+    try:
+        for name, about in walk(root):
+            if stat.S_ISREG(about.st_mode):
+                file = (f"{root}/{name}", about.st_size, bool(about.st_mode & 0o111))
+                entries.append(Entry(name, *file, "", mtime_of(about), Status.of(about)))
+            elif stat.S_ISDIR(about.st_mode):
+                entries.append(Entry(name))
+            elif stat.S_ISLNK(about.st_mode):
+                target = _target(root, root / name)
+                entries.append(Entry(name, target=target))
+                if target.startswith("/"):
+                    leaving.append(f"{name} -> {target}")
+            if len(entries) > BUNDLE_FILES_MAX:
+                break  # refused by `_check_limits`; a folder without end must not be walked to its end
+    except PermissionError as error:
+        raise unreadable(error) from None
+    if leaving:
+        more = f" and {len(leaving) - 1} more" if len(leaving) > 1 else ""
+        log.warning(
+            "symlinks that point outside the project are uploaded as links; their targets must exist on "
+            "the workers: %s%s",
+            leaving[0],
+            more,
+        )
+    return entries
+
+
+def _target(root: Path, link: Path) -> str:
+    """Where a link leads: relative to itself inside of `root`, else the whole path."""
+    text = os.fspath(link.readlink())
+    target = os.path.normpath(link.parent / text)
+    if target == str(root) or target.startswith(f"{root}{os.sep}"):
+        return os.path.relpath(target, link.parent)
+    return os.path.normpath(os.path.join(os.path.realpath(link.parent), text))  # noqa: PTH118
+
+
+def _check_limits(entries: list[Entry]) -> None:
+    total = sum(entry.size for entry in entries)
+    if len(entries) <= BUNDLE_FILES_MAX and total <= BUNDLE_UNPACKED_BYTES_MAX:
+        if (
+            total > BUNDLE_BYTES_MAX
+            and sum(map(_packed_bytes, entries)) > _SURELY * BUNDLE_BYTES_MAX
+        ):
+            _refuse(f"the bundle would be larger than {BUNDLE_BYTES_MAX} bytes packed", entries)
+        return
+    if len(entries) > BUNDLE_FILES_MAX:
+        message = f"the bundle would hold more than {BUNDLE_FILES_MAX} files"
+    else:
+        message = f"the bundle would hold {total} bytes; at most {BUNDLE_UNPACKED_BYTES_MAX}"
+    _refuse(message, entries)
+
+
+def _packed_bytes(entry: Entry) -> float:
+    """About what a large file takes when it is packed, by samples: packing it in vain takes minutes."""
+    if not isinstance(entry.source, str | Path) or entry.size < _SAMPLES * _SAMPLE_BYTES:
+        return 0
+    read = packed = 0
+    with contextlib.suppress(OSError), open(entry.source, "rb") as file:  # packing reports it
+        for at in range(0, entry.size, entry.size // _SAMPLES):
+            file.seek(at)
+            sample = file.read(_SAMPLE_BYTES)
+            read += len(sample)
+            packed += min(len(sample), len(zlib.compress(sample, _GZIP_LEVEL)))
+    return entry.size * packed / read if read else 0
+
+
+def _refuse(message: str, entries: Iterable[Entry]) -> None:
+    largest = heapq.nlargest(
+        LARGEST_FILES_SHOWN, entries, key=lambda entry: (entry.size, entry.name)
+    )
+    shown = "".join(f"\n  {entry.size:>14,} {entry.name}" for entry in largest)
+    raise LimitExceeded(
+        f"{message}. The largest files:{shown}",
+        hint="add unneeded files to .titanignore, and keep large data outside the project",
+    )
+
+
+def _pack(found: Iterable[Entry]) -> Bundle:
+    entries = sorted(found, key=lambda entry: os.fsencode(entry.name))
+    _check_limits(entries)
+    plain = _scratch()
+    try:
+        _write_tar(plain, entries)
+        stream = _gzip_if_it_pays(plain)
+        digest, size = _measure(stream)
+        if size > BUNDLE_BYTES_MAX:
+            stream.close()
+            _refuse(f"the bundle is {size} bytes packed; at most {BUNDLE_BYTES_MAX}", entries)
+    except BaseException:
+        plain.close()
+        raise
+    return Bundle(stream, digest, size, _names(entries))
+
+
+def _pack_split(found: list[Entry], *, times: dict[bytes, int], index: StatIndex | None) -> Bundle:
+    entries = sorted(found, key=lambda entry: os.fsencode(entry.name))
+    _check_limits(entries)
+    parts = Parts()
+    try:
+        parts.pack(entries, index=index)
+        if (size := sum(parts.sizes.values())) > BUNDLE_BYTES_MAX:
+            _refuse(f"the bundle is {size} bytes packed; at most {BUNDLE_BYTES_MAX}", entries)
+        root = parts.roots[0]
+        bundle = Bundle(io.BytesIO(root.content), root.digest, len(root.content), _names(entries))
+        bundle.parts, bundle.times = parts, parts.add_times(times) if times else b""
+    except BaseException:
+        parts.close()
+        raise
+    return bundle
+
+
+def _names(entries: list[Entry]) -> frozenset[str]:
+    return frozenset(entry.name for entry in entries if entry.source is not None or entry.target)
+
+
+def _scratch() -> IO[bytes]:
+    return tempfile.SpooledTemporaryFile(max_size=_IN_MEMORY_BYTES_MAX, prefix="titan-bundle-")
+
+
+def _write_tar(stream: IO[bytes], entries: list[Entry]) -> None:
+    with tarfile.open(
+        fileobj=stream,
+        mode="w",
+        format=tarfile.GNU_FORMAT,  # keeps long names and names that are not UTF-8
+        encoding="utf-8",
+        errors="surrogateescape",
+    ) as archive:
+        for entry in entries:
+            _add(archive, entry)
+
+
+def _add(archive: tarfile.TarFile, entry: Entry) -> None:
+    info = tarfile.TarInfo(entry.name)  # no time, no owner
+    info.mode = 0o755 if entry.is_executable else 0o644
+    if entry.target:
+        info.type, info.linkname, info.mode = tarfile.SYMTYPE, entry.target, 0o777
+        archive.addfile(info)
+    elif entry.source is None:
+        info.type, info.mode = tarfile.DIRTYPE, 0o755
+        archive.addfile(info)
+    elif isinstance(entry.source, bytes):
+        info.size = entry.size
+        archive.addfile(info, io.BytesIO(entry.source))
+    else:
+        _add_file(archive, info, Path(entry.source), size=entry.size)
+
+
+def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, source: Path, *, size: int) -> None:
+    """Add a file as it is when it is opened. One that grows, as a log does, loses what comes later."""
+    try:
+        with source.open("rb") as stream:
+            info.size = os.fstat(stream.fileno()).st_size
+            if info.size >= size:
+                archive.addfile(info, stream)
+                return
+    except PermissionError as error:
+        raise unreadable(error) from None
+    except FileNotFoundError:
+        pass
+    except OSError as why:
+        if why.errno is not None:  # the disk; without a number it is tarfile's short read
+            raise
+    raise changed(source)
+
+
+def _gzip_if_it_pays(plain: IO[bytes]) -> IO[bytes]:
+    size = plain.tell()
+    packed = _scratch()
+    plain.seek(0)
+    with gzip.GzipFile("", "wb", _GZIP_LEVEL, packed, mtime=0) as target:
+        while piece := plain.read(_COPY_BYTES):
+            target.write(piece)
+            if packed.tell() >= size * _PAYS_BELOW:
+                break  # it cannot pay any more
+    if packed.tell() < size * _PAYS_BELOW:
+        plain.close()
+        return packed
+    packed.close()
+    return plain
+
+
+def _measure(stream: IO[bytes]) -> tuple[Digest, int]:
+    stream.seek(0)
+    sha = hashlib.sha256()
+    size = 0
+    while piece := stream.read(_COPY_BYTES):
+        sha.update(piece)
+        size += len(piece)
+    return Digest(sha.hexdigest()), size

@@ -1,0 +1,95 @@
+"""Storing a split bundle: only the blobs that the cluster lacks. For clients and the HTTP API."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Final, Protocol
+
+import msgspec
+
+from titan import progress
+from titan.errors import Conflict, Unavailable
+from titan.ids import Digest
+from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, ENTRY_BYTES_MAX, INDEX_PARTS_MAX
+from titan.project.bundle_split import Parts
+from titan.spec.blob_index import BlobIndex
+
+_BATCH_BYTES: Final = ENTRY_BYTES_MAX // 2  # which is fewer digests than `INDEX_PARTS_MAX`
+
+
+class Cluster(Protocol):
+    """Where the blobs go."""
+
+    async def missing(self, digests: tuple[Digest, ...]) -> Sequence[Digest]:
+        """Those that must be sent. The others get a new lease."""
+
+    async def put(self, digest: Digest, data: bytes) -> None:
+        """Store a blob."""
+
+    async def link(self, indexes: tuple[BlobIndex, ...]) -> Sequence[Digest]:
+        """Send `LinkBlobs`. Returns the indexes that are incomplete."""
+
+
+async def store_parts(parts: Parts, cluster: Cluster) -> None:
+    """Afterwards the cluster holds every part for as long as it holds the bundle or its times."""
+    indexes = (*parts.sections, *parts.roots)
+    absent = set(await _missing([one.digest for one in indexes], cluster))
+    new = [one for one in indexes if one.digest in absent]
+    await _send(parts, new, cluster)
+    if not await _link([*new, *(one for one in parts.roots if one not in new)], cluster):
+        # An interrupted upload has left an index without its parts.
+        await _send(parts, indexes, cluster)
+        if not await _link(indexes, cluster):
+            raise Unavailable("parts of the project expired during the upload", hint="try again")
+
+
+async def _missing(digests: list[Digest], cluster: Cluster) -> list[Digest]:
+    missing: list[Digest] = []
+    for start in range(0, len(digests), INDEX_PARTS_MAX):
+        missing += await cluster.missing(tuple(digests[start : start + INDEX_PARTS_MAX]))
+    return missing
+
+
+async def _send(parts: Parts, indexes: Sequence[BlobIndex], cluster: Cluster) -> None:
+    wanted = dict.fromkeys(digest for one in indexes for digest in (*one.parts, one.digest))
+    missing = await _missing(list(wanted), cluster)
+    waiting, total = iter(missing), sum(parts.sizes[one] for one in missing)
+
+    async def send_some() -> None:
+        for digest in waiting:
+            await cluster.put(digest, await asyncio.to_thread(parts.read, digest))
+
+    with progress.shown("Uploading the project", total_bytes=total):
+        try:
+            async with asyncio.TaskGroup() as senders:
+                for _ in range(min(BUNDLE_TRANSFERS_AT_ONCE, len(missing))):
+                    senders.create_task(send_some(), name="upload parts of a project")
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+
+async def _link(indexes: Sequence[BlobIndex], cluster: Cluster) -> bool:
+    """Sections must come before the bundle. Returns whether all are complete."""
+    try:
+        for batch in _batches(indexes):
+            if await cluster.link(batch):
+                return False
+    except Conflict as error:
+        if error.reason != "unknown_blob":  # a secure cluster hides a part from this caller
+            raise
+        return False
+    return True
+
+
+def _batches(indexes: Sequence[BlobIndex]) -> Iterator[tuple[BlobIndex, ...]]:
+    batch: list[BlobIndex] = []
+    size = 0
+    for index in indexes:
+        own = len(msgspec.msgpack.encode(index))
+        if batch and size + own > _BATCH_BYTES:
+            yield tuple(batch)
+            batch, size = [], 0
+        batch.append(index)
+        size += own
+    yield tuple(batch)

@@ -1,0 +1,370 @@
+"""What a project declares about its environment: which file applies, and every file that it depends on.
+
+Clients use it to report mistakes early, and workers to build and cache the environment. It only reads files
+inside the project, and resolves nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, Literal
+
+from titan.errors import InvalidSpec
+from titan.files.text_files import decode
+from titan.limits import ENVIRONMENT_FILES_BYTES_MAX, MIB
+from titan.project import requirements
+from titan.spec.environments import AUTO, EnvironmentSpec
+from titan.spec.file_names import readable
+from titan.spec.problems import did_you_mean
+
+Kind = Literal["script", "uv", "poetry", "pylock", "pyproject", "requirements", "conda"]
+
+PYPROJECT: Final = "pyproject.toml"
+REQUIREMENTS: Final = "requirements.txt"
+_LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml")
+_CONDA: Final = ("environment.yml", "environment.yaml")
+_METADATA: Final = (PYPROJECT, "setup.py", "setup.cfg")
+DECLARING_FILES: Final = (*_LOCKS, PYPROJECT, "setup.py", REQUIREMENTS, *_CONDA)
+_SETTINGS: Final = (".python-version", "uv.toml", "poetry.toml")
+_ARCHIVES: Final = (".whl", ".tar.gz", ".zip")
+_SCRIPT_BLOCK: Final = re.compile(r"^# /// script\n(?:#(?: .*)?\n)*# ///$", re.MULTILINE)
+_TOML_PATH: Final = re.compile(
+    rb"""\b(?:path|editable|directory|virtual|registry|url) *= *["']([^"':\n]+)["']"""
+)
+_INCLUDE: Final = re.compile(r"(?:-([rc])|--(r)equirement|--(c)onstraint)[ =]*(\S.*)")
+_LOCAL_PATH: Final = re.compile(
+    r"(?:(?:-[ef]|--editable|--find-links)[ =]*|[\w.\[\],-]+ *@ *)?(?:file:)?([^\[;#:]+)(?:[\[;#].*)?"
+)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Declaration:
+    """Paths are relative to the bundle's root."""
+
+    kind: Kind
+    file: str
+    folder: str  # of the Python project; "." for the root
+    files: Mapping[str, bytes]  # all that decides the dependencies; of a script, only its block
+    pyproject: Mapping[str, Any]  # the one in `folder`, or the script's block
+    is_package: bool  # the project in `folder` is installed too
+    pins: str = ""  # a requirements file that is installed together with `pyproject.toml`
+
+    @property
+    def label(self) -> str:
+        """For people."""
+        return f"{self.file} and {self.pins}" if self.pins else self.file
+
+
+def parse_toml(data: bytes, *, name: str) -> dict[str, Any]:
+    """Raises `InvalidSpec`."""
+    try:
+        return tomllib.loads(decode(data, name=name))
+    except tomllib.TOMLDecodeError as error:
+        raise InvalidSpec(f"{name}: {error}") from None
+
+
+def table(document: Mapping[str, Any], *keys: str) -> Mapping[str, Any]:
+    """A nested table of a TOML document; empty if it is missing."""
+    for key in keys:
+        inner = document.get(key)
+        document = inner if isinstance(inner, dict) else {}
+    return document
+
+
+def find_declaration(root: Path, wanted: EnvironmentSpec, *, script: str = "") -> Declaration:
+    """What `wanted` means in the project at `root`, for a job that runs `script`. Raises `InvalidSpec`."""
+    project = _Project(root)
+    source, script = wanted.source, wanted.script or script
+    if source == AUTO and script.endswith(".py") and project.script_block(script):
+        found = project.declaration(script)
+    elif source == AUTO or (root / source).is_dir():
+        found = project.detect("." if source == AUTO else source)
+    elif (root / source).is_file():
+        found = project.declaration(source)
+    else:
+        hint = did_you_mean(source, (AUTO, *filter(project.has, DECLARING_FILES)))
+        raise InvalidSpec(f"environment: {source} is not in the project{hint}")
+    if (wanted.extras or wanted.groups) and found.kind in ("script", "requirements", "conda"):
+        raise InvalidSpec(f"environment: {found.file} has no extras or dependency groups")
+    return found
+
+
+def declared_in(root: Path, *, script: str = "") -> str:
+    """The files that `environment: auto` would use; "" if there are none, or they are invalid."""
+    try:
+        return find_declaration(root, EnvironmentSpec(), script=script).label
+    except (InvalidSpec, OSError):
+        return ""
+
+
+def requirement_lines(declaration: Declaration, name: str, *, depth: int = 0) -> list[str]:
+    """The lines of a requirements file, with those of its `-r` files in place."""
+    lines = []
+    for line in _lines(declaration.files[name], name=name):
+        found = _INCLUDE.fullmatch(line)
+        inner = _join(_parent(name), found[4]) if found and (found[1] or found[2]) == "r" else ""
+        if inner in declaration.files and depth < len(declaration.files):
+            lines += requirement_lines(declaration, inner, depth=depth + 1)
+        else:
+            lines.append(line)
+    return lines
+
+
+class _Project:
+    """Collects the files of one declaration."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root.resolve()
+        self._files: dict[str, bytes] = {}
+        self._packages: set[str] = set()
+        self._left_bytes = ENVIRONMENT_FILES_BYTES_MAX
+
+    def has(self, name: str) -> bool:
+        return os.path.isfile(self._root / name)  # noqa: PTH113 - never raises
+
+    def _read(self, name: str) -> bytes:
+        path = (self._root / name).resolve()
+        if not path.is_relative_to(self._root):
+            raise InvalidSpec(f"environment: {name} is outside the project")
+        with path.open("rb") as file:
+            data = file.read(self._left_bytes + 1)
+        if len(data) > self._left_bytes:
+            limit = ENVIRONMENT_FILES_BYTES_MAX // MIB
+            raise InvalidSpec(f"environment: with {name}, its files exceed {limit} MiB")
+        return data
+
+    def _add(self, name: str) -> bool:
+        """Whether the file exists and is new."""
+        if name in self._files or not self.has(name):
+            return False
+        self._files[name] = self._read(name)
+        self._left_bytes -= len(self._files[name])
+        return True
+
+    def _pyproject(self, folder: str) -> dict[str, Any]:
+        name = _join(folder, PYPROJECT)
+        return parse_toml(self._read(name), name=name) if self.has(name) else {}
+
+    def script_block(self, name: str) -> str:
+        """The script's inline metadata (PEP 723), or ""."""
+        text = self._read(name).decode("utf-8-sig", "replace") if self.has(name) else ""
+        found = _SCRIPT_BLOCK.search(text.replace("\r\n", "\n"))
+        return f"{found[0]}\n" if found else ""
+
+    def detect(self, folder: str) -> Declaration:
+        pyproject = self._pyproject(folder)
+        project = table(pyproject, "project")
+        has_dependencies = (
+            project.get("dependencies")
+            or "dependencies" in project.get("dynamic", ())
+            or table(pyproject, "tool", "poetry", "dependencies")
+        )
+        own = [PYPROJECT] if project or has_dependencies or "dependency-groups" in pyproject else []
+        own.append("setup.py")
+        pins = _join(folder, REQUIREMENTS)
+        is_pip = has_dependencies or self.has(pins)
+        order = (*_LOCKS, *own, REQUIREMENTS) if is_pip else (*_LOCKS, *_CONDA, *own)
+        for name in order:
+            if self.has(file := _join(folder, name)):
+                return self.declaration(file, pins=pins if name in own and self.has(pins) else "")
+        where = "the project folder" if folder == "." else folder
+        raise InvalidSpec(
+            f"environment: {where} declares no dependencies",
+            hint=f"Titan looks for {', '.join(DECLARING_FILES[:-1])} and a script's inline metadata",
+        )
+
+    def declaration(self, file: str, *, pins: str = "") -> Declaration:
+        kind, folder = _kind_of(file), _parent(file)
+        if kind == "script":
+            return self._script(file)
+        if kind == "requirements":
+            folder = "."  # pip resolves `-e .` against the working directory
+        pyproject = self._pyproject(folder)
+        if kind == "pyproject":
+            kind, file, pins = self._tool_for(file, pyproject, pins=pins)
+        is_package = kind != "requirements" and self._is_package(folder, pyproject)
+        if kind == "requirements" or pins:
+            self._add_requirements(pins or file, cwd=folder)
+        elif kind == "conda":
+            self._add_conda(file)
+        elif self._add(file) and kind != "pyproject":
+            self._add_paths_in(file)
+        if is_package or kind not in ("requirements", "conda"):
+            for one in dict.fromkeys((folder, _parent(file))):
+                self._add_package(one)
+        for one in dict.fromkeys((".", folder, _parent(file))):
+            for name in _SETTINGS:
+                self._add(_join(one, name))
+        if table(
+            pyproject, "tool", "uv"
+        ):  # its indexes and overrides apply to any `uv pip install`
+            self._add(_join(folder, PYPROJECT))
+        return Declaration(
+            kind=kind,
+            file=file,
+            folder=folder,
+            files=self._files,
+            pyproject=pyproject,
+            is_package=is_package,
+            pins=pins,
+        )
+
+    def _tool_for(
+        self, file: str, pyproject: Mapping[str, Any], *, pins: str
+    ) -> tuple[Kind, str, str]:
+        """A project without its own lock file may be Poetry's, or a member of a locked workspace."""
+        folder = PurePosixPath(_parent(file))
+        for above in folder.parents:
+            lock = _join(str(above), "uv.lock")
+            member = b'= "%s" }' % os.fsencode(folder.relative_to(above))
+            if self.has(lock) and member in self._read(lock):
+                return "uv", lock, ""
+        poetry = table(pyproject, "tool", "poetry")
+        if poetry.keys() & {"dependencies", "group"}:
+            return "poetry", file, ""
+        return "pyproject", file, pins
+
+    def _is_package(self, folder: str, pyproject: Mapping[str, Any]) -> bool:
+        poetry = table(pyproject, "tool", "poetry")
+        said = table(pyproject, "tool", "uv").get("package", poetry.get("package-mode"))
+        if said is not None:
+            return bool(said)
+        has_backend = "build-system" in pyproject and ("project" in pyproject or bool(poetry))
+        return has_backend or self.has(_join(folder, "setup.py"))
+
+    def _script(self, file: str) -> Declaration:
+        block = self.script_block(file)
+        if not block:
+            raise InvalidSpec(f"environment: {file} has no '# /// script' block")
+        self._files[file] = block.encode()
+        text = "\n".join(line[2:] for line in block.splitlines()[1:-1])
+        self._add(f"{file}.lock")
+        self._add_paths_in(file)
+        self._add(_join(_parent(file), "uv.toml"))
+        if table(self._pyproject(_parent(file)), "tool", "uv"):
+            self._add(_join(_parent(file), PYPROJECT))
+        return Declaration(
+            kind="script",
+            file=file,
+            folder=_parent(file),
+            files=self._files,
+            pyproject=parse_toml(text.encode(), name=f"{file}: script metadata"),
+            is_package=False,
+        )
+
+    def _add_requirements(self, name: str, *, cwd: str) -> None:
+        if self._add(name):
+            self._add_lines(_lines(self._files[name], name=name), folder=_parent(name), cwd=cwd)
+
+    def _add_lines(self, lines: Iterable[str], *, folder: str, cwd: str) -> None:
+        for line in lines:
+            if found := _INCLUDE.fullmatch(line):
+                if "://" not in found[4]:
+                    self._add_requirements(_join(folder, found[4]), cwd=cwd)
+            elif found := _LOCAL_PATH.fullmatch(line):
+                for base in dict.fromkeys((cwd, folder)):
+                    self._add_local(_join(base, found[1].strip()))
+
+    def _add_conda(self, file: str) -> None:
+        import yaml
+
+        self._add(file)
+        try:
+            document = yaml.safe_load(self._files[file])
+        except yaml.YAMLError as error:
+            raise InvalidSpec(f"{file}: {' '.join(str(error).split())}") from None
+        listed = document.get("dependencies") if isinstance(document, dict) else None
+        if not isinstance(listed, list):
+            raise InvalidSpec(f"environment: {file} has no list of conda dependencies")
+        for entry in listed:
+            if isinstance(entry, dict) and isinstance(lines := entry.get("pip"), list):
+                self._add_lines(map(str, lines), folder=_parent(file), cwd=_parent(file))
+
+    def _add_paths_in(self, name: str) -> None:
+        for path in dict.fromkeys(_TOML_PATH.findall(self._files[name])):
+            self._add_local(_join(_parent(name), os.fsdecode(path)))
+
+    def _add_local(self, name: str) -> None:
+        """A local dependency: an archive, a folder of archives or a package's source."""
+        if name.startswith(("/", "../")) or name == "..":
+            return  # the installer reports it, unless the worker has it
+        if name.endswith(_ARCHIVES):
+            self._add(name)
+        elif any(self.has(_join(name, one)) for one in _METADATA):
+            self._add_package(name)
+        elif os.path.isdir(self._root / name):  # noqa: PTH112 - never raises
+            for archive in self._glob(name, "*"):
+                if archive.endswith(_ARCHIVES):
+                    self._add(archive)
+
+    def _add_package(self, folder: str) -> None:
+        if folder in self._packages:
+            return
+        self._packages.add(folder)
+        for name in _METADATA:
+            self._add(_join(folder, name))
+        pyproject = self._pyproject(folder)
+        if pyproject:
+            self._add_paths_in(_join(folder, PYPROJECT))
+        for pattern in table(pyproject, "tool", "uv", "workspace").get("members", ()):
+            for member in self._glob(folder, str(pattern)):
+                self._add_local(member)
+        project = table(pyproject, "project")
+        if not project or {"dependencies", "optional-dependencies"} & {*project.get("dynamic", ())}:
+            for pattern in ("*requirements*", "*requirements*/*"):  # what build backends read
+                for name in self._glob(folder, pattern):
+                    self._add(name)
+            for name in _named_files(table(pyproject, "tool")):
+                self._add(_join(folder, name))
+
+    def _glob(self, folder: str, pattern: str) -> list[str]:
+        if not pattern.strip("./") or pattern.startswith(("/", "..")):
+            return []
+        found = (self._root / folder).glob(pattern)
+        return sorted(os.path.relpath(path, self._root) for path in found)
+
+
+def _named_files(tool: Mapping[str, Any]) -> list[str]:
+    """The files from which setuptools reads dynamic dependencies."""
+    dynamic = table(tool, "setuptools", "dynamic")
+    optional = table(dynamic, "optional-dependencies")
+    entries = [table(dynamic, "dependencies"), *(table(optional, name) for name in optional)]
+    files = [entry.get("file", []) for entry in entries]
+    return [str(name) for one in files for name in (one if isinstance(one, list) else [one])]
+
+
+def _kind_of(file: str) -> Kind:
+    name = PurePosixPath(file).name
+    if name in _METADATA:
+        return "pyproject"
+    if name.endswith(".py"):
+        return "script"
+    if name.endswith((".yml", ".yaml")):
+        return "conda"
+    if name.startswith("pylock.") and name.endswith(".toml"):
+        return "pylock"
+    if name in ("uv.lock", "poetry.lock"):
+        return "uv" if name == "uv.lock" else "poetry"
+    if name.endswith((".txt", ".in", ".pip")) or "requirements" in name:
+        return "requirements"
+    raise InvalidSpec(
+        f"environment: Titan cannot build an environment from {file}",
+        hint="for other package managers, use `setup`",
+    )
+
+
+def _lines(data: bytes, *, name: str) -> tuple[str, ...]:
+    return requirements.lines_of(readable(decode(data, name=name, keep_bytes=True)))
+
+
+def _join(folder: str, name: str) -> str:
+    return os.path.normpath(PurePosixPath(folder, name))
+
+
+def _parent(name: str) -> str:
+    return str(PurePosixPath(name).parent)

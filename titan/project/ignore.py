@@ -1,0 +1,127 @@
+"""Which files of a project travel: everything but what ignore files name.
+
+`.gitignore` and `.titanignore` count in every folder, as git reads them; `.titanignore` is read after
+`.gitignore`, so `!path` in it brings something back. Inside a git repository those of the folders above
+count too, and the rules that are git's alone (`outer_rules.py`). `.git`, `.venv`, `__pycache__` and Titan's
+own data never travel; other virtual environments only when a rule brings them back. Only `.titanignore`
+excludes a file that git tracks.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Container, Iterable, Iterator
+from itertools import accumulate
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from titan.files import data_folders
+from titan.project.git_index import read_index, refuse_missing_submodules
+from titan.project.ignore_rules import (
+    IGNORE_FILES,
+    Rules,
+    is_ignored,
+    leads_to_wanted,
+    line_for,
+    rules_of,
+)
+from titan.project.outer_rules import outer_rules, outer_titan_rules
+
+log = logging.getLogger(__name__)
+
+_NEVER: Final = frozenset({".git", ".venv", "__pycache__"})
+
+
+class _Folder(NamedTuple):
+    """A folder to look into, and what the rules say of it (as `is_ignored`)."""
+
+    name: str  # relative to the root, "" or ending in "/"
+    rules: tuple[Rules, ...]
+    verdict: bool | None = None  # True: only what is brought back by its path travels
+
+
+def walk(root: Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Names relative to `root`, with "/", of what travels; directories only when they are empty.
+
+    Links are not followed. Iterative, so no depth of folders is too deep. What vanishes meanwhile is passed
+    over. Raises `OSError` for a folder that cannot be read, `InvalidSpec` for an uninitialized submodule.
+    """
+    index = read_index(root.absolute())
+    seen: set[str] = set()
+    for name, about in _walk(root, outer_rules(root)):
+        seen.add(name)
+        yield name, about
+    if rest := _with_folders(index.files - seen):
+        for name, about in _walk(root, outer_titan_rules(root.absolute()), only=rest):
+            if name in index.files and name not in seen:
+                seen.add(name)
+                yield name, about
+    refuse_missing_submodules([name for name in index.missing_submodules if name in seen])
+
+
+def _with_folders(names: Iterable[str]) -> set[str]:
+    found: set[str] = set()
+    for name in names:
+        found.update(accumulate(name.split("/"), "{}/{}".format))
+    return found
+
+
+def _walk(
+    root: Path, outer: tuple[Rules, ...], *, only: Container[str] | None = None
+) -> Iterator[tuple[str, os.stat_result]]:
+    """With `only`, just these paths are visited, and `.gitignore` does not apply."""
+    files = IGNORE_FILES if only is None else IGNORE_FILES[-1:]
+    waiting = [_Folder("", outer)]
+    while waiting:
+        folder = waiting.pop()
+        here = root / folder.name
+        try:
+            found = data_folders.entries(here, is_top=not folder.name)
+        except FileNotFoundError:
+            if not folder.name:
+                raise
+            continue
+        if folder.verdict is None and _is_environment(here, found):
+            continue
+        rules = folder.rules
+        if not folder.verdict:
+            if any(entry.name.lower() in files for entry in found):
+                rules = (*rules, *rules_of(here, below=folder.name, files=files))
+            if not found and folder.name:
+                if not data_folders.is_data(here):
+                    yield folder.name.rstrip("/"), os.lstat(here)
+                elif not data_folders.is_only_data(here):
+                    log.warning(
+                        "%s contains Titan's data: other files in it are not uploaded either", here
+                    )
+        for entry in (one for one in found if only is None or folder.name + one.name in only):
+            is_dir = entry.is_dir(follow_symlinks=False)
+            name = f"{folder.name}{entry.name}"
+            verdict = is_ignored(f"{name}/" if is_dir else name, rules)
+            if entry.name in _NEVER or (verdict and not (is_dir and leads_to_wanted(name, rules))):
+                continue
+            if is_dir:
+                waiting.append(_Folder(f"{name}/", rules, verdict))
+                continue
+            try:
+                about = entry.stat(follow_symlinks=False)
+            except FileNotFoundError:
+                continue
+            yield name, about
+
+
+def how_to_include(name: str) -> str:
+    """What to do so that a file of a project travels, which does not."""
+    never = next((part for part in name.split("/") if part in _NEVER), None)
+    if never is not None:
+        return f"{never} is never uploaded: move the file out of it"
+    return (
+        f"an ignore rule excludes it: add the line '{line_for(name)}' to the project's .titanignore"
+    )
+
+
+def _is_environment(folder: Path, found: list[os.DirEntry[str]]) -> bool:
+    """Whether it is a virtual environment that uses a Python of this machine."""
+    is_one = any(entry.name == "pyvenv.cfg" for entry in found)
+    return is_one and (folder / "bin" / "python").is_symlink()
