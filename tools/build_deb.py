@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from titan import __version__
-from titan.cli.service_users import JOB_USER, MASTER_USER, WORKER_USER
-from titan.cli.units import NODE, WORKER, Service, unit
+from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
+from titan.cli.servers.systemd_units import NODE, WORKER, Service, unit
 
 ROOT: Final = Path(__file__).parents[1]
 BUILD: Final = ROOT / "build/deb"

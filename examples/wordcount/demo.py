@@ -21,11 +21,11 @@ import words
 
 from titan.api.jobs import JobView
 from titan.cli.ask import worker_names
+from titan.cli.display.progress import Progress, progress
 from titan.cli.local import LocalCluster, Member, quiet_ports
 from titan.cli.output import print_table, say, styled
-from titan.cli.progress import Progress, progress
+from titan.cli.servers.up import wait_ready
 from titan.cli.text import Styled
-from titan.cli.up import wait_ready
 from titan.ids import JobId
 from titan.sdk import AsyncClient
 

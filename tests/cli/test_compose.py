@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from titan.cli.node import node
-from titan.cli.worker import worker
+from titan.cli.servers.node import node
+from titan.cli.servers.worker import worker
 from titan.config import split_address
 
 ROOT = Path(__file__).parents[2]

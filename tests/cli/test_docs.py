@@ -12,7 +12,7 @@ import pytest
 
 from titan import extras, limits
 from titan.cli.main import ENTRIES
-from titan.cli.worker import worker
+from titan.cli.servers.worker import worker
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS
 from tools.docs.common import Undocumented

@@ -17,10 +17,10 @@ from titan import __version__
 from titan.api.channels import ChannelView
 from titan.api.workers import ListWorkers, WorkerView
 from titan.cli.checkup import integrations, machine, masters, services
+from titan.cli.checkup.doctor import doctor
 from titan.cli.checkup.findings import Finding
 from titan.cli.checkup.masters import Seen
 from titan.cli.checkup.processes import MASTER, WORKER, Process
-from titan.cli.doctor import doctor
 from titan.errors import TimedOut
 from titan.fsm.views import read
 from titan.ids import WorkerId

@@ -10,7 +10,7 @@ import pytest
 
 from titan.cli import main
 from titan.cli.groups import TOPICS
-from titan.cli.work import WorkCommand
+from titan.cli.submit.work import WorkCommand
 
 
 def resolve(words):

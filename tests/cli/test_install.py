@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from titan.cli import install as module
-from titan.cli import service_users
 from titan.cli.checkup import job_users
 from titan.cli.checkup.processes import Process
-from titan.cli.install import install
 from titan.cli.local import quiet_ports
-from titan.cli.units import quoted
+from titan.cli.servers import install as module
+from titan.cli.servers import service_users
+from titan.cli.servers.install import install
+from titan.cli.servers.systemd_units import quoted
 from titan.errors import UserError
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from titan.cli.local import LocalCluster, Member, free_ports, quiet_ports
-from titan.cli.up import patience_s, remembered_ports
+from titan.cli.servers.up import patience_s, remembered_ports
 from titan.errors import UserError
 
 

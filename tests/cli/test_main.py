@@ -39,7 +39,8 @@ def test_every_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -
 def test_help_imports_no_command_and_nothing_heavy() -> None:
     code = (
         "import sys; from titan.cli import main; main.run(['--help']);"
-        "heavy = ('rich', 'asyncio', 'msgspec', 'aiohttp', 'titan.sdk', 'titan.master', 'titan.cli.up');"
+        "heavy = ('rich', 'asyncio', 'msgspec', 'aiohttp', 'titan.sdk', 'titan.master',"
+        "'titan.cli.servers');"
         "sys.exit(','.join(name for name in heavy if name in sys.modules) or 0)"
     )
     ended = subprocess.run(
@@ -50,7 +51,8 @@ def test_help_imports_no_command_and_nothing_heavy() -> None:
 
 def test_commands_that_only_look_load_nothing_that_submits_or_draws() -> None:
     code = (
-        "import sys, titan.cli.jobs, titan.cli.logs, titan.cli.runs, titan.sdk.reading;"
+        "import sys, titan.cli.monitor.jobs, titan.cli.monitor.logs, titan.cli.monitor.runs;"
+        "import titan.sdk.reading;"
         "heavy = ('rich', 'aiohttp', 'cryptography', 'titan.sdk.runs', 'titan.project.bundle', 'yaml');"
         "sys.exit(','.join(name for name in heavy if name in sys.modules) or 0)"
     )

@@ -16,9 +16,9 @@ from titan.api.printed import as_printed
 from titan.api.runs import RunView
 from titan.cli import main as cli_main
 from titan.cli import output
-from titan.cli.progress import LineProgress, LiveProgress, progress
-from titan.cli.run import read_parameters
-from titan.cli.store import text_if_text
+from titan.cli.data.store import text_if_text
+from titan.cli.display.progress import LineProgress, LiveProgress, progress
+from titan.cli.submit.run import read_parameters
 from titan.cli.table import lay_out
 from titan.cli.text import Styled, log_line
 from titan.errors import UserError

@@ -10,8 +10,8 @@ import pytest
 
 from tests.cluster.test_pipelines_from_git import commit
 from tests.cluster.test_triggers import git
-from titan.cli.git_checkout import check_out
-from titan.cli.repository import Repository
+from titan.cli.saved.git_checkout import check_out
+from titan.cli.saved.repository import Repository
 from titan.errors import InvalidSpec
 
 GOOD = "jobs: [{id: a, command: 'true'}]\n"

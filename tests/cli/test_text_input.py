@@ -9,8 +9,8 @@ import pytest
 
 from titan.cli import ask
 from titan.cli import main as cli_main
-from titan.cli.env_file import read_env_file
-from titan.cli.many import items_of
+from titan.cli.servers.env_file import read_env_file
+from titan.cli.submit.many import items_of
 from titan.errors import UserError
 from titan.pipeline_file.loader import load_pipeline
 

@@ -6,9 +6,9 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, job
 from titan.api.fleet import Depth, FleetStatus, Queues, WorkerHealth
-from titan.cli.screen import keys_in
+from titan.cli.display.screen import keys_in
+from titan.cli.monitor.top_pages import Choice, page
 from titan.cli.text import columns_of
-from titan.cli.top_pages import Choice, page
 from titan.fsm import overview
 from titan.fsm.views import run_view
 from titan.ids import RunId, WorkerId

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from titan.api.mutations import RevisionView
-from titan.cli.graph import own_newest
+from titan.cli.monitor.graph import own_newest
 from titan.errors import UserError
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from titan.cli import attached
+from titan.cli.submit import attached
 from titan.sched.explain_types import NOTHING
 
 

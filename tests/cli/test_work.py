@@ -12,11 +12,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from titan.cli import main as cli_main
-from titan.cli import process
-from titan.cli.embedded import embedded
-from titan.cli.many import download_outputs, items_of
-from titan.cli.run import run as run_command
-from titan.cli.work import Asked, Words, folder_that_travels, work_of
+from titan.cli.servers import process
+from titan.cli.submit.embedded import embedded
+from titan.cli.submit.many import download_outputs, items_of
+from titan.cli.submit.run import run as run_command
+from titan.cli.submit.work import Asked, Words, folder_that_travels, work_of
 from titan.errors import UserError
 from titan.sdk.artifacts import JobFile
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from titan.cli import main as cli_main
-from titan.cli.work import Asked, Words, work_of
-from titan.cli.work_environment import missing_package_hint
+from titan.cli.submit.work import Asked, Words, work_of
+from titan.cli.submit.work_environment import missing_package_hint
 from titan.errors import UserError
 from titan.pipeline_file.loader import load_pipeline
 from titan.sdk import TitanJob

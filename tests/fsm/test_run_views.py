@@ -20,7 +20,7 @@ from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.runs import GetRun, ListRuns, RetryJob
 from titan.api.schedules import BackfillSchedule, FireSchedule, SetSchedule
 from titan.calls.values import encode_argument, encode_call
-from titan.cli.job_table import print_folded
+from titan.cli.display.job_table import print_folded
 from titan.errors import NotFound, UserError
 from titan.fsm.budgets.views import _counts
 from titan.fsm.views import read

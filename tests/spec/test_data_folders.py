@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from titan.cli.up import remembered_ports
+from titan.cli.servers.up import remembered_ports
 from titan.errors import UserError
 from titan.exec.datadir import DataDir
 from titan.files.data_folders import entries, mark

@@ -16,10 +16,10 @@ from typing import Any, Final
 from unittest import mock
 
 from titan.api.gates import GateView
-from titan.cli.embedded import embedded_slots
 from titan.cli.local import LocalCluster, quiet_ports
-from titan.cli.process import require_linux
-from titan.cli.up import wait_ready
+from titan.cli.servers.process import require_linux
+from titan.cli.servers.up import wait_ready
+from titan.cli.submit.embedded import embedded_slots
 from titan.errors import Conflict, InvalidSpec, TitanError
 from titan.limits import NAMESPACES_MAX
 from titan.sdk import RunHandle, TitanClient

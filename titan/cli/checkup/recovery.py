@@ -12,7 +12,7 @@ from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
 from titan.cli import output
 from titan.cli.checkup.findings import NOTE, Finding, judged
 from titan.cli.checkup.integrations import TIMEOUT_S, read
-from titan.cli.recovery_key import CREATE
+from titan.cli.operate.recovery_key import CREATE
 from titan.errors import AccessDenied, Unavailable
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.wire.connection import Connection

@@ -1,0 +1,250 @@
+"""`titan set`, `add`, `skip` and `reroute`: changing a run while it lives."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from titan.cli import ask
+from titan.cli.monitor.graph import say_revision
+from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.targets import (
+    about,
+    complete_run,
+    find,
+    job_arguments,
+    run_named,
+    target_named,
+)
+from titan.errors import UserError
+from titan.sdk.names import Pick, Target
+from titan.spec.values import is_expression
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient, RunEdits
+
+
+def _change_options() -> Decorator:
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        for option in (
+            json_option(),
+            masters_option(),
+            click.option("--note", default="", help="A reason to record in the run's history."),
+            click.option("--if-revision", type=int, default=0, metavar="N",
+                         help="Apply the change only if the run is still at revision N."),
+        ):  # fmt: skip
+            command = option(command)
+        return command
+
+    return add
+
+
+def _mutate(
+    masters: ask.Masters,
+    target: Target,
+    edit: Callable[[str], RunEdits],
+    *,
+    if_revision: int,
+    note: str,
+    as_json: bool,
+) -> None:
+    """Change the job that is meant: `edit` makes the change from its id."""
+
+    async def work(client: AsyncClient) -> tuple[str, int]:
+        run, job = await find(client, target)
+        return run, await client.mutate(run, edit(job), if_revision=if_revision, note=note)
+
+    run, revision = ask.run(masters, about(target, work))
+    say_revision(run, revision, as_json=as_json)
+
+
+def _listed(text: str | None) -> list[str] | None:
+    return None if text is None else [part.strip() for part in text.split(",") if part.strip()]
+
+
+def _pairs(pairs: tuple[str, ...], *, what: str) -> dict[str, str]:
+    found = {}
+    for pair in pairs:
+        name, sign, value = pair.partition("=")
+        if not sign or not name:
+            raise UserError(f"{what} {pair!r}: expected NAME=VALUE")
+        found[name] = value
+    return found
+
+
+@click.command(name="set")
+@job_arguments()
+@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
+@click.option("--resources", metavar="NAME=N", multiple=True,
+              help="Replace the job's resource requests; may be repeated.")  # fmt: skip
+@click.option(
+    "--priority",
+    type=int,
+    help="Scheduling priority; higher runs first and can cause preemption of preemptible jobs.",
+)
+@click.option("--parents", metavar="JOB,…", help="Replace the job's dependencies; '' for none.")
+@click.option(
+    "--affinity/--no-affinity",
+    default=None,
+    help="Whether to run on the same worker as a parent job.",
+)
+@click.option("--retries", type=int, help="Number of retries after the first attempt.")
+@click.option(
+    "--timeout", type=float, metavar="SECONDS", help="Timeout after which an attempt is killed."
+)
+@click.option("--args", help="The job's arguments, split using shell syntax.")
+@click.option("--env", metavar="NAME=VALUE", multiple=True,
+              help="Replace the job's environment variables; may be repeated.")  # fmt: skip
+@_change_options()
+def set_command(
+    *,
+    run: str,
+    job: str,
+    requirement: str | None,
+    resources: tuple[str, ...],
+    parents: str | None,
+    env: tuple[str, ...],
+    if_revision: int,
+    note: str,
+    masters: ask.Masters,
+    as_json: bool,
+    **plain: Any,
+) -> None:
+    """Change a job's priority, resources or other settings.
+
+    The job must not have started.
+
+    \b
+    Examples:
+      titan set RUN train --priority 10 --resources gpus=2
+    """
+    from titan.sdk import RunEdits
+
+    fields: dict[str, Any] = {name: value for name, value in plain.items() if value is not None}
+    for name, listed in (("requirement", _listed(requirement)), ("parents", _listed(parents))):
+        if listed is not None:
+            fields[name] = listed
+    if resources:
+        fields["resources"] = {
+            name: _number(value, what=name)
+            for name, value in _pairs(resources, what="--resources").items()
+        }
+    if env:
+        fields["env"] = _pairs(env, what="--env")
+    _mutate(
+        masters,
+        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        lambda name: RunEdits().set(name, **fields),
+        if_revision=if_revision,
+        note=note,
+        as_json=as_json,
+    )
+
+
+def _number(text: str, *, what: str) -> float | str:
+    if is_expression(text):
+        return text
+    try:
+        return float(text)
+    except ValueError:
+        raise UserError(f"--resources {what}: invalid number {text!r}") from None
+
+
+@click.command()
+@click.argument("run", shell_complete=complete_run)
+@click.argument("file", type=EXISTING_FILE)
+@_change_options()
+def add(
+    *, run: str, file: Path, if_revision: int, note: str, masters: ask.Masters, as_json: bool
+) -> None:
+    """Add jobs from a pipeline file to a run.
+
+    The new jobs can depend on existing jobs.
+
+    \b
+    Examples:
+      titan add RUN extra.yaml
+    """
+    run = run_named(masters, run, pick=Pick.ACTIVE)
+
+    async def work(client: AsyncClient) -> int:
+        return await client.add_yaml(run, file, if_revision=if_revision, note=note)
+
+    say_revision(run, ask.run(masters, work), as_json=as_json)
+
+
+@click.command()
+@job_arguments()
+@_change_options()
+def skip(
+    *, run: str, job: str, if_revision: int, note: str, masters: ask.Masters, as_json: bool
+) -> None:
+    """Skip a job.
+
+    Its children run or are skipped according to their trigger rules.
+
+    \b
+    Examples:
+      titan skip RUN report
+    """
+    from titan.sdk import RunEdits
+
+    _mutate(
+        masters,
+        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        lambda name: RunEdits().skip(name),
+        if_revision=if_revision,
+        note=note,
+        as_json=as_json,
+    )
+
+
+@click.command()
+@job_arguments()
+@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
+@click.option(
+    "--affinity/--no-affinity",
+    default=None,
+    help="Whether to run on the same worker as a parent job.",
+)
+@click.option("--restart", is_flag=True, help="Stop and restart the job if it is already running.")
+@_change_options()
+def reroute(
+    *,
+    run: str,
+    job: str,
+    requirement: str | None,
+    affinity: bool | None,
+    restart: bool,
+    if_revision: int,
+    note: str,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Move a job to another worker.
+
+    A running job is moved only with --restart.
+
+    \b
+    Examples:
+      titan reroute RUN train --requirement GPU --restart
+    """
+    from titan.sdk import RunEdits
+
+    where = _listed(requirement)
+    if where is None and affinity is None and not restart:
+        raise UserError(
+            "specify where to run the job", hint="--requirement, --affinity or --restart"
+        )
+    _mutate(
+        masters,
+        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        lambda name: RunEdits().reroute(name, where, affinity=affinity, restart=restart),
+        if_revision=if_revision,
+        note=note,
+        as_json=as_json,
+    )

@@ -1,0 +1,160 @@
+"""`titan dlq`: jobs whose retries are used up: list them, see why, run them again in their runs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from titan.api.mutations import DeadView
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.moments import moment_ms
+from titan.cli.monitor.jobs import show_job
+from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.targets import about, complete_job, run_named, target_named
+from titan.errors import UserError
+from titan.sdk.names import Pick, Target
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+@click.group(cls=Group)
+def dlq() -> None:
+    """Inspect and replay the dead-letter queue.
+
+    A dead letter is a job that has exhausted its retries.
+
+    \b
+    Examples:
+      titan dlq list --since 2h
+      titan dlq replay --name etl
+    """
+
+
+def _filters() -> Decorator:
+    def add(command):  # type: ignore[no-untyped-def]
+        for option in (
+            click.option("--reason", default="", metavar="TEXT",
+                         help="Filter by failure reasons that contain TEXT."),
+            click.option("--since", default="", metavar="WHEN",
+                         help="Only failures since this time: 90s, 15m, 2h, 7d or an ISO timestamp."),
+            click.option("--text", default="", metavar="TEXT",
+                         help="Filter by run, pipeline or job names that contain TEXT."),
+            click.option("--name", default="", help="Filter by pipeline."),
+            click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run."),
+        ):  # fmt: skip
+            command = option(command)
+        return command
+
+    return add
+
+
+@dlq.command(name="list")
+@_filters()
+@click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
+              help="Maximum number of dead letters to list.")  # fmt: skip
+@masters_option()
+@json_option()
+def list_letters(
+    *,
+    in_run: str,
+    name: str,
+    since: str,
+    reason: str,
+    text: str,
+    limit: int,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """List dead letters, the latest first."""
+    moment = moment_ms(since)
+    in_run = run_named(masters, in_run)
+
+    async def work(client: AsyncClient) -> list[DeadView]:
+        return await client.dead_letters(
+            limit, run=in_run, name=name, since_ms=moment, reason=reason, text=text
+        )
+
+    found = ask.run(masters, work)
+    if as_json:
+        output.print_json(found)
+        return
+    output.print_table(
+        ("run", "name", "job", "died", "#attempts", "#exit", "reason"),
+        [
+            (
+                one.run,
+                one.name,
+                one.job,
+                output.ago(one.died_ms),
+                str(one.attempts - one.retractions),
+                "-" if one.exit_code is None else str(one.exit_code),
+                one.reason,
+            )
+            for one in found
+        ],
+        empty="no dead letters",
+    )
+
+
+@dlq.command()
+@click.argument("job", nargs=-1, required=True, metavar="[RUN] JOB", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
+@masters_option()
+@json_option()
+def show(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
+    """Show a dead letter's failure reason and attempts."""
+    show_job(masters, target_named(masters, job, in_run=in_run), as_json=as_json)
+
+
+@dlq.command()
+@click.argument("job", nargs=-1, metavar="[[RUN] JOB]", shell_complete=complete_job)
+@click.option(
+    "--all", "everything", is_flag=True, help="Replay all dead letters that match the filters."
+)
+@_filters()
+@masters_option()
+@json_option()
+def replay(
+    *,
+    job: tuple[str, ...],
+    everything: bool,
+    in_run: str,
+    name: str,
+    since: str,
+    reason: str,
+    text: str,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Replay dead letters in their original runs.
+
+    Select one JOB, or several with --all or a filter. Jobs that ended because of them also run
+    again.
+    """
+    moment = moment_ms(since)
+    if not job and not (everything or in_run or name or since or reason or text):
+        raise UserError("specify what to replay", hint="a job, --all, or a filter such as --name")
+    if job and (everything or name or since or reason or text):
+        raise UserError("a job cannot be combined with --all or a filter", hint="choose one")
+
+    if job:
+        target = target_named(masters, job, in_run=in_run, pick=Pick.ONLY)
+    else:
+        target = Target(run_named(masters, in_run, pick=Pick.ONLY), "")
+
+    async def work(client: AsyncClient) -> int:
+        if target.job:
+            await client.replay(target.job, target.run or None)
+            return 1
+        return await client.replay_all(
+            run=target.run, name=name, since_ms=moment, reason=reason, text=text
+        )
+
+    count = ask.run(masters, about(target, work) if job else work)
+    if as_json:
+        output.print_json({"replayed": count})
+    else:
+        output.say(f"{count} dead letter{'' if count == 1 else 's'} will run again")

@@ -1,0 +1,190 @@
+"""`titan gates`, `approve` and `reject`: what waits for people, and deciding it."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from titan.api.gates import GateView
+from titan.api.printed import as_printed
+from titan.cli import ask, output
+from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.submit.run import read_pairs
+from titan.cli.targets import about, complete_job, run_named, target_named
+from titan.sdk.names import Pick
+from titan.spec.gates import answers_text
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+    from titan.sdk.gates import Decided
+
+
+@click.command()
+@click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run.")
+@masters_option()
+@json_option()
+def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
+    """List pending approvals.
+
+    Shows human-in-the-loop gates, newest runs first. Decide with `titan approve` or `titan
+    reject`.
+
+    \b
+    Examples:
+      titan gates --run RUN
+    """
+    in_run = run_named(masters, in_run)
+
+    async def work(client: AsyncClient) -> tuple[list[GateView], bool]:
+        return await client.pending_gates(in_run or None), client.is_safe
+
+    found, is_safe = ask.run(masters, work)
+    if as_json:
+        output.print_json([as_printed(gate) for gate in found])
+        return
+    output.print_table(
+        ("run", "pipeline", "gate", "waiting", "left", "approvals", "approvers", "message", "form"),
+        [gate_row(gate) for gate in found],
+        empty="no pending approvals",
+    )
+    if not is_safe and any(gate.users or gate.roles for gate in found):
+        output.say_claims("approver names and roles")
+
+
+def gate_row(gate: GateView) -> tuple[str, ...]:
+    """A gate as a row of the table."""
+    fields = [
+        answers_text({name: gate.answers.get(name)}) or f"{name}{'*' if one.required else ''}"
+        for name, one in gate.form.items()
+    ]
+    return (
+        gate.run,
+        gate.run_name,
+        gate.id,
+        output.ago(gate.opened_ms),
+        output.took(time.time_ns() // 1_000_000, gate.due_ms),
+        f"{len(gate.approvals)} of {gate.wanted}",
+        ", ".join((*gate.users, *(f"role {role}" for role in gate.roles))) or "anybody",
+        gate.message,
+        ", ".join(fields) or "-",
+    )
+
+
+def _who_options() -> Decorator:
+    def add(command: Any) -> Any:
+        for option in (
+            click.option("--role", default="", metavar="ROLE", help="The approver role to act in."),
+            click.option("--by", default="", metavar="NAME", help="The approver's name.  [default: you]"),
+            click.option("--comment", default="", metavar="TEXT",
+                         help="A comment to record with the decision."),
+            click.option("--run", "in_run", default="", metavar="RUN",
+                         help="The run the gate belongs to.  [default: the latest where it is pending]"),
+        ):  # fmt: skip
+            command = option(command)
+        return command
+
+    return add
+
+
+@click.command()
+@click.argument("gate", nargs=-1, required=True, metavar="[RUN] GATE", shell_complete=complete_job)
+@click.option("--answer", "pairs", multiple=True, metavar="NAME=VALUE",
+              help="Fill in a field of the gate's form; may be repeated.")  # fmt: skip
+@click.option("--seen", "seen_pairs", multiple=True, metavar="NAME=VALUE",
+              help="Approve only if the field still has this value; may be repeated.")  # fmt: skip
+@_who_options()
+@masters_option()
+@json_option()
+def approve(
+    *, gate: tuple[str, ...], pairs: tuple[str, ...], in_run: str, comment: str, by: str, role: str,
+    seen_pairs: tuple[str, ...], masters: ask.Masters, as_json: bool,
+) -> None:  # fmt: skip
+    """Approve a pending gate.
+
+    GATE is the ID of the approval gate or of the job it follows. Changing an answer voids
+    earlier approvals.
+
+    \b
+    Examples:
+      titan approve RUN review --comment 'Looks good'
+    """
+    answers = read_pairs(pairs, option="--answer")
+    seen = read_pairs(seen_pairs, option="--seen")
+    target = target_named(masters, gate, in_run=in_run, pick=Pick.ACTIVE)
+
+    async def work(client: AsyncClient) -> tuple[Decided, bool]:
+        before = await client.get_gate(target.job, target.run or None)
+        done = await client.approve(
+            before.id,
+            before.run,
+            comment=comment,
+            answers=answers,
+            by=by or None,
+            role=role,
+            seen=seen,
+        )
+        if before.form and not as_json:
+            _show_answers(before, await client.get_gate(done.gate, done.run))
+        return done, client.is_safe
+
+    _tell(*ask.run(masters, about(target, work)), as_json=as_json)
+
+
+def _show_answers(before: GateView, after: GateView) -> None:
+    if text := answers_text(after.answers):
+        output.say(f"answers: {text}", err=True)
+    counted = [one.by for one in after.approvals]
+    voided = [one.by for one in before.approvals if one.by not in counted]
+    if voided and after.round > before.round:
+        output.say(
+            f"the answers changed, which voids the approval of {', '.join(voided)}", err=True
+        )
+
+
+@click.command()
+@click.argument("gate", nargs=-1, required=True, metavar="[RUN] GATE", shell_complete=complete_job)
+@_who_options()
+@masters_option()
+@json_option()
+def reject(
+    *,
+    gate: tuple[str, ...],
+    in_run: str,
+    comment: str,
+    by: str,
+    role: str,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Reject a pending gate.
+
+    GATE is the ID of the approval gate or of the job it follows. The gate fails and is not
+    retried.
+
+    \b
+    Examples:
+      titan reject RUN review --comment 'Accuracy is too low'
+    """
+    target = target_named(masters, gate, in_run=in_run, pick=Pick.ACTIVE)
+
+    async def work(client: AsyncClient) -> tuple[Decided, bool]:
+        done = await client.reject(
+            target.job, target.run or None, comment=comment, by=by or None, role=role
+        )
+        return done, client.is_safe
+
+    _tell(*ask.run(masters, about(target, work)), as_json=as_json)
+
+
+def _tell(done: Decided, is_safe: bool, /, *, as_json: bool) -> None:
+    if as_json:
+        output.print_json(done._asdict())
+        return
+    if done.state == "WAITING":
+        output.say(f"{done.gate} of run {done.run}: {done.approvals} of {done.wanted} approvals")
+    else:
+        output.say(f"{done.gate} of run {done.run} is {done.state}")
+    if not is_safe:
+        output.say_claims("approver names and roles")

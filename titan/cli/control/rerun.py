@@ -1,0 +1,107 @@
+"""`titan rerun`: run the failed jobs again, with the same code or with today's."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from titan.cli import ask, output
+from titan.cli.monitor.graph import say_revision
+from titan.cli.options import json_option, masters_option
+from titan.cli.submit.local_files import note
+from titan.cli.targets import about, complete_run, run_named
+from titan.errors import AccessDenied, NotFound, TitanError
+from titan.ids import RunId
+from titan.sdk.names import Pick, Target
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_COMPARE_S: Final = 5.0
+_NAMES_SHOWN: Final = 3
+
+
+@click.command()
+@click.argument("run", shell_complete=complete_run)
+@click.option(
+    "--from", "job", default="", metavar="JOB", help="Rerun this job and its descendants."
+)
+@click.option("--code", type=click.Path(exists=True, path_type=Path), metavar="PATH",
+              help="Upload this project folder or pipeline file as the run's new code.")  # fmt: skip
+@click.option(
+    "-f", "--follow", is_flag=True, help="Show progress until the run finishes, like `titan run`."
+)
+@masters_option()
+@json_option()
+def rerun(
+    *, run: str, job: str, code: Path | None, follow: bool, masters: ask.Masters, as_json: bool
+) -> int:
+    """Rerun the failed jobs of a run.
+
+    The jobs run again in the same run, along with the jobs that ended because of them. If no job
+    failed, reruns the cancelled jobs.
+
+    They use the code that the run has, unless you pass --code. Completed jobs keep their results.
+    Checkpoints and recorded steps from other code are discarded.
+
+    \b
+    Examples:
+      titan rerun RUN --follow
+      titan rerun RUN --code .
+      titan rerun RUN --from transform
+    """
+    run = run_named(masters, run, pick=Pick.ONLY)
+
+    async def work(client: AsyncClient) -> int:
+        revision = await (
+            client.rerun_from(run, job, code=code) if job else client.rerun(run, code=code)
+        )
+        if code is None:
+            await _note_local_changes(client, run, job)
+        await _hint_at_parent(client, run)
+        if follow:
+            from titan.cli.submit.follow import follow_to_the_end
+
+            return await follow_to_the_end(client, RunId(run), as_json=as_json, outlives_us=True)
+        say_revision(run, revision, as_json=as_json)
+        return 0
+
+    return ask.run(masters, about(Target(run, job), work))
+
+
+async def _note_local_changes(client: AsyncClient, run: str, job: str) -> None:
+    """The rerun has started, so nothing here may fail the command."""
+    start = f" --from {job}" if job else ""
+    remedy = f"titan rerun {run}{start} --code .{output.here()}"
+    try:
+        async with asyncio.timeout(_COMPARE_S):
+            changed = await client._local_changes(run, Path.cwd())
+    except TimeoutError:
+        note(f"the jobs use the run's code, which is too large to compare; for yours: {remedy}")
+        return
+    except (TitanError, OSError):  # an older cluster, an uploaded archive, a deleted folder
+        return
+    if changed:
+        more = f" and {len(changed) - _NAMES_SHOWN} more" if changed[_NAMES_SHOWN:] else ""
+        names = ", ".join(changed[:_NAMES_SHOWN]) + more
+        note(f"the jobs use the run's code, not your changes to {names}; to use them: {remedy}")
+
+
+async def _hint_at_parent(client: AsyncClient, run: str) -> None:
+    """Rerunning a sub-run starts nothing in a parent whose job has ended."""
+    view = await client.get_run(run)
+    if not view.parent_run:
+        return
+    with suppress(NotFound, AccessDenied):
+        job = await client.get_job(view.parent_job, view.parent_run)
+        if job.subrun == view.id and job.state in ("FAILED", "CANCELLED", "COMPLETED"):
+            start = f" --from {job.id}" if job.state == "COMPLETED" else ""
+            output.say(
+                f"note: job '{job.id}' of the parent run stays {job.state}. When this sub-run has"
+                f" completed, continue with: titan rerun {job.run}{start}{output.here()}",
+                err=True,
+            )

@@ -1,0 +1,316 @@
+"""`titan services`: what is kept alive, where it is, and how to replace or stop it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from titan.api.printed import as_printed
+from titan.api.services import ServiceChange, ServiceStatus, ServiceView
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import json_option, masters_option
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.targets import about, complete_job, read_target, run_named
+from titan.sdk.names import Pick, Target
+from titan.spec.version_gates import Since
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+DEPLOY_TIMEOUT_S = 60.0
+
+
+@click.group(cls=Group, invoke_without_command=True)
+@masters_option()
+@json_option()
+@click.pass_context
+def services(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+    """List, deploy, scale and stop long-running services.
+
+    \b
+    Examples:
+      titan services deploy api.yaml
+      titan services scale api 3
+      titan services stop api
+    """
+    ctx.obj = masters
+    if ctx.invoked_subcommand is None:
+        show(masters, "", as_json=as_json)
+
+
+@services.command("list")
+@click.argument("name", default="")
+@masters_option()
+@json_option()
+@click.pass_obj
+def list_services(outer: ask.Masters, name: str, masters: ask.Masters, as_json: bool) -> None:
+    """List active services, or those named NAME."""
+    show(masters or outer, name, as_json=as_json)
+
+
+def show(masters: ask.Masters, name: str, *, as_json: bool) -> None:
+    """Print the services."""
+
+    async def work(client: AsyncClient) -> tuple[list[ServiceView], dict[str, str]]:
+        names = {} if as_json else await ask.worker_names(client)
+        return await client.list_services(name), names
+
+    found, names = ask.run(masters, work)
+    if as_json:
+        output.print_json([as_printed(view) for view in found])
+        return
+    output.print_table(
+        (
+            "service",
+            "health",
+            "address",
+            "version",
+            "run",
+            "worker",
+            "#restarts",
+            "since",
+            "reason",
+        ),
+        [
+            (
+                view.name,
+                output.styled(view.health),
+                view.address or "-",
+                view.version or "-",
+                view.run,
+                names.get(view.worker, view.worker) or "-",
+                str(view.restarts),
+                output.ago(view.since_ms) if view.since_ms else "-",
+                view.reason,
+            )
+            for view in found
+        ],
+        empty="no services; deploy one with: titan services deploy FILE",
+    )
+
+
+_timeout_option = click.option(
+    "--timeout", type=click.FloatRange(min=0.001), default=DEPLOY_TIMEOUT_S, show_default=True,
+    metavar="SECONDS", help="Roll back if a new replica is not healthy within this time.",
+)  # fmt: skip
+
+
+@services.command()
+@click.argument("file", type=EXISTING_FILE, metavar="FILE")
+@_timeout_option
+@click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE",
+              help="Set a pipeline parameter; may be repeated.")  # fmt: skip
+@click.option("--only", multiple=True, metavar="NAME",
+              help="Deploy only this service; may be repeated.")  # fmt: skip
+@click.option("--force", is_flag=True, help="Also replace unchanged services.")
+@click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
+@masters_option()
+@json_option()
+@click.pass_obj
+def deploy(
+    outer: ask.Masters,
+    *,
+    file: Path,
+    timeout: float,
+    pairs: tuple[str, ...],
+    only: tuple[str, ...],
+    force: bool,
+    dry_run: bool,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Deploy the services in FILE and wait until they are healthy.
+
+    Shows the plan, then replaces the changed services replica by replica. If one fails, all
+    are rolled back and the exit code is 1.
+    """
+    from titan.cli.submit.run import read_parameters
+
+    asked: dict[str, Any] = {
+        "parameters": read_parameters(file, pairs),
+        "only": only,
+        "force": force,
+    }
+
+    async def work(client: AsyncClient) -> list[ServiceView] | None:
+        changes = []
+        if dry_run or await client._has_version(Since.REPLICAS):
+            changes = await client.plan_services(file, **asked)
+            _show_plan(changes, as_json=as_json, is_all=dry_run)
+        if dry_run:
+            return None
+        run = await client.deploy_services(file, timeout, **asked)
+        if not changes:
+            return await client.list_services(run=run)
+        return [view for one in changes for view in await _replicas(client, one.name)]
+
+    if (found := ask.run(masters or outer, work)) is not None:
+        _show_replicas(found, as_json=as_json)
+
+
+async def _replicas(client: AsyncClient, name: str) -> list[ServiceView]:
+    return (await client.service_status(name)).replicas
+
+
+def _show_plan(changes: list[ServiceChange], *, as_json: bool, is_all: bool) -> None:
+    """Beside a deployment's result, the plan goes to standard error."""
+    if as_json:
+        if is_all:
+            output.print_json([as_printed(one) for one in changes])
+        return
+    width = max((len(one.name) for one in changes), default=0)
+    for one in changes:
+        line = f"{one.action:<8} {one.name:<{width}}  {one.detail}".rstrip()
+        output.say(line, err=not is_all)
+
+
+def _show_replicas(found: list[ServiceView], *, as_json: bool) -> None:
+    if as_json:
+        output.print_json([as_printed(view) for view in found])
+        return
+    for view in found:
+        where = f" at {view.address}" if view.address else ""
+        output.say(f"{view.name} is {view.health}{where} (run {view.run})")
+
+
+@services.command()
+@click.argument("name")
+@click.argument("replicas", type=int, required=False)
+@click.option("--min", "low", type=int, metavar="N", help="Autoscale from this many replicas.")
+@click.option("--max", "high", type=int, metavar="N", help="Autoscale up to this many replicas.")
+@click.option("--cpu", type=int, metavar="PERCENT", help="Target CPU use per replica.")
+@click.option("--connections", type=int, metavar="N", help="Target open connections per replica.")
+@masters_option()
+@json_option()
+@click.pass_obj
+def scale(
+    outer: ask.Masters,
+    *,
+    name: str,
+    replicas: int | None,
+    low: int | None,
+    high: int | None,
+    cpu: int | None,
+    connections: int | None,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Set the number of replicas of a service, or a range for autoscaling.
+
+    \b
+    Examples:
+      titan services scale web 3
+      titan services scale web --min 2 --max 10 --cpu 70
+    """
+    options = {"min": low, "max": high, "cpu": cpu, "connections": connections}
+    given = {key: value for key, value in options.items() if value is not None}
+    if (replicas is None) == (not given):
+        raise click.UsageError("give either a number of replicas, or --min and --max")
+
+    async def work(client: AsyncClient) -> ServiceStatus:
+        if replicas is not None:
+            return await client.scale_service(name, replicas)
+        before = await client.service_status(name)
+        return await client.scale_service(name, {"min": before.min, "max": before.max, **given})
+
+    status = ask.run(masters or outer, work)
+    if as_json:
+        output.print_json(as_printed(status))
+        return
+    count = str(status.min) if status.min == status.max else f"{status.min}-{status.max}"
+    output.say(f"{status.name}: replicas set to {count}; {status.ready} ready")
+
+
+@services.command()
+@click.argument("name")
+@_timeout_option
+@masters_option()
+@json_option()
+@click.pass_obj
+def restart(
+    outer: ask.Masters, *, name: str, timeout: float, masters: ask.Masters, as_json: bool
+) -> None:
+    """Replace the replicas of a service one by one, with the same version."""
+
+    async def work(client: AsyncClient) -> list[ServiceView]:
+        await client.restart_service(name, timeout)
+        return await _replicas(client, name)
+
+    _show_replicas(ask.run(masters or outer, work), as_json=as_json)
+
+
+@services.command()
+@click.argument("name")
+@click.option("--to", "revision", type=click.IntRange(min=1), metavar="REVISION",
+              help="A revision from `titan services history`. Default: the previous one.")  # fmt: skip
+@_timeout_option
+@masters_option()
+@json_option()
+@click.pass_obj
+def rollback(
+    outer: ask.Masters,
+    *,
+    name: str,
+    revision: int | None,
+    timeout: float,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Deploy an earlier revision of a service."""
+
+    async def work(client: AsyncClient) -> list[ServiceView]:
+        await client.rollback_service(name, revision, timeout)
+        return await _replicas(client, name)
+
+    _show_replicas(ask.run(masters or outer, work), as_json=as_json)
+
+
+@services.command()
+@click.argument("name")
+@masters_option()
+@json_option()
+@click.pass_obj
+def history(outer: ask.Masters, *, name: str, masters: ask.Masters, as_json: bool) -> None:
+    """List the revisions of a service, newest first."""
+    found = ask.run(masters or outer, lambda client: client.service_history(name))
+    if as_json:
+        output.print_json([as_printed(one) for one in found])
+        return
+    output.print_table(
+        ("#revision", "status", "action", "run", "by", "when", "reason"),
+        [
+            (
+                str(one.revision),
+                one.status,
+                one.action,
+                one.run,
+                one.owner or "-",
+                output.ago(one.created_ms),
+                f"{one.failed_job}: {one.reason}" if one.reason else "",
+            )
+            for one in found
+        ],
+        empty=f"service '{name}' has no revisions",
+    )
+
+
+@services.command()
+@click.argument("name", nargs=-1, required=True, metavar="[RUN] NAME", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN", help="The run the service belongs to.")
+@masters_option()
+@click.pass_obj
+def stop(outer: ask.Masters, name: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
+    """Stop all replicas of a service and their child processes.
+
+    The service is not restarted.
+    """
+    run, job = read_target(name, in_run=in_run)
+    target = Target(run_named(masters or outer, run, pick=Pick.ACTIVE), job)
+
+    async def work(client: AsyncClient) -> str:
+        return await client.stop_service(job, target.run or None)
+
+    output.say(ask.run(masters or outer, about(target, work)))

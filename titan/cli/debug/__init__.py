@@ -1,0 +1,1 @@
+"""`titan exec` and `checkout`: entering a job, or reproducing it locally."""

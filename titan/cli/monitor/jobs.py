@@ -1,0 +1,330 @@
+"""`titan jobs`, `status`, `cancel` and `retry`: runs and their jobs one by one."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from titan.api.attempts import begun, ended_attempts
+from titan.api.fanouts import items_of
+from titan.api.jobs import JobView
+from titan.api.origins import origin_words, parameter_words, quoted
+from titan.api.pauses import how_to_end, pause_words
+from titan.api.printed import as_printed
+from titan.api.runs import RunView
+from titan.api.states import AttemptRecord
+from titan.cli import ask, output
+from titan.cli.display.attention import print_attention
+from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
+from titan.cli.display.ranks import print_ranks
+from titan.cli.display.steps import say_steps
+from titan.cli.monitor.runs import labels_words
+from titan.cli.options import json_option, masters_option
+from titan.cli.targets import (
+    about,
+    complete_job,
+    complete_run,
+    find,
+    found_job,
+    job_arguments,
+    run_named,
+    target_named,
+)
+from titan.ids import RunId
+from titan.sdk.names import Pick, Target
+from titan.spec.version_gates import Since
+
+if TYPE_CHECKING:
+    from titan.api.blockers import DeadlockView
+    from titan.api.steps import StepView
+    from titan.sdk import AsyncClient
+    from titan.sdk.reading import ReadingClient
+    from titan.wire.messages import ClusterInfo
+
+
+@click.command()
+@click.argument("run", shell_complete=complete_run)
+@click.option("--state", default="", metavar="STATE", help="Only jobs in this state.")
+@click.option("--group", default="", metavar="NAME",
+              help="Only the items of this foreach job or mapped function.")  # fmt: skip
+@click.option("--item", default="", metavar="TEXT", help="Only items whose name contains this.")
+@masters_option()
+@json_option()
+def jobs(
+    *, run: str, state: str, group: str, item: str, masters: ask.Masters, as_json: bool
+) -> None:
+    """List the jobs of a run.
+
+    Jobs appear in submission order. With --group or --item, failures come first.
+
+    \b
+    Examples:
+      titan jobs RUN --state RUNNING
+      titan jobs RUN --group resize --item img_09
+    """
+    run = run_named(masters, run)
+
+    async def work(client: ReadingClient) -> tuple[list[JobView], dict[str, str]]:
+        names = {} if as_json else await ask.worker_names(client)
+        if not group and not item:
+            return await client.list_jobs(run, state=state.upper()), names
+        items = items_of(await client.list_jobs(run), group=group, text=item)
+        return [job for job in items if state.upper() in ("", job.state)], names
+
+    found, names = ask.look(masters, about(Target(run, ""), work))
+    if as_json:
+        output.print_json([as_printed(job) for job in found])
+    else:
+        print_jobs(found, names, empty="no matching jobs")
+
+
+@click.command()
+@click.argument("what", nargs=-1, metavar="[RUN] [JOB]", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
+@masters_option()
+@json_option()
+def status(*, what: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
+    """Show the status of a run, a job or the cluster.
+
+    Shows a run's jobs or a job's attempts. Without arguments, shows the latest runs and
+    what needs attention in all your namespaces.
+
+    \b
+    Examples:
+      titan status
+      titan status RUN train
+    """
+    if not what and not in_run:
+        _overview(masters, as_json=as_json)
+        return
+    target = target_named(masters, what, in_run=in_run, may_be_run=True)
+    if target.job:
+        show_job(masters, target, as_json=as_json)
+    else:
+        _one_run(masters, RunId(target.run), as_json=as_json)
+
+
+def _overview(masters: ask.Masters, *, as_json: bool) -> None:
+    async def work(client: ReadingClient) -> tuple[Any, ...]:
+        cluster = await client.cluster_info()
+        attention = await client._attention_if_supported()
+        return cluster, await client.list_runs(10), await client.list_workers(), attention
+
+    cluster, latest, workers, attention = ask.look(masters, work)
+    online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
+    if as_json:
+        summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
+        output.print_json(
+            {**summary, "runs": [as_printed(run) for run in latest], "attention": attention}
+        )
+        return
+    up = sum(master.role != "down" for master in cluster.masters)
+    busy = sum(worker.running for worker in workers)
+    slots = sum(
+        worker.slots for worker in workers if worker.state != "lost" and not worker.disconnected_ms
+    )
+    output.say(
+        f"{up} of {output.counted(len(cluster.masters), 'master')} up, leader {cluster.leader or 'unknown'}"
+    )
+    load = f"{output.counted(busy, 'job')} on {output.counted(slots, 'slot')}"
+    output.say(f"{output.counted(online, 'worker')}, {load}")
+    output.print_table(
+        ("run", "name", "state", "age", "jobs"),
+        [
+            (
+                run.id,
+                run.name,
+                output.styled(run.state) if run.pause is None else f"{run.state}, paused",
+                output.ago(run.created_ms),
+                output.count_words(run.counts or run.jobs),
+            )
+            for run in latest
+        ],
+        empty="no runs yet",
+    )
+    if attention is not None:
+        output.say()
+        print_attention(attention)
+
+
+async def _deadlocks(client: ReadingClient, cluster: ClusterInfo) -> list[DeadlockView]:
+    is_supported = any(one.cluster_version >= Since.DEADLOCKS for one in cluster.masters)
+    return await client.list_deadlocks() if is_supported else []
+
+
+def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
+    async def work(
+        client: ReadingClient,
+    ) -> tuple[RunView, list[JobView], dict[str, str], list[DeadlockView]]:
+        view = await client.get_run(run)
+        if as_json:
+            return view, [], {}, []
+        deadlocks = [] if view.ended_ms else await _deadlocks(client, await client.cluster_info())
+        return view, await client.list_jobs(run), await ask.worker_names(client), deadlocks
+
+    view, rows, names, deadlocks = ask.look(masters, about(Target(run, ""), work))
+    if as_json:
+        output.print_json(as_printed(view))
+        return
+    output.say(
+        f"{view.id} {view.name}: ",
+        output.styled(view.state),
+        ", ",
+        output.count_words(view.counts or view.jobs),
+        f", {output.took(view.created_ms + view.idle_ms, view.ended_ms)}",
+    )
+    if origin := origin_words(view):
+        output.say(origin, f"; rerun {output.ago(view.resumed_ms)} ago" if view.resumed_ms else "")
+    if view.parameters:
+        output.say(f"parameters: {parameter_words(view.parameters)}")
+    if view.pause is not None:
+        how = how_to_end(view.pause)
+        output.say(f"{pause_words(view.pause)}; to resume: {how}")
+    for one in deadlocks:
+        if any(member.run == view.id for member in one.cycle):
+            output.say(one.text)
+    if view.is_open:
+        output.say("open: it finishes after its client has closed it or exited")
+    if view.hint:
+        output.say(f"hint: {view.hint}")
+    if view.labels:
+        output.say(f"labels: {labels_words(view.labels)}")
+    if view.notes:
+        output.say(f"notes: {view.notes}; read them: titan note {view.id}{output.here()}")
+    print_folded(rows, names)
+
+
+def show_job(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
+    """One job with all its attempts."""
+
+    async def work(client: ReadingClient) -> tuple[JobView, dict[str, str], list[StepView]]:
+        job = await found_job(client, target)
+        if as_json:
+            return job, {}, []
+        return job, await ask.worker_names(client), await client.job_steps(job.id, job.run)
+
+    view, names, steps = ask.look(masters, about(target, work))
+    if as_json:
+        output.print_json(as_printed(view))
+        return
+    output.print_table(("run", *JOB_COLUMNS), [(view.run, *job_row(view, names))], empty="")
+    if view.item:
+        output.say(f"item: {quoted(view.item)}")
+    if view.command:
+        output.say(f"command: {view.command}")
+    if view.decisions:
+        _show_decisions(view)
+        return
+    if f"{view.id}.0" in view.parents and not view.attempts:
+        output.say(f"its items: titan jobs {view.run} --group {view.id}{output.here()}")
+        return
+    if view.subrun:
+        output.say(f"sub-run: {view.subrun}")
+        return
+    if view.ranks:
+        print_ranks(view, names)
+    ended = [(number, at, view.history[at]) for number, at in ended_attempts(view).items()]
+    code = ("code",) if len(set(view.code)) > 1 else ()
+    output.print_table(
+        ("#ended attempt", "worker", *code, "#exit", "took", "#cpu", "#memory", "cause", "detail"),
+        [
+            (
+                str(number),
+                names.get(attempt.worker, attempt.worker),
+                *(view.code[at][:12] for _ in code),
+                str(attempt.exit_code),
+                output.took(attempt.assigned_ms, attempt.ended_ms),
+                *_used(attempt),
+                attempt.cause or "-",
+                attempt.detail,
+            )
+            for number, at, attempt in ended
+        ],
+        empty="no finished attempts" if begun(view) else "not assigned to a worker",
+    )
+    used_mb = max((attempt.memory_mb for attempt in view.history), default=0)
+    if view.memory_mb and used_mb:
+        output.say(f"it requested {view.memory_mb:,} MB of memory and used {used_mb:,}")
+    numbers: dict[int, int] = {attempt.attempt: number for number, _, attempt in ended}
+    say_steps(steps, numbers=numbers | {view.live: begun(view)})
+
+
+def _used(attempt: AttemptRecord) -> tuple[str, str]:
+    """Processor time and memory, where the worker has measured them."""
+    if not attempt.memory_mb:
+        return "-", "-"
+    return output.took(1, 1 + attempt.cpu_ms), f"{attempt.memory_mb:,} MB"
+
+
+def _show_decisions(view: JobView) -> None:
+    output.print_table(
+        ("#round", "decision", "by", "role", "when", "comment", "answers"),
+        [
+            (
+                str(one.round),
+                f"{one.decision} (voided)" if one.superseded else one.decision,
+                one.by,
+                one.role or "-",
+                output.ago(one.at_ms),
+                one.comment or "-",
+                ", ".join(f"{name}={said}" for name, said in one.answers.items()),
+            )
+            for one in view.decisions
+        ],
+        empty="",
+    )
+
+
+@click.command()
+@click.argument("what", nargs=-1, required=True, metavar="[RUN] [JOB]", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
+@masters_option()
+def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
+    """Cancel a run, or a job and its descendants.
+
+    Also cancels jobs that the job added. Running processes are killed with their children.
+
+    \b
+    Examples:
+      titan cancel RUN
+      titan cancel RUN train
+    """
+    target = target_named(masters, what, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
+
+    async def work(client: AsyncClient) -> str:
+        if target.job:
+            job = await found_job(client, target)
+            ended = job.state if job.ended_ms and not job.live else ""
+        else:
+            run = await client.get_run(target.run)
+            ended = run.state if run.over else ""
+        if not ended:
+            await client.cancel(target.job or target.run, target.run or None)
+        return ended
+
+    ended = ask.run(masters, about(target, work))
+    output.say(f"{target} has already finished ({ended})" if ended else f"cancelled {target}")
+
+
+@click.command()
+@job_arguments()
+@masters_option()
+def retry(*, run: str, job: str, masters: ask.Masters) -> None:
+    """Retry a finished job.
+
+    Also reruns the descendants that ended because of it.
+
+    \b
+    Examples:
+      titan retry RUN train
+    """
+    target = target_named(masters, (run, job), pick=Pick.ONLY)
+
+    async def work(client: AsyncClient) -> Target:
+        found = await find(client, target)
+        await client.retry(found.job, found.run)
+        return found
+
+    found = ask.run(masters, about(target, work))
+    output.say(f"job {found.job} of run {found.run} will run again")

@@ -1,0 +1,120 @@
+"""`titan output`: what jobs have put out for others, and which files they have left."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import functools
+import json
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from titan.cli import ask, output
+from titan.cli.monitor.items import print_items
+from titan.cli.options import json_option, masters_option
+from titan.cli.targets import about, complete_job, found_job, target_named
+from titan.cli.text import Styled
+from titan.errors import TransientResult
+
+if TYPE_CHECKING:
+    from titan.api.jobs import JobView
+    from titan.sdk import AsyncClient
+
+_READ_AT_ONCE: Final = 16
+_SHOWN_CHARS: Final = 200  # of an output among others
+
+
+@click.command("output")
+@click.argument("job", nargs=-1, metavar="[RUN] JOB", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN",
+              help="The run the job belongs to.  [default: the latest run with that job]")  # fmt: skip
+@click.option("--stream", "is_streamed", is_flag=True,
+              help="Print a generator task's items as they arrive, as JSON lines.")  # fmt: skip
+@masters_option()
+@json_option()
+def output_command(
+    *, job: tuple[str, ...], in_run: str, is_streamed: bool, masters: ask.Masters, as_json: bool
+) -> None:
+    """Print a job's output value.
+
+    The output is the value that the job wrote to $TITAN_OUTPUT or set from Python. With only
+    RUN, prints the outputs of all its jobs. --json also lists artifacts.
+
+    \b
+    Examples:
+      titan output RUN count
+    """
+    target = target_named(masters, job, in_run=in_run, may_be_run=not is_streamed)
+    if is_streamed:
+        ask.run(masters, about(target, functools.partial(print_items, target=target)))
+        return
+
+    async def work(client: AsyncClient) -> list[dict[str, Any]]:
+        if target.job:
+            return [await _read(client, await found_job(client, target))]
+        jobs, found = await client.list_jobs(target.run), []
+        for at in range(0, len(jobs), _READ_AT_ONCE):
+            found += await asyncio.gather(
+                *(_read(client, one) for one in jobs[at : at + _READ_AT_ONCE])
+            )
+        return [one for one in found if one["output"] is not None or one["files"]]
+
+    found = ask.run(masters, about(target, work))
+    if as_json:
+        rows = [_for_json(one) for one in found]
+        output.print_json(rows[0] if target.job else rows)
+    elif target.job:
+        _print(found[0])
+    else:
+        lines = [
+            (one["job"], _text(one["output"])[:_SHOWN_CHARS], str(len(one["files"])))
+            for one in found
+        ]
+        output.print_table(("job", "output", "#files"), lines, empty="no job has an output")
+
+
+async def _output(client: AsyncClient, job: JobView) -> Any:
+    try:
+        return await client.get_output(job.id, job.run)
+    except TransientResult as error:
+        output.say(str(error), err=True)
+        return None
+
+
+async def _read(client: AsyncClient, job: JobView) -> dict[str, Any]:
+    value, files = await asyncio.gather(_output(client, job), client.job_artifacts(job.id, job.run))
+    left = [{"path": file.path, "size": file.size, "digest": file.digest} for file in files]
+    return {"run": job.run, "job": job.id, "state": job.state, "output": value, "files": left}
+
+
+def _for_json(found: dict[str, Any]) -> dict[str, Any]:
+    """Bytes are base64, as those of keys."""
+    if not isinstance(found["output"], bytes):
+        return found
+    return found | {"output": base64.b64encode(found["output"]).decode(), "encoding": "base64"}
+
+
+def _print(found: dict[str, Any]) -> None:
+    value, job = found["output"], found["job"]
+    if value is None:
+        how = "" if found["files"] else "; a job writes it to the file $TITAN_OUTPUT"
+        output.say(f"{job} is {found['state']} and has no output{how}", err=True)
+    elif isinstance(value, bytes):
+        output.print_data(value)
+    else:
+        output.print_data(f"{_text(value).rstrip(chr(10))}\n")
+    for file in found["files"]:
+        name = f"{job}:{file['path']}"
+        output.say(
+            Styled(f"it produced an artifact: titan artifacts get {name}{output.here()}", "dim"),
+            err=True,
+        )
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, str):
+        return value
+    if isinstance(value, bytes):
+        return f"{len(value)} bytes"
+    return "" if value is None else json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,1 @@
+"""Commands that administer a cluster: masters, backups, workers, pools, quotas and storage."""

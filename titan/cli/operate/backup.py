@@ -1,0 +1,272 @@
+"""`titan cluster snapshot`, `snapshots` and `restore`: backups, and the way back."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+import click
+
+from titan.atomic_files import replacing
+from titan.cli import ask, output
+from titan.cli.operate import recovery_key
+from titan.cli.options import json_option, masters_option
+from titan.config import DEFAULT_LISTEN, split_address
+from titan.errors import ConnectionLost, NotFound, TitanError, UserError
+from titan.files import text_files
+from titan.limits import MIB
+from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
+
+if TYPE_CHECKING:
+    from titan.ids import Digest
+    from titan.master.state.backup_place import BackupPlace
+    from titan.master.state.restoring import Restored
+    from titan.sdk import AsyncClient
+
+SNAPSHOT_TIMEOUT_S: Final = 150.0
+AT_ONCE: Final = 8  # files on their way
+
+
+@click.command()
+@click.option("--output", "target", type=click.Path(dir_okay=False, path_type=Path),
+              help="Save only the state to a local file, without bundles, artifacts or logs.")  # fmt: skip
+@click.option("--to", "place", default="", metavar="DIR|URL",
+              help="Back up state and files to a folder or a URL, such as s3://bucket/titan.")  # fmt: skip
+@click.option("--keep", type=click.IntRange(min=1), metavar="N",
+              help="With --to, delete all but the latest N backups.")  # fmt: skip
+@masters_option()
+def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.Masters) -> None:
+    """Take a snapshot or a one-off backup.
+
+    \b
+    Examples:
+      titan cluster snapshot --to /mnt/backups --keep 14
+    """
+    if target is not None and place:
+        raise UserError("--output and --to are mutually exclusive", hint="choose one")
+    if keep is not None and not place:
+        raise UserError("--keep requires --to", hint="--to DIR --keep N")
+    if place or target is not None:
+        recovery_key.warn(masters)
+    if place:
+        asyncio.run(_back_up(masters, place, keep=keep))
+        return
+    taken = asyncio.run(_take(masters) if target is None else _download(masters, target))
+    where = f" to {target}" if target is not None else " on the leader"
+    output.say(f"{taken.name}: {taken.size} bytes{where}")
+
+
+@click.command()
+@click.argument("place", metavar="DIR|URL")
+@json_option()
+def snapshots(*, place: str, as_json: bool) -> None:
+    """List the backups in a folder or at a URL."""
+    from titan.master.state.backup_place import BackupPlace
+
+    found = BackupPlace(place).backups()
+    if as_json:
+        output.print_json([{"name": one.name, "size": one.size} for one in found])
+        return
+    rows = [(one.name, output.ago(int(one.at.timestamp() * 1000)), str(one.size)) for one in found]
+    output.print_table(("backup", "written", "#bytes"), rows, empty="no backups")
+
+
+@click.command()
+@click.argument("backup")
+@click.option(
+    "--name", default="", help="The backup to restore from the folder.  [default: the latest]"
+)
+@click.option("--data", required=True, metavar="DIR", help="The data directory to create.",
+              type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
+              help="Listen address of the restored master.")  # fmt: skip
+@click.option("--recovery-key", "key_file", type=click.File("rb"), metavar="FILE",
+              help="Recovery key file that decrypts the backup's key ring; - for stdin.")  # fmt: skip
+@click.option("--keyring", "keyrings", multiple=True, metavar="FILE",
+              type=click.Path(exists=True, dir_okay=False, path_type=Path),
+              help="A saved keyring.json, checked against the backup; may be repeated.")  # fmt: skip
+@click.option(
+    "--allow-missing-keys", is_flag=True, help="Restore even if some encryption keys are missing."
+)
+@click.option("--leave-objects", is_flag=True,
+              help="Read blobs from their S3 bucket instead of copying them from the backup.")  # fmt: skip
+def restore(
+    *,
+    backup: str,
+    name: str,
+    data: Path,
+    listen: str,
+    key_file: BinaryIO | None,
+    keyrings: tuple[Path, ...],
+    allow_missing_keys: bool,
+    leave_objects: bool,
+) -> None:
+    """Restore a cluster from a backup.
+
+    Works offline and creates the data directory of a new single-master cluster, which other
+    masters can then join.
+
+    BACKUP is a backup folder or URL, a file from `titan cluster snapshot --output`, or the data
+    directory of a stopped master if the quorum is permanently lost.
+
+    \b
+    Examples:
+      titan cluster restore /mnt/backups --data DIR --recovery-key FILE
+      titan node --data DIR
+    """
+    from titan.master.runtime import wall_clock_ms
+    from titan.master.state.backup_place import BackupPlace, is_place
+    from titan.master.state.restored_keys import KeySources
+    from titan.master.state.restoring import restore as make
+
+    split_address(listen)
+    key = text_files.decode(key_file.read(), name="the recovery key") if key_file else None
+    keys = KeySources(key, keyrings, allow_missing_keys)
+    if is_place(backup):
+        place = BackupPlace(backup)
+        chosen = place.find(name)
+        with tempfile.TemporaryDirectory(prefix="titan-restore-") as folder:
+            state = Path(folder) / "state"
+            place.get_state(chosen, state)
+            made = make(
+                state,
+                data=data,
+                address=listen,
+                now_ms=wall_clock_ms(),
+                bring=place.get_file,
+                keys=keys,
+                leaves_objects=leave_objects,
+            )
+    elif Path(backup).exists():
+        made = make(Path(backup), data=data, address=listen, now_ms=wall_clock_ms(), keys=keys)
+    else:
+        raise UserError(
+            f"backup {backup} not found", hint="titan cluster snapshots DIR lists backups"
+        )
+    output.say(
+        f"{data} holds the state as of entry {made.index}, written {output.ago(made.now_ms)} ago: "
+        f"{made.runs} runs, {made.files} files"
+    )
+    if made.is_whole:
+        output.say(
+            "restored all of this master's data; writes committed while it was down or "
+            "disconnected are missing"
+        )
+    if made.files_missing:
+        output.say(
+            f"{made.files_missing} files (bundles, artifacts, logs) are missing: copy "
+            f"blobs/ from an old master into {data}, or redeploy the pipelines that need "
+            "them"
+        )
+    if made.buckets:
+        output.say(
+            f"{made.objects} files are still read from {', '.join(made.buckets)}; new files go to "
+            "the masters until you run `titan storage use`"
+        )
+    _report_keys(made, data)
+    output.say(f"start it: titan node --listen {listen} --data {shlex.quote(str(data))}")
+
+
+def _report_keys(made: Restored, data: Path) -> None:
+    if made.keys_missing:
+        remedy = f"copy the matching keyring.json into {data} before starting the master"
+        if made.recovery_key:
+            remedy = f"restore again with --recovery-key (key {made.recovery_key[:12]})"
+        output.say(f"no key for {made.keys_missing}: {remedy}")
+    if made.wants_keys:
+        output.say(
+            "if keyring.json is lost, start with --tls; all users and machines must "
+            "rejoin, starting with an admin: titan users recover NAME --data "
+            f"{shlex.quote(str(data))}"
+        )
+
+
+async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> None:
+    """The state first, then what it names and the place lacks; the backup counts when all is there."""
+    from titan.master.state.backup_place import BackupPlace, name_of
+    from titan.master.state.restoring import read
+
+    place = BackupPlace(where)
+    with tempfile.TemporaryDirectory(prefix="titan-backup-") as folder:
+        state = Path(folder) / "state"
+        await _download(masters, state)
+        contents = await asyncio.to_thread(read, state)
+        await asyncio.to_thread(place.claim, contents.cluster_id)
+        known = await asyncio.to_thread(place.files)
+        wanted = [one for one, size in contents.files.items() if known.get(one) != size]
+        lost = await ask.with_client(
+            masters, lambda client: _copy(client, place, wanted, Path(folder))
+        )
+        name = name_of(written_ms=contents.now_ms, index=contents.index)
+        await asyncio.to_thread(place.add, name, state, contents.files)
+    size = sum(contents.files[one] for one in wanted if one not in lost)
+    output.say(
+        f"{name}: {len(contents.files)} files, {len(wanted) - len(lost)} of them new "
+        f"({size / MIB:.1f} MiB), to {place.where}"
+    )
+    if lost:
+        output.say(
+            "skipped files that are missing on all masters: "
+            f"{', '.join(one[:12] for one in lost[:5])}{' …' if len(lost) > 5 else ''}",
+            err=True,
+        )
+    if keep is not None and (gone := await asyncio.to_thread(place.trim, keep)):
+        output.say(f"older backups deleted: {gone}")
+
+
+async def _copy(
+    client: AsyncClient, place: BackupPlace, wanted: list[Digest], folder: Path
+) -> list[Digest]:
+    """Bring files from the masters to the place; those that nobody has."""
+    lost: list[Digest] = []
+    room = asyncio.Semaphore(AT_ONCE)
+
+    async def one(digest: Digest) -> None:
+        async with room:
+            file = folder / digest
+            try:
+                await client._get(digest, file)
+            except NotFound:
+                lost.append(digest)
+                return
+            await asyncio.to_thread(place.add_file, digest, file)
+            file.unlink()
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            for digest in wanted:
+                group.create_task(one(digest))
+    except* TitanError as errors:
+        raise errors.exceptions[0] from None
+    return lost
+
+
+async def _take(masters: ask.Masters) -> SnapshotTaken:
+    transport = await ask.transport(masters)
+    try:
+        taken = await transport.call(TakeSnapshot(), timeout_s=SNAPSHOT_TIMEOUT_S)
+    finally:
+        await transport.close()
+    assert isinstance(taken, SnapshotTaken)
+    return taken
+
+
+async def _download(masters: ask.Masters, target: Path) -> SnapshotTaken:
+    """The file appears under its name only when it is whole."""
+    transport = await ask.transport(masters)
+    size = 0
+    try:
+        with replacing(target, durable=True) as file:
+            async for piece in transport.stream(GetSnapshot, timeout_s=SNAPSHOT_TIMEOUT_S):
+                if isinstance(piece, SnapshotTaken):
+                    taken = piece
+                elif isinstance(piece, bytes):
+                    size += file.write(piece)
+            if size != taken.size:
+                raise ConnectionLost("the download was interrupted; try again")
+    finally:
+        await transport.close()
+    return taken

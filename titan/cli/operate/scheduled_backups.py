@@ -1,0 +1,170 @@
+"""`titan cluster backups`: those that the cluster makes by itself."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from titan.api.backups import BackupPlanView
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.operate import recovery_key
+from titan.cli.options import json_option, masters_option
+from titan.errors import UserError
+from titan.limits import MIB
+from titan.spec import durations
+from titan.spec.backups import read_options
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+@click.group(cls=Group)
+def backups() -> None:
+    """Manage scheduled backups.
+
+    The current leader runs them. For a one-off backup, use `titan cluster snapshot`.
+
+    \b
+    Examples:
+      titan cluster backups set --to /mnt/backups --every 6h
+    """
+
+
+@backups.command("set")
+@click.option("--to", "place", required=True, metavar="DIR|URL",
+              help="A folder available on all masters, or a URL such as s3://bucket/titan.")  # fmt: skip
+@click.option("--every", metavar="6h", help="Interval between backups, such as 6h.")
+@click.option(
+    "--cron",
+    default="",
+    metavar="EXPRESSION",
+    help="A cron schedule instead of --every, such as '0 3 * * *'.",
+)
+@click.option(
+    "--timezone", default="", help="Time zone for --cron, such as Europe/Berlin.  [default: UTC]"
+)
+@click.option("--keep", type=click.IntRange(min=1), default=None, metavar="N",
+              help="Delete all but the latest N backups.  [default: keep all]")  # fmt: skip
+@click.option("--option", "pairs", multiple=True, metavar="NAME=VALUE",
+              help="A storage backend option, such as key='${{ secrets.S3_KEY }}'; may be "
+              "repeated.")  # fmt: skip
+@masters_option()
+def set_backups(
+    *,
+    place: str,
+    every: str | None,
+    cron: str,
+    timezone: str,
+    keep: int | None,
+    pairs: tuple[str, ...],
+    masters: ask.Masters,
+) -> None:
+    """Schedule backups and start the first one now.
+
+    \b
+    Examples:
+      titan cluster backups set --to s3://bucket/titan --every 6h --keep 28
+    """
+    every_s = durations.seconds_in(every) if every else 0
+    if every_s is None:
+        raise UserError(f"--every: invalid duration {every!r}", hint="e.g. 6h or 1d")
+    try:
+        options = read_options(pairs)
+    except ValueError as error:
+        raise UserError(f"--option: {error}") from None
+
+    async def work(client: AsyncClient) -> None:
+        await client.plan_backups(
+            place, every_s=every_s, cron=cron, timezone=timezone, keep=keep or 0, options=options
+        )
+
+    ask.run(masters, work)
+    output.say("the first backup starts now; check its status: titan cluster backups show")
+    recovery_key.warn(masters)
+
+
+@backups.command()
+@masters_option()
+@json_option()
+def show(*, masters: ask.Masters, as_json: bool) -> None:
+    """Show backup destinations, schedules and recent results."""
+
+    async def work(client: AsyncClient) -> list[BackupPlanView]:
+        return await client.list_backup_plans()
+
+    found = ask.run(masters, work)
+    if as_json:
+        output.print_json(msgspec.to_builtins(found))
+        return
+    output.print_table(
+        ("to", "when", "keeps", "next", "last", "#files", "#new MiB", "problem"),
+        [
+            (
+                one.to,
+                _when(one),
+                str(one.keep or "all"),
+                _in(one.next_ms),
+                f"{output.ago(one.done_ms)} ago" if one.done_ms else "never",
+                str(one.files),
+                f"{one.new_bytes / MIB:.1f}",
+                output.last_error(
+                    one.problem or left_out(one), error=one.last_error, at_ms=one.failed_ms
+                ),
+            )
+            for one in found
+        ],
+        empty="no scheduled backups; enable them: titan cluster backups set --to DIR --every 6h",
+    )
+
+
+@backups.command()
+@click.argument("place", metavar="[DIR|URL]", default="")
+@masters_option()
+def off(*, place: str, masters: ask.Masters) -> None:
+    """Disable scheduled backups to one or all destinations.
+
+    Existing backups are kept.
+    """
+
+    async def work(client: AsyncClient) -> list[str]:
+        places = [place] if place else [one.to for one in await client.list_backup_plans()]
+        for one in places:
+            await client.drop_backups(one)
+        return places
+
+    places = ask.run(masters, work)
+    output.say(
+        f"disabled backups to {', '.join(places)}" if places else "no backups were scheduled"
+    )
+
+
+def how_it_goes(plan: BackupPlanView) -> str:
+    """In one line: when the last one was made, or what is wrong."""
+    last = f"last backup {output.ago(plan.done_ms)} ago" if plan.done_ms else "none yet"
+    return "; ".join(filter(None, (last, plan.problem or left_out(plan))))
+
+
+def left_out(plan: BackupPlanView) -> str:
+    """Which files the last one lacks; "" when it has all."""
+    if not plan.left_out_count:
+        return ""
+    named = ", ".join(digest[:12] for digest in plan.left_out)
+    rest = " …" if plan.left_out_count > len(plan.left_out) else ""
+    return f"skipped {plan.left_out_count} files that are missing on all masters: {named}{rest}"
+
+
+def _when(plan: BackupPlanView) -> str:
+    if plan.every_ms:
+        return f"every {durations.in_words(plan.every_ms)}"
+    return f"{plan.cron} {plan.timezone or 'UTC'}"
+
+
+def _in(at_ms: int) -> str:
+    left_ms = at_ms - int(time.time() * 1000)
+    if not at_ms:
+        return "never"
+    return "now" if left_ms <= 0 else f"in {durations.in_words(left_ms // 1000 * 1000)}"

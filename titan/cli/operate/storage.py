@@ -1,0 +1,126 @@
+"""`titan storage`: memory and disk usage of the masters, and its budgets."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from titan.api.rules import counted
+from titan.api.storage import WHOLE_CLUSTER, StorageView
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.operate.object_storage import locations, use
+from titan.cli.options import json_option, masters_option
+from titan.errors import UserError
+from titan.spec.byte_sizes import format_size
+from titan.spec.notify import read_after
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+@click.group(cls=Group, invoke_without_command=True)
+@masters_option()
+@json_option()
+@click.pass_context
+def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+    """Show and limit storage usage, and use object storage.
+
+    Usage is tracked per namespace.
+
+    \b
+    Examples:
+      titan storage set research --memory 512MiB
+    """
+    ctx.obj = masters
+    if ctx.invoked_subcommand is None:
+        _print(ask.run(masters, lambda client: client.storage_usage()), as_json=as_json)
+
+
+@storage.command("set")
+@click.argument("name", default=WHOLE_CLUSTER, metavar="[NAMESPACE]")
+@click.option(
+    "--memory", metavar="SIZE", help="Memory budget for runs, keys and other state, or `default`."
+)
+@click.option(
+    "--disk", metavar="SIZE", help="Disk budget for projects, artifacts and logs, or `default`."
+)
+@masters_option()
+@json_option()
+@click.pass_obj
+def set_budget(
+    outer: ask.Masters,
+    *,
+    name: str,
+    memory: str | None,
+    disk: str | None,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Set the storage budgets of a namespace or the cluster.
+
+    Omit NAMESPACE to set the cluster's budgets.
+
+    \b
+    Examples:
+      titan storage set --memory 4GiB --disk 500GB
+      titan storage set research --memory 512MiB
+    """
+    if memory is None and disk is None:
+        raise UserError("no budget given", hint="--memory 512MiB, --disk 100GB")
+
+    async def work(client: AsyncClient) -> list[StorageView]:
+        await client.set_storage_budget(name, memory=memory, disk=disk)
+        return await client.storage_usage()
+
+    _print(ask.run(masters or outer, work), as_json=as_json)
+
+
+@storage.command()
+@click.option("--older-than", "age", required=True, metavar="TIME",
+              help="Time since the run finished; 0s deletes all finished runs.")  # fmt: skip
+@masters_option()
+@json_option()
+@click.pass_obj
+def prune(outer: ask.Masters, *, age: str, masters: ask.Masters, as_json: bool) -> None:
+    """Delete a namespace's finished runs, logs and artifacts.
+
+    \b
+    Examples:
+      titan storage prune --older-than 7d --namespace research
+    """
+    try:
+        age_s = read_after(age) / 1000
+    except ValueError as error:
+        raise UserError(f"--older-than: {error}") from None
+    deleted = ask.run(masters or outer, lambda client: client.prune_runs(older_than_s=age_s))
+    if as_json:
+        output.print_json({"runs": deleted})
+    else:
+        output.say(f"deleted {counted(deleted, 'run')}")
+
+
+storage.add_command(use)
+storage.add_command(locations)
+
+
+def _print(views: Sequence[StorageView], *, as_json: bool) -> None:
+    if as_json:
+        output.print_json(msgspec.to_builtins(views))
+        return
+    rows = [
+        (
+            "(cluster)" if view.name == WHOLE_CLUSTER else view.name,
+            format_size(view.memory_bytes),
+            format_size(view.memory_budget_bytes),
+            format_size(view.disk_bytes),
+            format_size(view.disk_budget_bytes),
+            next(iter(view.largest), "-"),
+        )
+        for view in views
+    ]
+    header = ("namespace", "#memory", "#budget", "#disk", "#budget", "most memory")
+    output.print_table(header, rows, empty="")

@@ -1,0 +1,1 @@
+"""Saved pipelines and what starts them: `titan pipelines`, `schedules` and `triggers`."""

@@ -1,0 +1,225 @@
+"""`titan schedules import`: one saved pipeline and schedule for each line of a crontab."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
+
+import click
+
+from titan.api.pipeline_changes import Step
+from titan.api.pipeline_commands import save_command
+from titan.api.pipelines import DeletePipeline
+from titan.api.schedules import DeleteSchedule, SetSchedule
+from titan.cli import ask, output
+from titan.cli.options import json_option, masters_option
+from titan.cli.saved import pipeline_changes
+from titan.cli.submit.local_files import note
+from titan.errors import InvalidSpec, UserError
+from titan.files.text_files import read_stream
+from titan.ids import Digest, JobId
+from titan.limits import CRONTAB_BYTES_MAX
+from titan.pipeline_file import crontab
+from titan.sdk.caller import owner
+from titan.spec.cron import zone_of
+from titan.spec.model import JobSpec, PipelineSpec, ScheduleSpec
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_LABEL: Final = "crontab"
+_FOR_CRON: Final = ("CRON_TZ", "MAILTO", "MAILFROM", "RANDOM_DELAY")  # settings of the daemon
+_WRAPPERS: Final = ("nice", "env", "sh", "bash", "python", "python3", "exec", "command")
+_NAME_CHARS: Final = 40
+
+
+class _Import(NamedTuple):
+    name: str
+    entry: crontab.Entry
+    steps: tuple[Step, ...]
+
+
+@click.command("import")
+@click.argument("file", metavar="CRONTAB", type=click.File("rb"))
+@click.option("--dry-run", is_flag=True, help="Show the schedules without contacting a cluster.")
+@click.option("--system/--no-system", "has_users", default=None,
+              help="Lines have a user column.  [default: for /etc/crontab and cron.d/]")  # fmt: skip
+@click.option("--timezone", default="", metavar="ZONE",
+              help="Time zone where CRON_TZ is not set.  [default: this machine's]")  # fmt: skip
+@click.option("--prefix", default="", metavar="NAME",
+              help="The start of each schedule's name.  [default: the file's name]")  # fmt: skip
+@click.option("--requirement", default="GENERAL", metavar="TAG,…", show_default=True,
+              help="Capabilities of the workers that have these commands.")  # fmt: skip
+@click.option("--paused", is_flag=True, help="Create the schedules paused.")
+@click.option("--prune", is_flag=True,
+              help="Delete schedules of this prefix whose command is no longer in the file.")  # fmt: skip
+@masters_option()
+@json_option()
+def import_crontab(
+    *,
+    file: BinaryIO,
+    dry_run: bool,
+    has_users: bool | None,
+    timezone: str,
+    prefix: str,
+    requirement: str,
+    paused: bool,
+    prune: bool,
+    masters: ask.Masters,
+    as_json: bool,
+) -> int:
+    """Import a crontab, or standard input for -.
+
+    Commands run as under cron: by $SHELL, in the home folder of the worker's job user, without
+    retries. Invalid lines are listed and skipped, and the exit code is then 2. Importing the file
+    again updates its schedules.
+
+    \b
+    Examples:
+      crontab -l | titan schedules import - --dry-run
+      titan schedules import /etc/cron.d/reports --requirement REPORTS
+    """
+    path = Path(str(file.name).strip("<>").replace("stdin", "crontab")).absolute()
+    if has_users is None:
+        has_users = path == Path("/etc/crontab") or path.parent.name == "cron.d"
+    prefix = _slug(prefix or path.stem) or "crontab"
+    text = read_stream(file, bytes_max=CRONTAB_BYTES_MAX)
+    lines = list(crontab.read(text, has_users=has_users, timezone=_zone(timezone)))
+    tags = tuple(filter(None, map(str.strip, requirement.split(",")))) or ("GENERAL",)
+    found = list(_imports(lines, prefix=prefix, requirement=tags, paused=paused))
+    imports = [one for one in found if isinstance(one, _Import)]
+    problems = [one for one in found if isinstance(one, crontab.Problem)]
+    if not found and not prune:
+        raise UserError(f"{file.name} has no cron jobs")
+    if prune and problems:
+        note("nothing is pruned while a line is invalid")
+    if not dry_run:
+        prunes = prune and not problems
+        ask.run(masters, lambda client: _apply(client, imports, prefix=prefix, prune=prunes))
+    _report(imports, problems, dry_run=dry_run, as_json=as_json)
+    return InvalidSpec.exit_code if problems else 0
+
+
+def _zone(given: str) -> str:
+    """cron uses the machine's time zone."""
+    link = os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2]
+    name = given or os.environ.get("TZ", "").lstrip(":") or link
+    try:
+        zone_of(name)
+    except ValueError as error:
+        why = str(error) if name else "cannot tell this machine's time zone"
+        raise UserError(why, hint="pass --timezone, such as Europe/Berlin") from None
+    return name
+
+
+def _slug(text: str) -> str:
+    return re.sub(r"[^A-Za-z0-9_]+", "-", text).strip("-")[:_NAME_CHARS]
+
+
+def _program(command: str) -> str:
+    """A readable part of the name: the main program or script."""
+    words = re.split(r"&&|\|\|", command)[-1].split()
+    names = (Path(word.strip("'\"({")).stem for word in words if not re.match(r"-|\w+=|\d+$", word))
+    return _slug(next((name for name in names if name and name not in _WRAPPERS), "")) or "job"
+
+
+def _imports(
+    lines: Iterable[crontab.Entry | crontab.Problem],
+    *,
+    prefix: str,
+    requirement: tuple[str, ...],
+    paused: bool,
+) -> Iterator[_Import | crontab.Problem]:
+    """A name depends on the command, so that it survives a change of the time or of other lines."""
+    seen: Counter[str] = Counter()
+    for entry in lines:
+        if isinstance(entry, crontab.Problem):
+            yield entry
+            continue
+        digest = hashlib.sha256(
+            f"{entry.user}\n{entry.command}\n{entry.stdin}".encode()
+        ).hexdigest()
+        name = f"{prefix}-{_program(entry.command)}-{digest[:6]}"
+        seen[name] += 1
+        name += f"-{seen[name]}" if seen[name] > 1 else ""
+        when = ScheduleSpec(cron=entry.cron, timezone=entry.timezone, paused=paused)
+        try:
+            spec = PipelineSpec(name=name, jobs=(_job(entry, requirement),))
+            save = save_command(
+                spec, name=name, bundle=Digest(""), labels={_LABEL: prefix}, owner=owner()
+            )
+        except UserError as error:
+            yield crontab.Problem(entry.line, str(error))
+        else:
+            schedule = SetSchedule(name=name, pipeline=name, spec=when, owner=owner())
+            yield _Import(name, entry, (save, schedule))
+
+
+def _job(entry: crontab.Entry, requirement: tuple[str, ...]) -> JobSpec:
+    env = {name: value for name, value in entry.env.items() if name not in _FOR_CRON}
+    if reserved := [name for name in env if name.startswith("TITAN_")]:
+        raise UserError(f"the variable {reserved[0]} is reserved")
+    line = shlex.join([env.get("SHELL", "/bin/sh"), "-c", entry.command])
+    if entry.stdin:
+        line = f"printf %s {shlex.quote(entry.stdin)} | {line}"
+    home = shlex.quote(env["HOME"]) if "HOME" in env else "~"
+    return JobSpec(
+        id=JobId(_program(entry.command)),
+        shell=f"cd {home} && {line}".encode(),
+        env=env,
+        requirement=requirement,
+        retries=0,
+    )
+
+
+async def _apply(client: AsyncClient, imports: list[_Import], *, prefix: str, prune: bool) -> None:
+    before = await pipeline_changes.deployed(client)
+    names = {one.name for one in imports}
+    gone = [
+        name
+        for name, saved in before.pipelines.items()
+        if saved.labels.get(_LABEL) == prefix and name not in names
+    ]
+    steps = [step for one in imports for step in one.steps]
+    for name in gone if prune else ():
+        steps += [DeleteSchedule(name=name)] if name in before.schedules else []
+        steps.append(DeletePipeline(name=name))
+    if steps:
+        await pipeline_changes.apply(client, steps, revisions={})
+    for name in gone:
+        note(f"deleted {name}" if prune else f"{name} is not in the file; --prune deletes it")
+
+
+def _report(
+    imports: list[_Import], problems: list[crontab.Problem], *, dry_run: bool, as_json: bool
+) -> None:
+    shown = ("line", "cron", "timezone", "user", "command", "stdin")
+    if as_json:
+        rows = [
+            {"name": name} | {key: getattr(one, key) for key in shown} for name, one, _ in imports
+        ]
+        output.print_json({"schedules": rows, "skipped": [one._asdict() for one in problems]})
+        return
+    output.print_table(
+        ("#line", "schedule", "cron", "time zone", "command"),
+        [(str(one.line), name, one.cron, one.timezone, one.command) for name, one, _ in imports],
+        empty="no schedules",
+    )
+    for _, entry, _ in imports:
+        if entry.stdin:
+            note(f"line {entry.line}: as in cron, the text after % is standard input; \\% is a %")
+    if users := sorted({one.entry.user for one in imports} - {""}):
+        note(f"the commands run as the worker's job user, not as {', '.join(users)}")
+    if any(one.entry.env.get("MAILTO") for one in imports):
+        note("MAILTO is not imported: output goes to the job's log; see `titan channels`")
+    for problem in problems:
+        output.say(f"line {problem.line} is skipped: {problem.why}", err=True)
+    if imports:
+        done = "dry run: nothing was imported" if dry_run else "imported; now disable these in cron"
+        output.say(done, err=True)

@@ -1,0 +1,128 @@
+"""A pipeline's file that says when it starts: saved under its name, with its schedule and its triggers."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from titan.api.pipeline_commands import save_command
+from titan.api.schedules import DeleteSchedule
+from titan.cli import ask, output
+from titan.cli.saved import pipeline_changes
+from titan.errors import AccessDenied, NotFound
+from titan.pipeline_file.loader import LoadedPipeline
+from titan.sdk.caller import owner
+from titan.sdk.runs import Parameter
+from titan.spec.model import PipelineSpec
+from titan.spec.triggers import in_words
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+def starts_by_itself(spec: PipelineSpec) -> bool:
+    """Whether `titan deploy` keeps it instead of running it at once."""
+    return spec.schedule is not None or bool(spec.triggers)
+
+
+async def _deploy(
+    client: AsyncClient,
+    loaded: LoadedPipeline,
+    before: pipeline_changes.Deployed,
+    *,
+    parameters: Mapping[str, Parameter],
+    labels: Mapping[str, str],
+) -> int:
+    """Save the pipeline with its schedule and triggers as one change. Returns its version."""
+    spec = loaded.spec
+    async with client._bundled(loaded) as (bundle, times):
+        save = save_command(
+            spec,
+            name=spec.name,
+            bundle=bundle,
+            bundle_times=times,
+            labels=labels,
+            owner=owner(),
+            source_file=loaded.source.digest,
+        )
+    steps = list(before.steps_to_save(save, spec, parameters))
+    versions = await pipeline_changes.apply(client, steps, revisions={})
+    removed = [f"schedule {step.name}" for step in steps if isinstance(step, DeleteSchedule)]
+    for trigger in before.triggers.get(spec.name, ()):
+        if trigger.name.rpartition(".")[2] not in spec.triggers:
+            removed.append(f"trigger {trigger.name}")
+    if removed:
+        output.say(f"removed {', '.join(removed)}: not in {loaded.path}", err=True)
+    if note := before.note_on(spec):
+        output.say(note, err=True)
+    return versions[spec.name]
+
+
+async def remove_old_starts(
+    client: AsyncClient, loaded: LoadedPipeline, labels: Mapping[str, str]
+) -> None:
+    """For a file without a schedule or triggers: remove those that an earlier deploy of it has set."""
+    name = loaded.spec.name
+    try:
+        await client.get_saved_dag(name)
+        before = await pipeline_changes.deployed(client)
+    except (NotFound, AccessDenied):
+        return
+    saved = before.pipelines.get(name)
+    triggers = before.triggers.get(name, [])
+    if saved is None or not (triggers or name in before.schedules):
+        return
+    is_from_file = before.has_file_schedule(name) or any(one.from_file for one in triggers)
+    if is_from_file and saved.source is None:
+        try:
+            await _deploy(client, loaded, before, parameters={}, labels=labels)
+        except AccessDenied as error:
+            output.say(f"note: {name} keeps its schedule and triggers: {error}", err=True)
+    else:
+        note = f"note: the saved pipeline {name} keeps its schedule and triggers, which were set separately"
+        output.say(note, err=True)
+
+
+def keep_file(
+    loaded: LoadedPipeline,
+    parameters: dict[str, Parameter],
+    labels: dict[str, str],
+    *,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Deploy a file with a schedule or triggers, and print when it will start."""
+
+    async def work(client: AsyncClient) -> int:
+        before = await pipeline_changes.deployed(client)
+        return await _deploy(client, loaded, before, parameters=parameters, labels=labels)
+
+    print_kept(loaded.spec, ask.run(masters, work), as_json=as_json)
+
+
+def print_kept(spec: PipelineSpec, version: int, *, as_json: bool) -> None:
+    """Print when a pipeline that was just saved will start."""
+    from titan.cli.saved.schedules import explained, upcoming
+
+    when = spec.schedule
+    now_ms = time.time_ns() // 1_000_000
+    following = [] if when is None else upcoming(when, after_ms=now_ms, count=1)
+    if as_json:
+        printed = {"schedule": spec.name, "version": version, "next": following[:1]}
+        if when is None:
+            printed = {"pipeline": spec.name, "version": version}
+        if spec.triggers:
+            printed["triggers"] = [f"{spec.name}.{name}" for name in spec.triggers]
+        output.print_json(printed)
+        return
+    if when is not None:
+        output.say(f"{spec.name} version {version} is scheduled: {explained(when)}")
+    else:
+        output.say(f"{spec.name} version {version} is saved and waits for events")
+    for at in following:
+        output.say(f"next  {at}")
+    for name, one in spec.triggers.items():
+        output.say(f"on    {in_words(one)} ({spec.name}.{name})")
+    if any(one.secret for one in spec.triggers.values()):
+        output.say(f"webhook URLs: titan triggers list {spec.name}{output.here()}")

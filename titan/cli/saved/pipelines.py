@@ -1,0 +1,230 @@
+"""`titan pipelines`: keeping pipelines under a name and starting them by it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from titan.api.pipelines import PipelineView
+from titan.api.printed import as_printed
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.saved.sync import sync
+from titan.cli.submit.follow import follow_to_the_end
+from titan.cli.submit.run import read_pairs
+from titan.cli.targets import among
+from titan.spec.model import Input, JobSpec
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_COMMIT_CHARS = 12  # of a commit, for people
+
+_version = click.option("--version", type=click.IntRange(min=1), default=None, metavar="N",
+                        help="Pipeline version.  [default: the latest]")  # fmt: skip
+
+
+async def _saved(client: AsyncClient) -> list[PipelineView]:
+    return await client.list_saved_dags()
+
+
+@click.group(cls=Group)
+def pipelines() -> None:
+    """Manage saved pipelines and sync them from Git.
+
+    Saved pipelines are versioned, and you can run them by name from any client.
+
+    \b
+    Examples:
+      titan pipelines save pipeline.yaml --name etl
+      titan pipelines run etl
+    """
+
+
+pipelines.add_command(sync)
+
+
+@pipelines.command()
+@click.argument("file", type=EXISTING_FILE)
+@click.option("--name", default="", help="Pipeline name.  [default: the name in the file]")
+@click.option("--base-version", type=click.IntRange(min=0), default=None, metavar="N",
+              help="Fail unless N is the latest version; 0: unless the name is new.")  # fmt: skip
+@labels_option("Add a label to the pipeline's runs; may be repeated.")
+@masters_option()
+@json_option()
+def save(
+    *,
+    file: Path,
+    name: str,
+    base_version: int | None,
+    labels: dict[str, str],
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Save FILE as a new pipeline version, if it has changed.
+
+    \b
+    Examples:
+      titan pipelines save pipeline.yaml
+    """
+    from titan.pipeline_file.loader import load_pipeline
+
+    spec = load_pipeline(file).spec
+    called = name or spec.name
+
+    async def work(client: AsyncClient) -> int:
+        return await client.save_dag(called, file, labels=labels, base_version=base_version)
+
+    number = ask.run(masters, work)
+    if as_json:
+        output.print_json({"name": called, "version": number})
+    else:
+        output.say(f"{called} version {number}")
+        if spec.schedule is not None or spec.triggers:
+            output.say(f"to apply its schedule and triggers: titan deploy {file}{output.here()}")
+
+
+@pipelines.command("list")
+@masters_option()
+@json_option()
+def list_pipelines(*, masters: ask.Masters, as_json: bool) -> None:
+    """List the saved pipelines."""
+
+    async def work(client: AsyncClient) -> list[PipelineView]:
+        return await client.list_saved_dags()
+
+    found = ask.run(masters, work)
+    if as_json:
+        output.print_json([as_printed(one) for one in found])
+        return
+    output.print_table(
+        ("name", "#version", "#jobs", "saved", "by", "commit", "parameters"),
+        [
+            (
+                one.name,
+                str(one.version),
+                str(one.count),
+                output.ago(one.saved_ms),
+                one.owner or "-",
+                one.source.commit[:_COMMIT_CHARS] if one.source else "-",
+                ", ".join(map(_input_words, one.inputs.items())) or "-",
+            )
+            for one in found
+        ],
+        empty="no saved pipelines; save one with: titan pipelines save pipeline.yaml",
+    )
+
+
+def _input_words(named: tuple[str, Input]) -> str:
+    name, one = named
+    if one.required and one.default is None:
+        return f"{name} ({one.type}, required)"
+    return f"{name}={'' if one.default is None else one.default}"
+
+
+@pipelines.command()
+@click.argument("name")
+@_version
+@masters_option()
+@json_option()
+def show(*, name: str, version: int | None, masters: ask.Masters, as_json: bool) -> None:
+    """Show a saved pipeline: its versions, parameters and jobs."""
+
+    async def work(client: AsyncClient) -> PipelineView:
+        return await client.get_saved_dag(name, version)
+
+    one = ask.run(masters, among(name, _saved, work))
+    if as_json:
+        output.print_json(as_printed(one))
+        return
+    kept = ", ".join(map(str, one.versions))
+    output.say(f"{one.name} version {one.version} of {kept}: {output.counted(one.count, 'job')}")
+    if one.source:
+        output.say(f"{one.source.path} of {one.source.repo} at commit {one.source.commit}")
+    output.print_table(
+        ("parameter", "type", "default", "choices", "help"),
+        [
+            (
+                key,
+                each.type + (", required" if each.required else ""),
+                "-" if each.default is None else str(each.default),
+                ", ".join(map(str, each.choices)) or "-",
+                each.help,
+            )
+            for key, each in one.inputs.items()
+        ],
+        empty="it has no parameters",
+    )
+    output.print_table(
+        ("job", "type", "does", "after"),
+        [(job.id, job.type, _does(job), ", ".join(job.depends_on) or "-") for job in one.jobs],
+        empty="no jobs",
+    )
+
+
+def _does(job: JobSpec) -> str:
+    text = job.file or job.hitl_message or job.pipeline
+    if not text:
+        text = (b" ".join(job.argv) or job.shell).decode(errors="replace")
+    line = text.strip().split("\n", 1)[0]
+    return line if len(line) <= 60 else line[:60] + "…"
+
+
+@pipelines.command()
+@click.argument("name")
+@click.option("--param", "pairs", multiple=True, metavar="NAME=VALUE",
+              help="Set a parameter; may be repeated.")  # fmt: skip
+@labels_option("Add a label to the run; may be repeated.")
+@no_cache_option()
+@click.option("--detach", is_flag=True, help="Print the run ID and exit without waiting.")
+@_version
+@masters_option()
+@json_option()
+def run(
+    *, name: str, pairs: tuple[str, ...], labels: dict[str, str], detach: bool, version: int | None,
+    no_cache: bool, masters: ask.Masters, as_json: bool,
+) -> int:  # fmt: skip
+    """Run a saved pipeline and wait for it.
+
+    Exits with 0 only if the run is COMPLETED.
+
+    \b
+    Examples:
+      titan pipelines run etl --param day=monday
+    """
+    parameters = read_pairs(pairs)
+
+    async def work(client: AsyncClient) -> int:
+        handle = await client.submit_saved_dag(
+            name, version, parameters, labels=labels, no_cache=no_cache
+        )
+        if not detach:
+            return await follow_to_the_end(client, handle.id, as_json=as_json, outlives_us=True)
+        if as_json:
+            output.print_json({"run": handle.id})
+        else:
+            output.say(handle.id)
+        return 0
+
+    return ask.run(masters, among(name, _saved, work))
+
+
+@pipelines.command()
+@click.argument("name")
+@_version
+@masters_option()
+def delete(*, name: str, version: int | None, masters: ask.Masters) -> None:
+    """Delete a saved pipeline or one of its versions.
+
+    Active runs continue.
+    """
+
+    async def work(client: AsyncClient) -> int:
+        return await client.delete_saved_dag(name, version)
+
+    count = ask.run(masters, among(name, _saved, work))
+    output.say(f"deleted {count} version{'' if count == 1 else 's'} of {name}")

@@ -1,0 +1,90 @@
+"""`titan deploy --cron`: a script or command saved as a pipeline of one job, with its schedule."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from titan.api.pipeline_commands import save_command
+from titan.api.schedules import SetSchedule
+from titan.cli import ask
+from titan.cli.saved import pipeline_changes
+from titan.cli.saved.kept_file import print_kept
+from titan.cli.submit import streams
+from titan.cli.submit.work import Asked, Words, is_service, work_of
+from titan.errors import Conflict, NotFound, UserError
+from titan.sdk.caller import owner
+from titan.sdk.jobs.job import TitanJob
+from titan.sdk.jobs.packing import pack
+from titan.sdk.runs import checked, digest_of
+from titan.spec.model import JobSpec, PipelineSpec, ScheduleSpec
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+
+def schedule_work(
+    words: Words,
+    asked: Asked,
+    when: ScheduleSpec,
+    *,
+    labels: Mapping[str, str],
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Save the work and its schedule in one change, and print when it will start."""
+    if asked.each or asked.array or is_service(words, asked):
+        raise UserError(
+            "--cron schedules a single job, not a service or a job array",
+            hint="write a pipeline file with a `schedule`, or pass --no-service",
+        )
+    work = work_of(words, asked)
+    job = TitanJob(work.name, **work.how)
+    given = streams.given_to_stdin() if asked.stdin else None
+
+    async def deploy(client: AsyncClient) -> tuple[PipelineSpec, int]:
+        project, fields = await streams.prepared(
+            client, work, given, is_attached=False, is_single=True
+        )
+        packed = await asyncio.to_thread(pack, [job], project=project)
+        with packed.bundle or contextlib.nullcontext():
+            jobs = tuple(replace(one, **fields) for one in packed.specs)
+            spec = PipelineSpec(name=work.name, jobs=checked(work.name, jobs), schedule=when)
+            if not asked.name:
+                await _refuse_other_work(client, spec)
+            save = save_command(
+                spec,
+                name=spec.name,
+                bundle=digest_of(packed.bundle),
+                bundle_times=await client._times_of(packed.bundle),
+                labels=labels,
+                owner=owner(),
+            )
+            await client._upload(packed)
+        schedule = SetSchedule(name=spec.name, pipeline=spec.name, spec=when, owner=owner())
+        versions = await pipeline_changes.apply(client, [save, schedule], revisions={})
+        return spec, versions[spec.name]
+
+    spec, version = ask.run(masters, deploy)
+    print_kept(spec, version, as_json=as_json)
+
+
+async def _refuse_other_work(client: AsyncClient, spec: PipelineSpec) -> None:
+    """Different commands can have the same default name, and must not replace each other."""
+    try:
+        saved = await client.get_saved_dag(spec.name)
+    except NotFound:
+        return
+    if list(map(_command_of, saved.jobs)) != list(map(_command_of, spec.jobs)):
+        raise Conflict(
+            f"the pipeline {spec.name} already exists with another command",
+            hint=f"choose another --name, or replace it with --name {spec.name}",
+        )
+
+
+def _command_of(job: JobSpec) -> object:
+    return job.file, job.argv, job.shell, job.args

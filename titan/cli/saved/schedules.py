@@ -1,0 +1,372 @@
+"""`titan schedules`: saved pipelines that start by the clock."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from titan.api.printed import as_printed
+from titan.api.schedules import ScheduleView
+from titan.api.upcoming import fires_after_ms, scheduled
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import json_option, masters_option
+from titan.cli.saved.crontab import import_crontab
+from titan.cli.submit.run import read_pairs
+from titan.cli.targets import among
+from titan.errors import UserError
+from titan.spec.cron import Calendar
+from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_UPCOMING = 10
+_when = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M", "%Y-%m-%dT%H:%M:%S"])
+
+
+async def _all(client: AsyncClient) -> list[ScheduleView]:
+    return await client.list_schedules()
+
+
+@click.group(cls=Group)
+def schedules() -> None:
+    """Manage cron schedules and backfills.
+
+    A schedule runs a saved pipeline, and fires exactly once per scheduled time in its time zone.
+
+    \b
+    Examples:
+      titan schedules set etl --cron '0 6 * * *'
+      titan schedules show etl
+    """
+
+
+@schedules.command("list")
+@masters_option()
+@json_option()
+def list_schedules(*, masters: ask.Masters, as_json: bool) -> None:
+    """List the schedules and when each fires next."""
+
+    async def work(client: AsyncClient) -> list[ScheduleView]:
+        return await client.list_schedules()
+
+    found = ask.run(masters, work)
+    if as_json:
+        output.print_json([as_printed(scheduled(one, count=1, now_ms=_now_ms())) for one in found])
+        return
+    output.print_table(
+        ("name", "pipeline", "cron", "zone", "next", "overlap", "running", "queued", "owner"),
+        [_row(one) for one in found],
+        empty="no schedules; set one with: titan schedules set NAME --cron '0 6 * * *'",
+    )
+
+
+def _row(one: ScheduleView) -> tuple[str, ...]:
+    try:
+        following = upcoming(one.spec, after_ms=_from_ms(one), count=1)
+    except UserError as why:
+        following = [f"unknown: {why}"]
+    at = "paused" if one.is_paused else following[0] if following else "never"
+    return (
+        one.name,
+        f"{one.pipeline}{f' v{one.version}' if one.version else ''}",
+        one.spec.cron,
+        one.spec.timezone,
+        at,
+        one.spec.overlap,
+        str(len(one.live)),
+        str(len(one.queued)),
+        one.owner or "-",
+    )
+
+
+def _from_ms(one: ScheduleView) -> int:
+    return fires_after_ms(one, now_ms=_now_ms())
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def _calendar(spec: ScheduleSpec) -> Calendar:
+    """Raises `UserError` if this machine cannot read it, such as for a newer time zone."""
+    try:
+        return Calendar(spec.cron, timezone=spec.timezone)
+    except ValueError as why:
+        raise UserError(str(why)) from None
+
+
+def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
+    """The next nominal times, in the schedule's own zone."""
+    calendar = _calendar(spec)
+    return [calendar.local(at_ms) for at_ms in islice(calendar.firings(after_ms), count)]
+
+
+@schedules.command()
+@click.argument("name")
+@masters_option()
+@json_option()
+def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
+    """Show a schedule's history and next ten run times."""
+
+    async def work(client: AsyncClient) -> ScheduleView:
+        return await client.get_schedule(name)
+
+    one = ask.run(masters, among(name, _all, work))
+    if as_json:
+        output.print_json(as_printed(scheduled(one, count=_UPCOMING, now_ms=_now_ms())))
+        return
+    output.say(f"{one.name}: pipeline {one.pipeline}, {explained(one.spec)}")
+    if one.owner:
+        output.say(f"owner {one.owner}")
+    if one.is_paused:
+        output.say("paused")
+    if one.backfill_until_ms:
+        output.say(f"backfilling until {output.ago(one.backfill_until_ms)}")
+    calendar = _calendar(one.spec)
+    output.print_table(
+        ("scheduled time", "outcome", "kind", "run", "missed before", "why"),
+        [
+            (
+                calendar.local(each.nominal_ms),
+                each.outcome,
+                each.kind,
+                each.run or "-",
+                str(each.missed or "-"),
+                each.why or "-",
+            )
+            for each in one.firings
+        ],
+        empty="it has not fired yet",
+    )
+    for at in upcoming(one.spec, after_ms=_from_ms(one), count=_UPCOMING):
+        output.say(f"next  {at}")
+
+
+def explained(spec: ScheduleSpec) -> str:
+    """A schedule in one line."""
+    jitter = f", up to {spec.jitter_ms / 1000:g} s later" if spec.jitter_ms else ""
+    words = _calendar(spec).words()
+    return (
+        f"cron {spec.cron!r} in {spec.timezone} ({words}){jitter}; "
+        f"overlap {spec.overlap}, catchup {spec.catchup}"
+    )
+
+
+@schedules.command()
+@click.option("--cron", required=True, metavar="EXPRESSION", help="The cron expression to preview.")
+@click.option(
+    "--timezone",
+    default="UTC",
+    metavar="ZONE",
+    show_default=True,
+    help="Time zone of the cron expression, such as Europe/Berlin.",
+)
+@click.option(
+    "--count",
+    "-n",
+    type=click.IntRange(1, 1000),
+    default=_UPCOMING,
+    show_default=True,
+    help="Number of upcoming times to print.",
+)
+def explain(*, cron: str, timezone: str, count: int) -> None:
+    """Preview a cron expression without a cluster.
+
+    \b
+    Examples:
+      titan schedules explain --cron '0 6 * * 1-5'
+    """
+    spec = _spec(cron=cron, timezone=timezone)
+    for at in upcoming(spec, after_ms=_now_ms(), count=count):
+        output.say(at)
+
+
+@schedules.command("set")
+@click.argument("name")
+@click.option("--cron", required=True, metavar="EXPRESSION",
+              help="Cron expression: five fields, six with leading seconds, or an alias such "
+              "as @daily.")  # fmt: skip
+@click.option(
+    "--timezone",
+    default="UTC",
+    metavar="ZONE",
+    show_default=True,
+    help="Time zone of the cron expression, such as Europe/Berlin.",
+)
+@click.option(
+    "--pipeline", default="", metavar="NAME", help="The saved pipeline to run.  [default: NAME]"
+)
+@click.option(
+    "--version",
+    type=click.IntRange(min=1),
+    default=None,
+    help="Pipeline version.  [default: the latest]",
+)
+@click.option(
+    "--catchup",
+    type=click.Choice(CATCHUPS),
+    default="none",
+    show_default=True,
+    help="Which missed times to run later; all is limited to the latest 1,000.",
+)
+@click.option(
+    "--overlap",
+    type=click.Choice(OVERLAPS),
+    default="allow",
+    show_default=True,
+    help="What to do if the previous run is still active.",
+)
+@click.option(
+    "--jitter",
+    type=click.FloatRange(min=0),
+    default=0,
+    metavar="SECONDS",
+    help="Delay each run by up to this long.",
+)
+@click.option("--paused", is_flag=True, help="Create the schedule paused.")
+@click.option(
+    "--param",
+    "pairs",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a pipeline parameter; may be repeated.",
+)
+@masters_option()
+def set_schedule(
+    *,
+    name: str,
+    pipeline: str,
+    version: int | None,
+    pairs: tuple[str, ...],
+    masters: ask.Masters,
+    **fields: Any,
+) -> None:
+    """Create or replace a cron schedule for a saved pipeline.
+
+    \b
+    Examples:
+      titan schedules set etl --cron '30 2 * * *' --timezone Europe/Berlin
+    """
+    spec = _spec(**fields)
+
+    async def work(client: AsyncClient) -> int:
+        return await client.set_schedule(
+            name,
+            fields,
+            pipeline=pipeline or None,
+            version=version,
+            parameters=read_pairs(pairs),
+        )
+
+    ask.run(masters, work)
+    output.say(f"{name}: {explained(spec)}")
+    for at in upcoming(spec, after_ms=_now_ms(), count=1):
+        output.say(f"next  {at}")
+
+
+def _spec(**fields: Any) -> ScheduleSpec:
+    from titan.sdk.schedules import read_schedule
+
+    return read_schedule(fields)
+
+
+@schedules.command()
+@click.argument("name")
+@masters_option()
+def pause(*, name: str, masters: ask.Masters) -> None:
+    """Pause a schedule."""
+
+    async def work(client: AsyncClient) -> bool:
+        return await client.pause_schedule(name)
+
+    output.say(
+        f"{name} is paused"
+        if ask.run(masters, among(name, _all, work))
+        else f"{name} is already paused"
+    )
+
+
+@schedules.command()
+@click.argument("name")
+@masters_option()
+def resume(*, name: str, masters: ask.Masters) -> None:
+    """Resume a schedule.
+
+    Its catchup policy determines which missed times run.
+    """
+
+    async def work(client: AsyncClient) -> bool:
+        return await client.resume_schedule(name)
+
+    output.say(
+        f"{name} is resumed"
+        if ask.run(masters, among(name, _all, work))
+        else f"{name} was not paused"
+    )
+
+
+@schedules.command("run")
+@click.argument("name")
+@masters_option()
+def run_now(*, name: str, masters: ask.Masters) -> None:
+    """Run the schedule's pipeline now and print the run ID."""
+
+    async def work(client: AsyncClient) -> str:
+        return str(await client.run_schedule(name))
+
+    output.say(ask.run(masters, among(name, _all, work)))
+
+
+@schedules.command()
+@click.argument("name")
+@click.option(
+    "--from", "start", type=_when, required=True, help="Start of the range (inclusive), in UTC."
+)
+@click.option(
+    "--to", "end", type=_when, required=True, help="End of the range (exclusive), in UTC."
+)
+@masters_option()
+def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters) -> None:
+    """Run a schedule for a past time range.
+
+    Starts a few runs at a time, oldest first.
+
+    \b
+    Examples:
+      titan schedules backfill etl --from 2026-01-01 --to 2026-02-01
+    """
+    if end <= start:
+        raise UserError("--to must be later than --from")
+
+    async def work(client: AsyncClient) -> None:
+        await client.backfill_schedule(name, start, end)
+
+    ask.run(masters, among(name, _all, work))
+    output.say(
+        f"backfilling {name} from {start} to {end}; check progress: titan schedules show "
+        f"{name}{output.here()}"
+    )
+
+
+@schedules.command()
+@click.argument("name")
+@masters_option()
+def delete(*, name: str, masters: ask.Masters) -> None:
+    """Delete a schedule.
+
+    Active runs continue.
+    """
+
+    async def work(client: AsyncClient) -> bool:
+        return await client.delete_schedule(name)
+
+    output.say(f"{name} is deleted" if ask.run(masters, work) else f"schedule {name} not found")
+
+
+schedules.add_command(import_crontab)

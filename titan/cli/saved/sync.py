@@ -1,0 +1,242 @@
+"""`titan pipelines sync`: saved pipelines become what a commit of a git repository says.
+
+The cluster compares the files with what it has and checks them. After the plan is confirmed, one command
+applies all of it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import click
+import msgspec
+
+from titan.api.commands import encode_command
+from titan.api.pipeline_changes import PipelinePlan, Step
+from titan.cli import ask, output
+from titan.cli.options import json_option, masters_option
+from titan.cli.saved import pipeline_changes
+from titan.cli.saved.git_checkout import check_out, known_as
+from titan.errors import Conflict, InvalidSpec, TitanError, UserError
+from titan.sdk.caller import owner
+from titan.spec.model import GitSource
+from titan.wire.messages import WriteDone
+from titan.wire.refusals import refusal
+
+if TYPE_CHECKING:
+    from titan.cli.saved.repository import PipelineFile, Repository
+    from titan.sdk import AsyncClient
+
+SAME: Final = "same"
+GONE: Final = "gone"
+
+
+class Row(NamedTuple):
+    """What happens to one pipeline. `file` is None for one that is gone."""
+
+    name: str
+    path: str
+    change: str  # new | changed | same | gone
+    steps: tuple[Step, ...]
+    file: PipelineFile | None = None
+    details: tuple[str, ...] = ()
+    revision: str = ""  # of what the plan was compared with
+
+
+@click.command()
+@click.argument("repo")
+@click.option("--ref", default="HEAD", metavar="REF",
+              help="A branch, tag or full commit hash.  [default: the default branch]")  # fmt: skip
+@click.option(
+    "--path", "below", default="", metavar="FOLDER", help="Sync only this folder of the repository."
+)
+@click.option(
+    "--prune", is_flag=True, help="Delete pipelines that were removed from the repository."
+)
+@click.option("--dry-run", is_flag=True, help="Print the plan without applying it.")
+@click.option("--yes", is_flag=True, help="Apply the plan without confirmation.")
+@masters_option()
+@json_option()
+def sync(
+    *,
+    repo: str,
+    ref: str,
+    below: str,
+    prune: bool,
+    dry_run: bool,
+    yes: bool,
+    masters: ask.Masters,
+    as_json: bool,
+) -> None:
+    """Sync pipelines, schedules and triggers from Git.
+
+    REPO is a folder or a URL that `git clone` accepts. Shows a plan and asks for confirmation.
+    Active runs keep the version they started with.
+
+    \b
+    Examples:
+      titan pipelines sync . --path pipelines --dry-run
+    """
+    from titan.cli.saved.repository import Repository
+
+    may_ask = sys.stdin.isatty() and not as_json
+    if not (dry_run or yes or may_ask):
+        raise UserError(
+            "cannot prompt for confirmation without a terminal",
+            hint="review the plan with --dry-run, then pass --yes",
+        )
+    with tempfile.TemporaryDirectory(prefix="titan-sync-") as name:
+        folder = Path(name).resolve()
+        checkout = check_out(repo, ref, folder)
+        commit, repository = checkout.commit, Repository(folder, checkout, below=below)
+        source = GitSource(known_as(repo), ref, commit, path="", digest="")
+        rows = _plan(repository, source, masters=masters)
+        to_do = [row for row in rows if row.change != SAME and (prune or row.change != GONE)]
+        if not as_json:
+            _show(rows, commit=commit, prune=prune)
+        is_wanted = bool(to_do) and not dry_run
+        if is_wanted and not yes:
+            click.confirm(f"Apply {output.counted(len(to_do), 'change')}?", abort=True, err=True)
+
+        async def work(client: AsyncClient) -> dict[str, int]:
+            return await _apply(client, to_do)
+
+        versions = ask.run(masters, work) if is_wanted else {}
+    if as_json:
+        output.print_json(_printed(rows, versions, commit=commit, is_done=not dry_run))
+    elif is_wanted:
+        output.say(f"{output.counted(len(to_do), 'pipeline')} changed")
+
+
+def _plan(repository: Repository, source: GitSource, *, masters: ask.Masters) -> list[Row]:
+    """Raises with everything that the loader or the cluster rejects."""
+    deployed = ask.run(masters, pipeline_changes.deployed)
+    synced = {
+        name: one.source.path
+        for name, one in deployed.pipelines.items()
+        if one.source and one.source.repo == source.repo and repository.covers(one.source.path)
+    }
+    split = ask.run(masters, lambda client: client._splits_projects())
+    files = repository.pipelines(synced=set(synced.values()), split=split)
+    notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
+    for note in filter(
+        None, [*notes, *(deployed.note_on(one.loaded.spec) for one in files.values())]
+    ):
+        output.say(note, err=True)
+    rows = [_row(file, source, deployed) for file in files.values()]
+    rows += [
+        Row(name, path, GONE, tuple(deployed.steps_to_delete(name)))
+        for name, path in synced.items()
+        if name not in files
+    ]
+
+    async def compare(client: AsyncClient) -> list[Row]:
+        if not await pipeline_changes.is_atomic(client):
+            return rows
+        plans = await pipeline_changes.plan(client, (step for row in rows for step in row.steps))
+        if refused := {row.path: plans[row.name] for row in rows if plans[row.name].code}:
+            raise _error(refused)
+        return [_compared(row, plans[row.name]) for row in rows]
+
+    return ask.run(masters, compare)
+
+
+def _error(refused: dict[str, PipelinePlan]) -> TitanError:
+    """All problems, with the type and the exit code that the first one has as a refused write."""
+    problems = tuple(f"{path}: {plan.problem}" for path, plan in refused.items())
+    code = next(iter(refused.values())).code
+    error = refusal(WriteDone(index=0, rejected=code, why="; ".join(problems)))
+    if error is None or isinstance(error, InvalidSpec):
+        error = InvalidSpec(problems=problems)
+    error.hint = "nothing was changed"
+    return error
+
+
+def _row(file: PipelineFile, source: GitSource, deployed: pipeline_changes.Deployed) -> Row:
+    """The row as far as the digest of the last sync tells, which is all that older clusters offer."""
+    spec = file.loaded.spec
+    declared = encode_command(file.save) + msgspec.msgpack.encode([spec.schedule, spec.triggers])
+    source = msgspec.structs.replace(
+        source,
+        path=file.path,
+        digest=hashlib.sha256(declared).hexdigest(),
+        is_scheduled=spec.schedule is not None,
+    )
+    save = msgspec.structs.replace(
+        file.save, source=source, source_file=file.loaded.source.digest, owner=owner()
+    )
+    row = Row(spec.name, file.path, "new", tuple(deployed.steps_to_save(save, spec, {})), file)
+    saved = deployed.pipelines.get(spec.name)
+    if saved is None:
+        return row
+    if saved.source is None:
+        return row._replace(change="changed", details=("replaces a version that was not synced",))
+    if saved.source.repo != source.repo:
+        row = row._replace(details=(f"takes over the name from {saved.source.repo}",))
+    return (
+        row._replace(change=SAME, details=())
+        if saved.source.digest == source.digest
+        else row._replace(change="changed")
+    )
+
+
+def _compared(row: Row, plan: PipelinePlan) -> Row:
+    row = row._replace(revision=plan.revision)
+    if row.change == GONE:
+        return row
+    if not plan.changes:
+        return row._replace(change=SAME, details=())
+    change = "changed" if row.change == SAME else row.change
+    return row._replace(change=change, details=(*row.details, *plan.changes))
+
+
+def _show(rows: list[Row], *, commit: str, prune: bool) -> None:
+    words = {GONE: "gone: deleted" if prune else "gone; --prune deletes it"}
+    output.say(f"commit {commit[:12]}")
+    output.print_table(
+        ("pipeline", "file", "change"),
+        [(row.name, row.path, words.get(row.change, row.change)) for row in rows],
+        empty="the repository has no pipelines",
+    )
+    for row in rows:
+        if row.details:
+            output.say(f"{row.name}: {'; '.join(row.details)}")
+
+
+def _printed(
+    rows: list[Row], versions: dict[str, int], *, commit: str, is_done: bool
+) -> dict[str, Any]:
+    return {
+        "commit": commit,
+        "done": is_done,
+        "pipelines": [
+            {
+                "name": row.name,
+                "path": row.path,
+                "change": row.change,
+                "version": versions.get(row.name),
+                "details": row.details,
+            }
+            for row in rows
+        ],
+    }
+
+
+async def _apply(client: AsyncClient, rows: list[Row]) -> dict[str, int]:
+    """Upload all files, then apply all steps. Returns the versions, 0 for a deleted pipeline."""
+    for row in rows:
+        if row.file is not None:
+            async with client._bundled(row.file.loaded) as (bundle, _):
+                if bundle != row.file.save.bundle:
+                    raise Conflict(
+                        f"the files of {row.path} changed after the plan", reason="file_changed"
+                    )
+    deletions_first = sorted(rows, key=lambda row: row.change != GONE)  # they make room
+    steps = [step for row in deletions_first for step in row.steps]
+    revisions = {row.name: row.revision for row in rows if row.revision}
+    versions = await pipeline_changes.apply(client, steps, revisions=revisions)
+    return {row.name: versions.get(row.name, 0) for row in rows}

@@ -1,0 +1,428 @@
+"""`titan users` and `titan tokens`: who is let into a safe cluster, and what they may do."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO
+
+import click
+import msgspec
+
+from titan.cli import ask, output
+from titan.cli.groups import Group
+from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.security import offboarding
+from titan.errors import Conflict, UserError
+from titan.files.data_folders import CREDENTIALS
+from titan.files.text_files import read_stream
+from titan.sdk.transport.discovery import first_masters
+from titan.spec import scalars
+from titan.spec.durations import seconds_in
+
+if TYPE_CHECKING:
+    from titan.api.security import TrustView
+    from titan.sdk import AsyncClient
+
+ROLES = ("viewer", "submitter", "operator", "admin")
+
+
+_DAY_S = 86_400
+_RECOVERY_S = 3600
+
+
+def _days(_ctx: click.Context, _param: click.Parameter, text: str | None) -> float | None:
+    """The seconds of a length of time, where a bare number is days."""
+    if text is None:
+        return None
+    number = scalars.wanted_number(text)
+    seconds = seconds_in(text) if number is None else float(number) * _DAY_S
+    if seconds is None or seconds <= 0:
+        raise click.BadParameter(f"invalid duration {text!r}: use 90d, 12h or a number of days")
+    return seconds
+
+
+def _may_option(about: str) -> Decorator:
+    return click.option("--may", multiple=True, metavar="RIGHT", help=about)
+
+
+def _in_option(about: str) -> Decorator:
+    return click.option("--in", "namespaces", multiple=True, metavar="NAMESPACE[=ROLE]", help=about)
+
+
+async def _trust(client: AsyncClient) -> TrustView:
+    return await client.trust()
+
+
+@click.group(cls=Group, invoke_without_command=True)
+@masters_option(with_namespace=False)
+@json_option()
+@click.pass_context
+def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+    """Manage users, roles and permissions (RBAC).
+
+    Without a subcommand, lists the users.
+
+    \b
+    Examples:
+      titan users invite ann --role submitter --in research
+    """
+    if ctx.invoked_subcommand is not None:
+        return
+    found = ask.run(masters, _trust).users
+    if as_json:
+        output.print_json(found)
+        return
+    output.print_table(
+        ("name", "role", "approver roles", "sign-in method", "since", "scopes", "namespaces"),
+        [
+            (
+                one.name,
+                one.role,
+                ", ".join(one.groups),
+                " or ".join(
+                    what
+                    for what, has in (("password", one.has_password), ("provider", one.has_sso))
+                    if has
+                ),
+                output.ago(one.added_ms),
+                ", ".join(one.may) or "-",
+                ", ".join(one.namespaces) or ("*" if one.role == "admin" else "default"),
+            )
+            for one in found
+        ],
+        empty="no users have signed in yet",
+    )
+
+
+@users.command("set")
+@click.argument("name")
+@click.option(
+    "--role", type=click.Choice(ROLES), help="The user's role, which determines their permissions."
+)
+@click.option("--decides-as", "groups", multiple=True, metavar="ROLE",
+              help="An approver role that gates can require, such as lead; may be repeated.")  # fmt: skip
+@_may_option(
+    "Restrict a submitter to a scope, such as submit:etl-* or submit:team=data; may be "
+    "repeated. '' removes the restriction."
+)
+@_in_option(
+    "Replace the namespaces that the user can access; may be repeated. * means all; '' "
+    "means default."
+)
+@click.option("--sso/--no-sso", default=None,
+              help="Allow the SSO identity with this name to sign in as this user.")  # fmt: skip
+@click.option("--password", "wants_password", is_flag=True, help="Prompt for a new password.")
+@click.option("--password-file", type=click.File("rb"), metavar="FILE",
+              help="Read the new password from a file; - for stdin.")  # fmt: skip
+@masters_option(with_namespace=False)
+def set_user(
+    *,
+    name: str,
+    role: str | None,
+    groups: tuple[str, ...],
+    may: tuple[str, ...],
+    namespaces: tuple[str, ...],
+    sso: bool | None,
+    wants_password: bool,
+    password_file: BinaryIO | None,
+    masters: ask.Masters,
+) -> None:
+    """Create or update a user.
+
+    Changing the password ends all of the user's sessions.
+
+    \b
+    Examples:
+      titan users set ann --role viewer --password
+    """
+    password = None
+    if password_file is not None:
+        password = read_stream(password_file).rstrip("\r\n")
+    elif wants_password:
+        password = click.prompt("New password", hide_input=True, confirmation_prompt=True)
+
+    async def work(client: AsyncClient) -> None:
+        narrowed = [one for one in may if one] if may else None
+        await client.set_user(
+            name,
+            role=role,
+            password=password,
+            groups=groups or None,
+            may=narrowed,
+            sso=sso,
+            namespaces=namespaces or None,
+        )
+
+    ask.run(masters, work)
+    output.say(f"{name} is set")
+
+
+@users.command("sign-out")
+@click.argument("name")
+@masters_option(with_namespace=False)
+def sign_out(*, name: str, masters: ask.Masters) -> None:
+    """End a user's dashboard sessions and password logins. `revoke` also ends other certificates."""
+
+    async def work(client: AsyncClient) -> None:
+        await client.end_sessions(name)
+
+    ask.run(masters, work)
+    output.say(f"{name} is signed out")
+
+
+@users.command()
+@click.argument("name")
+@click.option(
+    "--role",
+    type=click.Choice(ROLES),
+    help="The user's role.  [default: unchanged; viewer for a new user]",
+)
+@_in_option(
+    "Where the role applies; may be repeated.  [default: unchanged; default for a new user]"
+)
+@click.option("--for", "valid_s", callback=_days, default="7d", show_default=True, metavar="TIME",
+              help="How long the invitation is valid.")  # fmt: skip
+@masters_option(with_namespace=False)
+def invite(
+    *,
+    name: str,
+    role: str | None,
+    namespaces: tuple[str, ...],
+    valid_s: float,
+    masters: ask.Masters,
+) -> None:
+    """Create or update a user and print a one-time login token.
+
+    \b
+    Examples:
+      titan users invite ann --role submitter --in research
+    """
+
+    async def work(client: AsyncClient) -> str:
+        return await client.invite_user(
+            name, role=role, namespaces=namespaces or None, valid_s=valid_s
+        )
+
+    _show_invitation(ask.run(masters, work), name=name, masters=first_masters(masters))
+
+
+def _show_invitation(token: str, *, name: str, masters: tuple[str, ...]) -> None:
+    output.say(token)
+    login = f"titan login {','.join(masters)} --name {shlex.quote(name)}"
+    output.say(f"{name} runs `{login}` and pastes this token", err=True)
+
+
+@users.command()
+@click.argument("name")
+@click.option("--data", required=True, metavar="DIR", help="The data directory of a running master.",
+              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--revoke", "revokes", is_flag=True,
+              help="First end the user's certificates and sessions, as for a lost laptop.")  # fmt: skip
+def recover(*, name: str, data: Path, revokes: bool) -> None:
+    """Make NAME an admin and print a login token, valid for one hour.
+
+    Run it on a master, as the master's Unix user or root. It needs no login and is audited.
+    """
+    masters = (_use_master_certificate(data),)
+
+    async def work(client: AsyncClient) -> str:
+        if revokes:
+            await client.revoke_logins(name)
+        try:
+            return await client._invite(name, valid_s=_RECOVERY_S, is_recovery=True)
+        except Conflict as error:
+            if error.reason != "not_yet":
+                raise
+            return await client.create_join_token("admin", valid_s=_RECOVERY_S)
+
+    _show_invitation(ask.run(masters, work), name=name, masters=masters)
+
+
+def _use_master_certificate(data: Path) -> str:
+    """Authenticate this process as the master that owns `data`. Returns its address."""
+    from titan.master.membership.identity import IDENTITY_FILE, Identity
+
+    try:
+        identity = msgspec.json.decode((data / IDENTITY_FILE).read_bytes(), type=Identity)
+        next((data / CREDENTIALS).iterdir(), None)
+    except (OSError, msgspec.DecodeError) as error:
+        raise UserError(
+            f"cannot use {data} as the data directory of a secure master: {error}",
+            hint="start the master first, and run this as its Unix user or root",
+        ) from None
+    os.environ["TITAN_CREDENTIALS"] = str(data / CREDENTIALS)
+    return identity.address
+
+
+@users.command("revoke")
+@click.argument("name")
+@masters_option(with_namespace=False)
+def revoke_logins(*, name: str, masters: ask.Masters) -> None:
+    """Revoke a user's certificates and sessions.
+
+    Use this for a lost laptop, for example. The user is not deleted.
+    """
+
+    async def work(client: AsyncClient) -> None:
+        if (await client.who_am_i()).name == name:
+            raise UserError(
+                "this would end your own login",
+                hint=f"run on a master: titan users recover {name} --revoke --data DIR",
+            )
+        await client.revoke_logins(name)
+
+    ask.run(masters, work)
+    output.say(
+        f"revoked the certificates and sessions of {name}; new login: titan users invite {name}"
+    )
+    output.say(f"their password and access tokens still work: titan users owned {name}")
+
+
+users.add_command(offboarding.owned)
+users.add_command(offboarding.hand_over)
+users.add_command(offboarding.remove)
+
+
+@click.group(cls=Group, invoke_without_command=True)
+@masters_option(with_namespace=False)
+@json_option()
+@click.pass_context
+def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+    """Manage join tokens and API access tokens.
+
+    A token is shown only once, when you create it. Without a subcommand, lists the active
+    tokens.
+
+    \b
+    Examples:
+      titan tokens create worker
+    """
+    if ctx.invoked_subcommand is not None:
+        return
+    found = ask.run(masters, _trust)
+    if as_json:
+        output.print_json({"join": found.tokens, "access": found.access})
+        return
+    rows = [
+        (
+            one.id,
+            f"{one.user} logs in"
+            if one.user
+            else f"a {one.role} joins" + (f", for {one.policy}" if one.policy else ""),
+            "unlimited" if one.is_unlimited else f"{one.uses_left} more times",
+            output.left(one.expires_ms),
+            one.issuer or "-",
+        )
+        for one in found.tokens
+    ]
+    rows += [
+        (
+            one.id,
+            f"{one.owner} as {one.role or 'themselves'}",
+            "; ".join(
+                filter(
+                    None,
+                    (one.about, ", ".join(one.may), *(f"in {name}" for name in one.namespaces)),
+                )
+            ),
+            output.left(one.expires_ms),
+            one.issuer or "-",
+        )
+        for one in found.access
+    ]
+    output.print_table(("id", "for", "", "left", "issued by"), rows, empty="no active tokens")
+
+
+@tokens.command("create")
+@click.argument("what", metavar="master|worker|admin|USER")
+@click.option("--uses", type=click.IntRange(min=0), default=1, show_default=True,
+              help="Number of machines that can join with the token; 0 for unlimited.")  # fmt: skip
+@click.option(
+    "--for",
+    "valid_s",
+    callback=_days,
+    metavar="TIME",
+    help="Token lifetime: 90d, 12h or a number of days.  [default: 1d for join tokens, "
+    "otherwise 90d]",
+)
+@click.option(
+    "--role", type=click.Choice(ROLES), help="Give the token a lower role than its user has."
+)
+@click.option("--about", default="", help="A description, such as the program that uses the token.")
+@_may_option(
+    "Restrict the token to a scope, such as submit:etl-*, submit:team=data or "
+    "keys:etl/*; may be repeated."
+)
+@_in_option("Limit a program or worker to this namespace; may be repeated.")
+@click.option("--require-isolation", is_flag=True,
+              help="The worker accepts only sandboxed and container jobs.")  # fmt: skip
+@masters_option(with_namespace=False)
+def create(
+    *,
+    what: str,
+    uses: int,
+    valid_s: float | None,
+    role: str | None,
+    about: str,
+    require_isolation: bool,
+    may: tuple[str, ...],
+    namespaces: tuple[str, ...],
+    masters: ask.Masters,
+) -> None:
+    """Create and print a join token or access token.
+
+    Machines use join tokens; a user's programs use access tokens. With --may or --in, USER is
+    created if it does not exist.
+
+    \b
+    Examples:
+      titan tokens create worker --uses 10
+      titan tokens create ci --may 'submit:etl-*' --for 30d
+    """
+
+    async def work(client: AsyncClient) -> str:
+        if require_isolation and what != "worker":
+            raise click.UsageError("--require-isolation is for worker tokens")
+        if what in ("master", "worker", "admin"):
+            if may or (namespaces and what != "worker"):
+                flag = "--may" if may else "--in"
+                raise click.UsageError(f"{flag} is for access tokens, not join tokens")
+            return await client.create_join_token(
+                what,
+                uses=uses,
+                valid_s=valid_s or _DAY_S,
+                namespaces=namespaces,
+                require_isolation=require_isolation,
+            )
+        if (may or namespaces) and all(one.name != what for one in (await client.trust()).users):
+            await client.set_user(what, role="submitter", namespaces=namespaces or None)
+            output.say(f"{what} is a new user", err=True)
+        return await client.create_access_token(
+            what,
+            role=role or "",
+            valid_s=valid_s or 90 * _DAY_S,
+            about=about,
+            may=may,
+            namespaces=namespaces,
+        )
+
+    output.say(ask.run(masters, work))
+
+
+@tokens.command("revoke")
+@click.argument("token_id", metavar="ID")
+@masters_option(with_namespace=False)
+def revoke(*, token_id: str, masters: ask.Masters) -> None:
+    """Revoke a token.
+
+    Machines that already joined with it keep their access. To revoke a worker's access, use
+    `titan workers bar`.
+    """
+
+    async def work(client: AsyncClient) -> None:
+        await client.revoke_token(token_id)
+
+    ask.run(masters, work)
+    output.say(f"revoked token {token_id}")

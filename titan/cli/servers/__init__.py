@@ -1,0 +1,1 @@
+"""Commands that start or install masters and workers: `titan up`, `node`, `worker` and `install`."""

@@ -1,0 +1,234 @@
+"""`titan install`: a master or a worker as a service of systemd."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import click
+from click.core import ParameterSource
+
+from titan.atomic_files import replace_file
+from titan.cli import output
+from titan.cli.servers import service_users
+from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
+from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
+from titan.errors import UserError
+
+_TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
+_BOOTED: Final = Path("/run/systemd/system")  # as sd_booted(3) has it
+_SEPARATE: Final = {NODE: (MASTER_USER, ""), WORKER: (WORKER_USER, JOB_USER)}  # service, jobs
+_PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
+
+
+class Place(NamedTuple):
+    """Where the files of a service lie, and how its systemd is asked."""
+
+    units: Path
+    settings: Path
+    data: Path
+    systemctl: tuple[str, ...]
+
+
+@click.command(context_settings=_PASS_ON)
+@click.option("--user", "is_own", is_flag=True,
+              help="Install a systemd user service, which does not require root.")  # fmt: skip
+@click.option("--as", "runs_as", default="", metavar="USER",
+              help="Run the service, and a worker's jobs, as this user.")  # fmt: skip
+@click.option("--separate-users", is_flag=True,
+              help="Move an existing service to the users of a new install: titan for a master, "
+              "root for a worker, titan-job for its jobs.")  # fmt: skip
+@click.option(
+    "--service",
+    default="",
+    metavar="NAME",
+    help="Name of the systemd service.  [default: titan-node or titan-worker]",
+)
+@click.option("--show", is_flag=True, help="Print the unit file without installing it.")
+@click.option("--no-start", is_flag=True, help="Do not start the service or enable it at boot.")
+@click.argument("kind", type=click.Choice([NODE, WORKER]))
+@click.argument("options", nargs=-1, type=click.UNPROCESSED)
+def install(
+    *,
+    is_own: bool,
+    runs_as: str,
+    separate_users: bool,
+    service: str,
+    show: bool,
+    no_start: bool,
+    kind: str,
+    options: tuple[str, ...],
+) -> None:
+    """Install a master or worker as a systemd service.
+
+    Accepts the options of `titan node` or `titan worker`, and starts the service.
+
+    \b
+    Examples:
+      sudo titan install node --listen 10.0.0.1:9090 --http 10.0.0.1:9080
+      sudo titan install worker --masters 10.0.0.1:9090 --token titan-join-worker-…
+      titan install --user worker --masters 10.0.0.1:9090
+    """
+    name = service or f"titan-{kind}"
+    place = _place(name, is_own=is_own)
+    if not any(each.partition("=")[0] == "--data" for each in options):
+        options = (*options, "--data", str(place.data))
+    words, token, leaving_s = _checked(kind, options)
+    file, data = place.units / f"{name}.service", Path(words[words.index("--data") + 1])
+    if separate_users and (is_own or runs_as):
+        raise UserError("--separate-users cannot be combined with --user or --as")
+    user, job_user = ("" if is_own else runs_as), ""
+    if not (is_own or runs_as):
+        user, job_user = (None if separate_users else _users_so_far(file, data)) or _SEPARATE[kind]
+    if job_user and "--run-as" not in words:
+        words += ["--run-as", job_user]
+    text = unit(
+        Service(
+            kind=kind,
+            command=[sys.executable, "-m", "titan", kind, *words],
+            user=user,
+            environment_file=str(place.settings),
+            stop_s=leaving_s,
+        )
+    )
+    if show:
+        output.say(text.rstrip())
+        return
+    _check_machine(runs_as, is_own=is_own)
+    for needed in {MASTER_USER, JOB_USER} & {user, job_user}:
+        service_users.create(needed)
+    if separate_users and data.exists():
+        if file.exists():
+            _ask(place, "stop", name)
+        service_users.give(data, user=user)
+    elif file.exists() and not no_start and not keeps_jobs(file.read_text(), text):
+        _ask(place, "stop", name)
+    _write(file, text, mode=0o644)
+    if token:
+        _write(place.settings, f"{_TOKEN}={token}\n", mode=0o600)
+    _make_folder(data, user=user)
+    _ask(place, "daemon-reload")
+    if no_start:
+        output.say(
+            f"{name} is installed; start it: {' '.join(place.systemctl)} enable --now {name}"
+        )
+        return
+    _ask(place, "enable", name)
+    _ask(place, "restart", name)  # also where it has run with other options
+    follow = "journalctl --user -u" if is_own else "journalctl -u"
+    output.say(f"{name} is running and enabled at boot; view its log: {follow} {name}")
+
+
+def _users_so_far(file: Path, data: Path) -> tuple[str, str] | None:
+    """The users of an earlier install, which a reinstall keeps: of the service and of its jobs."""
+    text = file.read_text() if file.exists() else ""
+    if user := re.search(r"^User=(.+)$", text, re.MULTILINE):
+        job_user = re.search(r"^ExecStart=.* --run-as (\S+)", text, re.MULTILINE)
+        return user[1], job_user[1] if job_user else ""
+    if os.access(data, os.R_OK) and any(data.iterdir()):  # started by hand so far
+        return data.owner(), ""
+    return None
+
+
+def _place(name: str, *, is_own: bool) -> Place:
+    if not is_own:
+        return Place(
+            Path("/etc/systemd/system"), Path("/etc/titan", f"{name}.env"), Path("/var/lib", name),
+            ("systemctl",),
+        )  # fmt: skip
+    settings = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+    data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")
+    return Place(
+        settings / "systemd/user", settings / "titan" / f"{name}.env", data / name,
+        ("systemctl", "--user"),
+    )  # fmt: skip
+
+
+def _checked(kind: str, typed: Sequence[str]) -> tuple[list[str], str, float]:
+    """The options of the service: checked by the command that it will be, with whole paths, and without the
+    token, which others could read. Then the token, and how long jobs may take to end."""
+    command = _command(kind)
+    with command.make_context(f"titan {kind}", list(typed)) as context:
+        given, _, _ = command.make_parser(context).parse_args(list(typed))
+        words, token = [], ""
+        for param in command.params:
+            name = str(param.name)
+            source = context.get_parameter_source(name)
+            if source is ParameterSource.ENVIRONMENT:
+                value = param.value_from_envvar(context)
+            elif source is ParameterSource.COMMANDLINE:
+                value = given[name]
+            else:
+                continue
+            if name == "token":
+                token = str(value)
+            elif isinstance(param, click.Option):
+                words += _written(param, value)
+        wait_s = sum(float(context.params.get(each, 0)) for each in ("drain_s", "stop_s"))
+    return words, token, wait_s
+
+
+def _command(kind: str) -> click.Command:
+    from titan.cli.servers.node import node
+    from titan.cli.servers.worker import worker
+
+    return node if kind == NODE else worker
+
+
+def _written(option: click.Option, value: Any) -> list[str]:
+    flag = max(option.opts, key=len)
+    if option.is_flag:
+        return [flag]
+    several = value if option.multiple else [value]
+    if isinstance(option.type, click.Path):
+        several = [Path.cwd() / each for each in several]
+    return [word for each in several for word in (flag, str(each))]
+
+
+def _check_machine(user: str, *, is_own: bool) -> None:
+    if shutil.which("systemctl") is None or not _BOOTED.exists():
+        raise UserError(
+            "systemd is not running on this machine",
+            hint="use --show to print the command and its settings",
+        )
+    if is_own:
+        return
+    if os.geteuid() != 0:
+        raise UserError(
+            "installing a system service requires root",
+            hint="use sudo titan install …, or install a user service: titan install --user …",
+        )
+    try:
+        pwd.getpwnam(user or "root")
+    except KeyError:
+        raise UserError(f"user {user} not found", hint=f"useradd --system {user}") from None
+
+
+def _write(path: Path, text: str, *, mode: int) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    replace_file(path, text.encode(), durable=False, mode=mode)
+
+
+def _make_folder(folder: Path, *, user: str) -> None:
+    """The data directory, if it is new: it belongs to whom the service runs as."""
+    if folder.exists() and any(folder.iterdir()):
+        return
+    folder.mkdir(parents=True, mode=0o700, exist_ok=True)
+    if user:
+        shutil.chown(folder, user)
+
+
+def _ask(place: Place, *words: str) -> None:
+    done = subprocess.run([*place.systemctl, *words], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise UserError(
+            f"{' '.join((*place.systemctl, *words))} failed: {done.stderr.strip()}",
+            hint=f"journalctl {'--user ' if len(place.systemctl) > 1 else ''}-u {words[-1]} -n 20",
+        )

@@ -1,0 +1,135 @@
+"""`titan node`: one master in this process."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import click
+
+from titan.cli import output
+from titan.cli.log_output import LogOutput
+from titan.cli.options import lifeline_option, log_options, own_files_options
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.servers import process, systemd_notify
+from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
+
+
+@click.command()
+@click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
+              help="Listen address for masters, workers and clients.")  # fmt: skip
+@click.option("--http", default=DEFAULT_HTTP, show_default=True, metavar="H:P",
+              help="Listen address for the REST API, dashboard and Prometheus metrics; empty "
+              "to disable.")  # fmt: skip
+@click.option("--bind", default="", metavar="HOST",
+              help="Bind both ports to this address, such as 0.0.0.0. Others still connect to "
+              "--listen and --http.")  # fmt: skip
+@click.option("--public-url", default="", metavar="URL",
+              help="External URL of the dashboard behind a reverse proxy, such as "
+              "https://titan.example.org.")  # fmt: skip
+@click.option("--trusted-proxy", "trusted_proxies", multiple=True, metavar="ADDRESS",
+              help="Address or network of a reverse proxy whose forwarding headers are "
+              "trusted; may be repeated.")  # fmt: skip
+@click.option("--peers", default="", metavar="H:P,…",
+              help="Initial masters of a new insecure cluster; use the same list on each. Omit "
+              "for a single master.")  # fmt: skip
+@click.option("--join", default="", metavar="H:P,…",
+              help="Join a running cluster through these masters, instead of using --peers. A "
+              "secure cluster also requires --token.")  # fmt: skip
+@click.option("--join-secret", default="", metavar="NAME",
+              help="In a Kubernetes Pod: form a secure cluster with --peers, and keep its join "
+              "tokens in this Secret instead of printing them.")  # fmt: skip
+@click.option("--data", required=True, metavar="DIR",
+              help="Data directory for the Raft log and stored files.",
+              type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
+              help="Join token for a secure cluster.  [default: $TITAN_TOKEN]")  # fmt: skip
+@click.option(
+    "--tls",
+    is_flag=True,
+    help="Enable mutual TLS (mTLS) and authentication, even on loopback addresses.",
+)
+@click.option("--insecure", is_flag=True,
+              help="Disable TLS and authentication: anyone who can reach the ports has full "
+              "access. With --tls, accept both kinds of connection.")  # fmt: skip
+@click.option("--tls-name", "tls_names", multiple=True, metavar="HOST",
+              help="Another name or IP address for this master's certificate, such as that of a "
+              "load balancer; may be repeated.")  # fmt: skip
+@own_files_options()
+@click.option("--http-cert", type=EXISTING_FILE, metavar="FILE",
+              help="A browser-trusted TLS certificate, used only on the HTTP port.")  # fmt: skip
+@click.option("--http-key", type=EXISTING_FILE, metavar="FILE",
+              help="Private key for --http-cert.")  # fmt: skip
+@click.option("--hold-version", is_flag=True,
+              help="Keep the current cluster version during an upgrade to allow a rollback.")  # fmt: skip
+@click.option("--rtt-budget-ms", type=click.IntRange(1, 5000), metavar="MS", envvar="TITAN_RTT_BUDGET_MS",
+              help="Network round-trip budget. Failover starts when the leader is silent for "
+              "10 to 20 times this long. Use the same value on every master, and raise it "
+              "for large clusters.  [default: $TITAN_RTT_BUDGET_MS, or 15]")  # fmt: skip
+@log_options()
+@lifeline_option()
+def node(
+    *,
+    listen: str,
+    http: str,
+    bind: str,
+    public_url: str,
+    trusted_proxies: tuple[str, ...],
+    peers: str,
+    join: str,
+    join_secret: str,
+    data: Path,
+    token: str,
+    tls: bool,
+    insecure: bool,
+    tls_names: tuple[str, ...],
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    tls_ca: Path | None,
+    http_cert: Path | None,
+    http_key: Path | None,
+    hold_version: bool,
+    rtt_budget_ms: int | None,
+    log: LogOutput,
+    die_with_parent: int,
+) -> None:
+    """Start a master.
+
+    For high availability, run three or five masters: failover is automatic while a quorum is up.
+    SIGTERM or Ctrl-C stops the master cleanly.
+
+    \b
+    Examples:
+      titan node --listen 10.0.0.1:9090 --data /var/lib/titan
+      titan node --listen 10.0.0.2:9090 --data /var/lib/titan \\
+          --join 10.0.0.1:9090 --token TOKEN
+    """
+    process.require_linux("titan node")
+    from titan.master.config import MasterConfig
+    from titan.security.own_files import given
+
+    config = MasterConfig(
+        listen=listen, http=http, peers=split_addresses(peers),
+        join=split_addresses(join), data_dir=data, insecure=insecure, token=token, tls=tls,
+        is_supervised=bool(die_with_parent), own_files=given(tls_cert, tls_key, tls_ca),
+        pages_files=tuple(filter(None, (http_cert, http_key))),
+        public_url=public_url, trusted_proxies=trusted_proxies,
+        bind=bind, tls_names=tls_names, join_secret=join_secret,
+        holds_version=hold_version, rtt_budget_ms=rtt_budget_ms or 0,
+    )  # fmt: skip
+    config.check()
+    log.set_up()
+    process.die_with_parent(die_with_parent)
+
+    from titan.master.app import run_master
+
+    async def service(stop: asyncio.Event) -> None:
+        await run_master(config, stop=stop, ready=_say)
+
+    process.serve(service)
+
+
+def _say(line: str) -> None:
+    """What people read; the first line is that it serves."""
+    output.say(line)
+    systemd_notify.tell(READY="1", STATUS=line.partition("\n")[0])

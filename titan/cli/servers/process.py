@@ -1,0 +1,90 @@
+"""How a long-lived Titan process starts and ends: signals, uvloop, its supervisor's death.
+
+`serve` is what `titan node`, `titan worker` and `titan up` run in.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import gc
+import logging
+import os
+import signal
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from titan.cli.servers import systemd_notify
+from titan.errors import UserError
+from titan.wire.in_threads import keep_transfer_buffers
+
+PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>
+_YOUNG_OBJECTS_MAX: Final = 2000  # as Python 3.13 has it; `main` has raised it for the imports
+
+
+class Stop(asyncio.Event):
+    """Set by the first SIGTERM or SIGINT; `number` says which it was."""
+
+    number: int = 0
+
+
+Service = Callable[[Stop], Awaitable[None]]
+
+
+def require_linux(what: str) -> None:
+    """Raise `UserError` on systems where masters and workers cannot run."""
+    if sys.platform != "linux" or not hasattr(os, "sched_getaffinity"):
+        raise UserError(
+            f"{what} needs Linux",
+            hint="start the cluster on a Linux machine, VM or container, and set TITAN_MASTERS to its "
+            "address; the CLI and the SDK work from here",
+        )
+
+
+def die_with_parent(parent: int) -> None:
+    """Ask the kernel for SIGINT when `parent` dies; 0 asks for nothing.
+
+    The supervisor stops its processes itself; this is for the day when it is killed by SIGKILL.
+    """
+    if not parent or not sys.platform.startswith("linux"):
+        return
+    ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, signal.SIGINT, 0, 0, 0)
+    if os.getppid() != parent:  # it died before we asked
+        os.kill(os.getpid(), signal.SIGINT)
+
+
+def serve(service: Service, *, use_uvloop: bool = True, restart_signal: int = 0) -> None:
+    """Run `service(stop)` until it ends; SIGTERM and SIGINT set `stop`, and a second one ends at once.
+
+    `restart_signal` also sets `stop`, and is ignored when it is already set.
+    """
+    gc.freeze()  # the modules, which stay
+    gc.set_threshold(_YOUNG_OBJECTS_MAX)
+    keep_transfer_buffers()
+    if use_uvloop:
+        import uvloop
+
+        uvloop.run(_until_stopped(service, restart_signal))
+    else:
+        asyncio.run(_until_stopped(service, restart_signal))
+
+
+async def _until_stopped(service: Service, restart_signal: int) -> None:
+    stop = Stop()
+    loop = asyncio.get_running_loop()
+
+    def on_signal(number: int) -> None:
+        if stop.is_set():
+            if number == restart_signal:
+                return
+            logging.shutdown()
+            os._exit(128 + number)
+        stop.number = number
+        stop.set()
+        systemd_notify.tell(STOPPING="1")
+
+    for number in filter(None, (signal.SIGTERM, signal.SIGINT, restart_signal)):
+        loop.add_signal_handler(number, on_signal, number)
+    systemd_notify.tell(STATUS="starts")
+    await service(stop)

@@ -1,0 +1,250 @@
+"""`titan up`: a whole cluster on this machine, watched until it is told to stop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import json
+import os
+import time
+from pathlib import Path
+from typing import Final
+
+import click
+
+from titan.cli import ask, output
+from titan.cli.local import (
+    HTTP_PORT,
+    MASTER_PORT,
+    LocalCluster,
+    Member,
+    chosen_ports,
+    free_ports,
+    is_free,
+)
+from titan.cli.options import json_option, log_format_option
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.servers import process
+from titan.cli.servers.env_file import read_env_file
+from titan.cli.servers.restarts import Restarts
+from titan.config import PORT_MAX, split_address
+from titan.errors import Fatal, UserError
+from titan.files import data_folders
+
+READY_TIMEOUT_S: Final = 30.0
+LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
+WATCH_EVERY_S: Final = 0.2
+_MASTERS: Final = 3
+_PORTS: Final = "ports.json"
+_PORT: Final = click.IntRange(1, PORT_MAX)
+
+
+@click.command()
+@click.option("--masters", type=click.IntRange(1, 9), default=None,
+              help="Number of masters; must be odd.  [default: as in --data, or 3]")  # fmt: skip
+@click.option("--workers", type=click.IntRange(0, 64), default=2, show_default=True,
+              help="Number of workers.")  # fmt: skip
+@click.option("--slots", type=click.IntRange(1, 4096), default=max(2, (os.cpu_count() or 2) // 2),
+              show_default=True, help="Number of concurrent jobs per worker.")  # fmt: skip
+@click.option("--data", default=".titan", show_default=True, metavar="DIR",
+              help="Data directory. Reuse it to restart the same cluster.",
+              type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--port", type=_PORT, default=None, metavar="N",
+              help="Port of the first master; the others use N+2, N+4, …  [default: 9090 or a "
+              "free port]")  # fmt: skip
+@click.option("--http-port", type=_PORT, default=None, metavar="N",
+              help="HTTP and dashboard port of the first master; the others use N+2, N+4, …  "
+              "[default: --port minus 10]")  # fmt: skip
+@click.option("--env-file", "env_file", metavar="FILE",
+              help="File of environment variables for all jobs, one NAME=value per line.",
+              type=EXISTING_FILE)  # fmt: skip
+@click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
+              help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
+@log_format_option()
+@json_option()
+def up(
+    *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
+    http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str, as_json: bool,
+) -> None:  # fmt: skip
+    """Start a local cluster.
+
+    Runs masters and workers as separate processes and restarts any that crash. Ctrl-C or SIGTERM
+    stops them all.
+
+    Masters use ports 9090, 9092 and 9094 (HTTP: 9080, 9082 and 9084), or the next free ports. An
+    existing cluster keeps its ports.
+
+    \b
+    Examples:
+      titan up
+      titan up --masters 1 --workers 4 --data ./cluster
+    """
+    process.require_linux("titan up")
+    if masters and masters % 2 == 0:
+        raise UserError(
+            f"{masters} masters tolerate no more failures than {masters - 1}",
+            hint=f"use --masters {masters - 1} or --masters {masters + 1}",
+        )
+    env = {} if env_file is None else read_env_file(env_file, around=os.environ)
+    home = data.resolve()
+    ports = remembered_ports(home, masters, port=port, http_port=http_port)
+    masters = len(ports)
+    cluster = LocalCluster(
+        home,
+        masters=masters,
+        workers=workers,
+        slots=slots,
+        ports=ports,
+        env=env,
+        log_format=log_format,
+    )
+    if shared is not None:
+        cluster.workers = [one.with_options("--shared", str(shared)) for one in cluster.workers]
+
+    async def service(stop: asyncio.Event) -> None:
+        try:
+            members = (output.counted(masters, "master"), output.counted(workers, "worker"))
+            output.say(f"starting {' and '.join(members)} …", err=True)
+            cluster.start()
+            await wait_ready(cluster, stop=stop)
+            if not stop.is_set():
+                announce(cluster, as_json=as_json)
+            await watch(cluster, stop=stop)
+        finally:
+            output.say("stopping …", err=True)
+            cluster.stop()
+
+    process.serve(service, use_uvloop=False)
+
+
+def remembered_ports(
+    home: Path, masters: int | None = None, *, port: int | None = None, http_port: int | None = None
+) -> list[tuple[int, int]]:
+    """The ports this data was made with, since they are the masters' names; else those that are asked
+    for, or free ones, noted down."""
+    if known := _known_ports(home):
+        if masters and len(known) != masters:
+            raise UserError(
+                f"{home} holds a cluster of {output.counted(len(known), 'master')}, not {masters}",
+                hint=f"use --masters {len(known)}, or another --data",
+            )
+        if (port or known[0][0], http_port or known[0][1]) != known[0]:
+            raise UserError(
+                f"the cluster in {home} was created with port {known[0][0]} and HTTP port "
+                f"{known[0][1]}",
+                hint="omit these options, or use another --data",
+            )
+        taken = [one for pair in known for one in pair if not is_free(one)]
+        if taken:
+            raise UserError(
+                f"port {taken[0]}, which the cluster in {home} needs, is in use",
+                hint="stop the process that uses it (another titan up?), or use another --data",
+            )
+        return known
+    if port or http_port:
+        first = port or MASTER_PORT
+        http_first = http_port or first + HTTP_PORT - MASTER_PORT
+        chosen = chosen_ports(masters or _MASTERS, port=first, http_port=http_first)
+    else:
+        chosen = free_ports(masters or _MASTERS)
+    try:
+        home.mkdir(parents=True, exist_ok=True)
+        data_folders.mark(home)
+        (home / _PORTS).write_text(json.dumps(chosen))
+    except OSError as error:
+        raise UserError(f"cannot write to {home}: {error.strerror}") from None
+    return chosen
+
+
+def _known_ports(home: Path) -> list[tuple[int, int]]:
+    """What was noted down; where a power cut has emptied the note, what the masters call themselves."""
+    with contextlib.suppress(OSError, ValueError, TypeError):
+        return [(int(one), int(two)) for one, two in json.loads((home / _PORTS).read_text())]
+    found: list[tuple[int, int]] = []
+    with contextlib.suppress(OSError, ValueError, KeyError, UserError):  # there is no further one
+        for number in itertools.count(1):
+            identity = json.loads((home / f"master-{number}" / "identity.json").read_text())
+            port = split_address(identity["address"])[1]
+            found.append((port, port + HTTP_PORT - MASTER_PORT))
+    return found
+
+
+async def wait_ready(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
+    """Until a leader serves and every worker has joined, or `stop`. Raises `Fatal` when a member dies."""
+    timeout_s = patience_s(cluster.data)
+    deadline = time.monotonic() + timeout_s
+    while not stop.is_set():
+        refuse_dead(cluster)
+        if await ask.is_ready(cluster.addresses, workers=len(cluster.workers)):
+            return
+        if time.monotonic() > deadline:
+            raise Fatal(
+                f"the cluster was not ready after {timeout_s:.0f} s",
+                hint=f"see the logs in {cluster.data}",
+            )
+        await pause(stop, timeout_s=0.05)
+
+
+def patience_s(data: Path) -> float:
+    """How long a start may take: the masters first load what they had."""
+    size = 0
+    for file in data.glob("master-*/raft/*.titan"):
+        with contextlib.suppress(OSError):  # its master has just trimmed the log
+            size += file.stat().st_size
+    return READY_TIMEOUT_S + size / LOADED_BYTES_PER_S_MIN
+
+
+def refuse_dead(cluster: LocalCluster) -> None:
+    """Raise `Fatal` with the last words of a member that ended while the cluster was starting."""
+    for member in cluster.dead():
+        raise Fatal(
+            f"{member.name} ended with {ending(member)}:\n{member.last_words(lines=8)}",
+            hint=f"its log is {member.log}",
+        )
+
+
+async def watch(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
+    """Until `stop`: start again what died, and say so. The rest goes on meanwhile."""
+    restarts = Restarts(now_s=time.monotonic())
+    while not stop.is_set():
+        for member in cluster.dead():
+            if told := restarts.look(member, now_s=time.monotonic()):
+                output.say(f"{member.name} {told}; log: {member.log}", err=True)
+        if all(restarts.has_left(member) for member in cluster.members):
+            raise Fatal("all cluster processes have exited", hint=f"logs: {cluster.data}")
+        await pause(stop, timeout_s=WATCH_EVERY_S)
+
+
+def announce(cluster: LocalCluster, *, as_json: bool) -> None:
+    """Say where everything is."""
+    if as_json:
+        output.print_json(
+            {
+                "masters": [{"address": m.address, "http": m.http} for m in cluster.masters],
+                "workers": [m.name for m in cluster.workers],
+                "data": str(cluster.data),
+            }
+        )
+        return
+    for member in cluster.masters:
+        output.say(f"{member.name}  {member.address}  http://{member.http}  pid {member.pid}")
+    for member in cluster.workers:
+        output.say(f"{member.name}  pid {member.pid}")
+    output.say(f"data and logs: {cluster.data}")
+    output.say(f"ready: export TITAN_MASTERS={','.join(cluster.addresses)}")
+
+
+def ending(member: Member) -> str:
+    """How a member ended, in words."""
+    code = member.exit_code or 0
+    return f"signal {-code}" if code < 0 else f"exit code {code}"
+
+
+async def pause(stop: asyncio.Event, *, timeout_s: float) -> None:
+    """Wait for `stop`, but not longer than that."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            await stop.wait()
+    except TimeoutError:
+        return

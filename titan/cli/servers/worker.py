@@ -1,0 +1,259 @@
+"""`titan worker`: one worker in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+import click
+
+from titan.cli import output
+from titan.cli.log_output import LogOutput
+from titan.cli.options import (
+    amounts,
+    lifeline_option,
+    log_options,
+    masters_option,
+    own_files_options,
+    seconds_option,
+    service_ports_option,
+)
+from titan.cli.servers import process, systemd_notify
+from titan.cli.servers.worker_options import (
+    isolation_options,
+    keeping_options,
+    restart_options,
+    time_limit_options,
+)
+from titan.config import DEFAULT_LISTEN, PORT_MAX
+from titan.errors import UserError
+from titan.limits import CHECKPOINT_PERIOD_S, KIB, MIB, SLOTS_PER_WORKER_MAX
+from titan.spec.model import DEFAULT_CAPABILITY
+
+if TYPE_CHECKING:
+    from titan.exec.app import Worker
+    from titan.exec.config import WorkerConfig
+
+
+@click.command()
+@masters_option(with_namespace=False)
+@click.option("--capability", "capabilities", multiple=True, metavar="TAG",
+              help=f"A capability in addition to {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
+@click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
+              help="Number of concurrent jobs.  [default: one per available CPU]")  # fmt: skip
+@click.option("--resource", "resources", multiple=True, metavar="NAME=N", callback=amounts,
+              help="A resource to offer, such as cpus, memory_mb or gpus; overrides the "
+              "detected amount. May be repeated.")  # fmt: skip
+@click.option("--data", required=True, metavar="DIR",
+              help="Data directory for the worker's ID, unsent results, logs and workspaces. "
+              "The --keep-… options limit its logs and caches.",
+              type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
+@click.option("--env", "env", multiple=True, metavar="NAME",
+              help="Pass this environment variable through to jobs; may be repeated.")  # fmt: skip
+@click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
+              help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
+@click.option("--advertise", default="127.0.0.1", show_default=True, metavar="HOST",
+              help="Host at which clients reach this worker's services, and other workers its "
+              "transient results.")  # fmt: skip
+@click.option("--peer-port", type=click.IntRange(0, PORT_MAX), default=0, metavar="PORT",
+              help="Port at which other workers fetch transient results.  [default: any]")  # fmt: skip
+@click.option("--no-peer-port", is_flag=True,
+              help="Accept no connections from other workers; the leader relays instead.")  # fmt: skip
+@service_ports_option()
+@click.option("--direct-addresses", is_flag=True,
+              help="Give jobs the current address of a service instead of a stable one.")  # fmt: skip
+@seconds_option("--checkpoint-every", "checkpoint_s", default=CHECKPOINT_PERIOD_S, least=0.1,
+                about="How often changed checkpoints are published.")  # fmt: skip
+@click.option("--name", default="", help="Display name.  [default: the hostname]")
+@click.option("--python", default=sys.executable, metavar="PATH",
+              help="Python interpreter for .py jobs that do not specify one.  [default: "
+              "Titan's own]",
+              type=click.Path(exists=True, dir_okay=False))  # fmt: skip
+@isolation_options()
+@keeping_options()
+@click.option("--check", is_flag=True,
+              help="Report which job features this machine supports, and exit.")  # fmt: skip
+@click.option("--ephemeral", is_flag=True, help="Shut down after being idle for --idle-timeout.")
+@click.option("--idle-timeout", "idle_s", type=click.FloatRange(min=0), default=0, metavar="SECONDS",
+              help="Idle time before an --ephemeral worker shuts down.  [default: the pool's "
+              "setting, or 300]")  # fmt: skip
+@seconds_option("--drain-timeout", "drain_s", default=20.0,
+                about="How long running jobs have to finish after SIGTERM.")  # fmt: skip
+@seconds_option("--stop-timeout", "stop_s", default=5.0, least=0.1,
+                about="Grace period for a job to stop before it is killed.")  # fmt: skip
+@restart_options()
+@time_limit_options()
+@click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
+              help="Join token for a secure cluster; needed only on the first start.  "
+              "[default: $TITAN_TOKEN]")  # fmt: skip
+@click.option("--token-file", type=click.File("rb"), metavar="PATH",
+              help="Read the join token from this file, or from standard input for -.")  # fmt: skip
+@own_files_options()
+@click.option("--launch", default="", hidden=True)
+@click.option("--launched-in", hidden=True, type=click.Path(file_okay=False, path_type=Path))
+@log_options()
+@lifeline_option()
+def worker(
+    *,
+    masters: tuple[str, ...] | None,
+    capabilities: tuple[str, ...],
+    slots: int | None,
+    resources: dict[str, int],
+    data: Path,
+    env: tuple[str, ...],
+    shared: Path | None,
+    advertise: str,
+    peer_port: int,
+    no_peer_port: bool,
+    direct_addresses: bool,
+    service_ports: tuple[int, int],
+    checkpoint_s: float,
+    name: str,
+    python: str,
+    check: bool,
+    ephemeral: bool,
+    idle_s: float,
+    drain_s: float,
+    stop_s: float,
+    time_limit_ms: int | None,
+    token: str,
+    token_file: BinaryIO | None,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    tls_ca: Path | None,
+    launch: str,
+    launched_in: Path | None,
+    log: LogOutput,
+    die_with_parent: int,
+    logs_max: int,
+    logs_mb: int,
+    files_mb: int,
+    bundles_mb: int,
+    **isolation: Any,
+) -> None:
+    """Start a worker.
+
+    The worker connects to the masters and needs no inbound port.
+
+    SIGTERM drains the worker: it stops accepting jobs and exits when they finish. Jobs still
+    running after --drain-timeout are killed and rescheduled. Ctrl-C kills them immediately.
+
+    In a Slurm allocation, the worker offers the CPUs, memory, GPUs and time of that allocation.
+
+    Use SIGUSR2 for restarts and upgrades: the worker exits, its jobs and services keep running,
+    and the next worker with the same --data adopts them.
+
+    \b
+    Examples:
+      titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --capability GPU \\
+          --slots 4 --data /var/lib/titan-worker
+    """
+    process.require_linux("titan worker")
+    log.set_up()
+    process.die_with_parent(die_with_parent)
+    if launched_in is not None:
+        _tell_launcher(launched_in)
+
+    from titan.exec.config import WorkerConfig
+    from titan.exec.host.allocation import find_allocation
+    from titan.exec.host.resources import default_slots
+    from titan.security.own_files import given
+
+    allocation = find_allocation(os.environ)
+    limits_ms = [one for one in (time_limit_ms, allocation.left_ms) if one is not None]
+    config = WorkerConfig(
+        masters=masters or (DEFAULT_LISTEN,),
+        capabilities=capabilities,
+        slots=slots or allocation.cpus or default_slots(),
+        data_dir=data,
+        env=env,
+        shared=shared,
+        checkpoint_s=checkpoint_s,
+        name=name,
+        advertise=advertise,
+        peer_port=None if no_peer_port else peer_port,
+        direct_addresses=direct_addresses,
+        service_ports=service_ports,
+        python=python,
+        resources=allocation.resources | resources,
+        time_limit_ms=min(limits_ms, default=None),
+        ephemeral=ephemeral,
+        idle_ms=int(idle_s * 1000),
+        launch=launch,
+        token=token if token_file is None else _read_token(token_file),
+        own_files=given(tls_cert, tls_key, tls_ca),
+        kill_grace_ms=int(stop_s * 1000),
+        logs_max=logs_max,
+        logs_bytes_max=logs_mb * MIB,
+        files_bytes_max=files_mb * MIB,
+        bundles_bytes_max=bundles_mb * MIB,
+        **isolation,
+    )
+    if check:
+        _show_what_it_can(config)
+        return
+    _work(config, drain_s=drain_s)
+
+
+def _read_token(file: BinaryIO) -> str:
+    from titan.files.text_files import read_stream
+
+    token = read_stream(file, bytes_max=4 * KIB).strip()
+    if not token:
+        raise UserError(
+            "--token-file is empty", hint="`titan tokens create worker` creates a token"
+        )
+    return token
+
+
+def _tell_launcher(folder: Path) -> None:
+    """The master that launched it may have died before it noted this process down."""
+    from titan.master.providers.local import Folder
+
+    Folder(folder).note(os.getpid())
+
+
+def _show_what_it_can(config: WorkerConfig) -> None:
+    from titan.exec.isolation.detect import detect, report
+
+    techniques = detect(config, worker="check", data_dir=config.data_dir)
+    techniques.cgroups.close()
+    output.print_table(("feature", "available", "details"), report(techniques), empty="")
+
+
+def _work(config: WorkerConfig, *, drain_s: float) -> None:
+    """Run the worker until a signal or until it leaves by itself."""
+    from titan.exec.app import Worker
+
+    agent = Worker(config)
+
+    async def service(stop: process.Stop) -> None:
+        running = asyncio.create_task(agent.run(), name="worker")
+        # It may have to wait for its masters, and a machine that boots may not.
+        systemd_notify.tell(READY="1", STATUS="looks for work")
+        asked = asyncio.create_task(stop.wait(), name="stop")
+        await asyncio.wait((running, asked), return_when=asyncio.FIRST_COMPLETED)
+        if not running.done():
+            is_terminated = stop.number == signal.SIGTERM
+            keeps_jobs = stop.number == signal.SIGUSR2 or (is_terminated and config.keep_jobs)
+            if not (keeps_jobs and await agent.hand_over(is_terminated=is_terminated)):
+                await _leave(agent, drain_s=0 if stop.number == signal.SIGINT else drain_s)
+        asked.cancel()
+        await running
+
+    process.serve(service, restart_signal=signal.SIGUSR2)
+
+
+async def _leave(agent: Worker, *, drain_s: float) -> None:
+    """Let jobs end for so long, then end them; they run elsewhere without spending a retry."""
+    if drain_s > 0:
+        try:
+            async with asyncio.timeout(drain_s):
+                await agent.stop(drain=True, timeout_s=drain_s)
+        except TimeoutError:
+            pass
+    await agent.stop()

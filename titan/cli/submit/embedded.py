@@ -1,0 +1,38 @@
+"""A cluster of one master and one worker for one run, where none is reachable."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from titan.cli import output
+
+
+@contextmanager
+def embedded() -> Iterator[tuple[str, ...]]:
+    """One master and one worker for one run; their data goes when it ends."""
+    from titan.cli.local import LocalCluster, quiet_ports
+    from titan.cli.servers.process import require_linux
+    from titan.cli.servers.up import wait_ready
+
+    require_linux("no cluster is reachable, and the embedded cluster")
+    output.say("no cluster is reachable: starting an embedded one for this run", err=True)
+    data = Path(tempfile.mkdtemp(prefix="titan-run-"))
+    cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))
+    try:
+        cluster.start()
+        asyncio.run(wait_ready(cluster, stop=asyncio.Event()))
+        yield cluster.addresses
+    finally:
+        cluster.stop()
+        shutil.rmtree(data, ignore_errors=True)
+
+
+def embedded_slots() -> int:
+    """As many jobs at once as there are CPUs, and at least two."""
+    return max(2, os.cpu_count() or 2)

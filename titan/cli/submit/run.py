@@ -1,0 +1,447 @@
+"""`titan run` and `titan deploy`: work for the cluster; the first one stays with it."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from msgspec.structs import replace
+
+from titan.cli import ask, output
+from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
+from titan.cli.saved.run_saved import run_saved, saved_pipeline
+from titan.cli.submit import local_files, streams
+from titan.cli.submit.run_debugging import Debugging, debugging_options
+from titan.cli.submit.work import (
+    Asked,
+    Words,
+    WorkCommand,
+    checked_pipeline,
+    is_service,
+    words_argument,
+    work_of,
+    work_options,
+)
+from titan.cli.submit.work_environment import check_environment, missing_package_hint
+from titan.cli.text import Styled
+from titan.errors import InvalidSpec, UserError
+from titan.ids import JobId
+from titan.sdk.names import resolve_run
+from titan.sdk.runs import Parameter
+from titan.sdk.transport.discovery import first_masters
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient, AsyncRunHandle
+    from titan.spec.model import ScheduleSpec
+
+_PLAIN: Final = Debugging()
+_params = click.option(
+    "--param",
+    "pairs",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a pipeline parameter; may be repeated.",
+)
+_labels = labels_option("Add a label to the run; may be repeated.")
+
+
+@click.command(cls=WorkCommand)
+@words_argument()
+@_params
+@_labels
+@no_cache_option()
+@work_options()
+@click.option("--cron", default="", metavar="EXPRESSION",
+              help="Run it on this schedule, such as '17 * * * *' or @daily.")  # fmt: skip
+@click.option("--timezone", default="", metavar="ZONE", help="Time zone of --cron.  [default: UTC]")
+@masters_option()
+@json_option()
+@click.pass_context
+def deploy(
+    ctx: click.Context,
+    /,
+    *,
+    file: Words,
+    pairs: tuple[str, ...],
+    labels: dict[str, str],
+    no_cache: bool,
+    cron: str,
+    timezone: str,
+    masters: ask.Masters,
+    as_json: bool,
+    **asked: Any,
+) -> None:
+    """Submit a pipeline, script or command without waiting.
+
+    Prints the run ID. A pipeline with a schedule or triggers is saved under its name instead of
+    started. Redeploying it without them removes them.
+
+    \b
+    Examples:
+      titan deploy pipeline.yaml
+      titan deploy --cron '17 * * * *' -- ./report.sh
+    """
+    if saved := saved_pipeline(file, masters):
+        unsupported = Asked(**asked).given() or ("--cron" if cron or timezone else "")
+        run_saved(ctx, saved, unsupported=unsupported, detach=True)
+        return
+    pipeline = checked_pipeline(ctx, file, Asked(**asked))
+    when = _schedule(cron, timezone)
+    submission = _submission(
+        pipeline,
+        file,
+        Asked(**asked),
+        pairs=pairs,
+        labels=labels,
+        no_cache=no_cache,
+        is_attached=False,
+    )
+    if pipeline is None and when is not None:
+        from titan.cli.saved.scheduled_work import schedule_work
+
+        schedule_work(file, Asked(**asked), when, labels=labels, masters=masters, as_json=as_json)
+        return
+    if pipeline is None:
+        _deploy(submission, masters, as_json=as_json)
+        return
+    from titan.cli.saved.kept_file import keep_file, remove_old_starts, starts_by_itself
+    from titan.pipeline_file.loader import load_pipeline
+
+    loaded = load_pipeline(pipeline)
+    if when is not None:
+        loaded = loaded._replace(spec=replace(loaded.spec, schedule=when))
+    if starts_by_itself(loaded.spec):
+        if no_cache:
+            raise UserError(
+                "--no-cache applies to one run, and this pipeline is saved instead of started",
+                hint="deploy it, then use `titan pipelines run NAME --no-cache`",
+            )
+        keep_file(
+            loaded, read_parameters(pipeline, pairs), labels, masters=masters, as_json=as_json
+        )
+        return
+
+    async def submit(client: AsyncClient) -> AsyncRunHandle:
+        run = await submission.submit(client)  # first: if it is refused, nothing has changed
+        await remove_old_starts(client, loaded, labels)
+        return run
+
+    _deploy(_Submission(submit), masters, as_json=as_json)
+
+
+@click.command(cls=WorkCommand)
+@words_argument()
+@_params
+@_labels
+@no_cache_option()
+@work_options()
+@debugging_options()
+@click.option("-d", "--detach", is_flag=True, help="Print the run ID and exit without waiting.")
+@masters_option()
+@json_option()
+@click.pass_context
+def run(
+    ctx: click.Context,
+    /,
+    *,
+    file: Words,
+    pairs: tuple[str, ...],
+    labels: dict[str, str],
+    no_cache: bool,
+    detach: bool,
+    masters: ask.Masters,
+    as_json: bool,
+    **asked: Any,
+) -> int:
+    """Run a pipeline, script or command and wait for it.
+
+    A pipeline shows its progress and exits with 0 only if the run is COMPLETED. A script or
+    command streams its output and returns its exit code (127: program not found; 130:
+    cancelled). A quoted command with shell syntax runs in bash.
+
+    The current folder is uploaded, except for files in .gitignore. Put Titan's options before
+    the script or command, and its own arguments after it. Ctrl-C asks whether to cancel the run
+    or leave it running.
+
+    If you omit --masters and no cluster is reachable, Titan starts an embedded cluster for this
+    run.
+
+    \b
+    Examples:
+      titan run pipeline.yaml --param day=monday
+      titan run nightly                           # a saved pipeline
+      titan run pipeline.yaml --only train --inputs-from RUN
+      titan run -it train.py                      # breakpoint() works
+      titan run --gpus 1 train.py --epochs 3
+      titan run -- make -j4 test
+      titan run --environment auto -- pytest
+      titan run --with pandas --in ../sales.csv report.py ../sales.csv
+      titan run --each files.txt -- ./convert {}  # one job per line
+      titan run web.py --port 8080                # a service
+    """
+    # SIGTERM ends this command as Ctrl-C does: whatever it has started is stopped.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    debugging = Debugging.take(asked)
+    wanted = Asked(**asked)
+    if saved := saved_pipeline(file, masters):
+        unsupported = wanted.given() or ("-t or --only" if debugging != _PLAIN else "")
+        return run_saved(ctx, saved, unsupported=unsupported, detach=detach)
+    pipeline = checked_pipeline(ctx, file, wanted)
+    is_attached = not (detach or as_json)
+    debugging.check(file, wanted, is_attached=is_attached)
+    submission = _submission(
+        pipeline,
+        file,
+        wanted,
+        pairs=pairs,
+        labels=labels,
+        no_cache=no_cache,
+        is_attached=is_attached,
+        debugging=debugging,
+    )
+    brings_own = masters is None and not asyncio.run(ask.anyone_listens(first_masters(None)))
+    if brings_own and (detach or submission.is_service):
+        raise UserError(
+            "running in the background requires a cluster",
+            hint="start one with `titan up`, or set --masters or TITAN_MASTERS",
+        )
+    if detach:
+        _deploy(submission, masters, as_json=as_json)
+        return 0
+
+    async def work(client: AsyncClient) -> int:
+        return await submission.stay(client, as_json=as_json, outlives_us=not brings_own)
+
+    if brings_own:
+        from titan.cli.submit.embedded import embedded
+
+        with embedded() as addresses:
+            return ask.run(addresses, work)
+    return ask.run(masters, work)
+
+
+class _Submission:
+    """What is to be sent, and how one stays with it."""
+
+    def __init__(
+        self,
+        submit: Callable[[AsyncClient], Awaitable[AsyncRunHandle]],
+        *,
+        job: str = "",
+        items: dict[str, bytes] | None = None,
+        is_service: bool = False,
+        out: tuple[str, ...] = (),
+        watches_stdin: bool = False,
+        hint: Callable[[str, str], str] | None = None,
+        debugging: Debugging = _PLAIN,
+    ) -> None:
+        self.submit = submit
+        self.is_service = is_service
+        self._debugging = debugging
+        self._job = job  # "" of a pipeline
+        self._items = items
+        self._out = out
+        self._watches_stdin = watches_stdin
+        self._hint = hint
+
+    async def stay(self, client: AsyncClient, *, as_json: bool, outlives_us: bool) -> int:
+        """Submit it and follow it to its end; the exit code."""
+        from titan.cli.submit.interrupts import EXIT_LEFT
+
+        handle = await self.submit(client)
+        code = await self._follow(client, handle, as_json=as_json, outlives_us=outlives_us)
+        if self._watches_stdin:  # a slow producer had written nothing at the start
+            local_files.note_unread_input()
+        if self._out and code != EXIT_LEFT:
+            if self._job:
+                from titan.cli.submit.many import download_outputs
+
+                await download_outputs(client, handle.id)
+            elif not await local_files.download_matching(client, handle.id, self._out):
+                return code or 1
+        return code
+
+    async def _follow(
+        self, client: AsyncClient, handle: AsyncRunHandle, *, as_json: bool, outlives_us: bool
+    ) -> int:
+        from titan.cli.submit.follow import follow_to_the_end
+        from titan.cli.submit.interrupts import Gate, watched
+
+        if self._debugging.tty:
+            from titan.cli.debug.exec import attach
+
+            job = JobId(self._job or self._debugging.only[0])
+            return await attach(client, handle.id, job, reads_stdin=self._debugging.reads_stdin)
+        if not self.is_service and (as_json or not self._job):
+            return await follow_to_the_end(
+                client, handle.id, as_json=as_json, outlives_us=outlives_us
+            )
+        staying: Coroutine[Any, Any, int]
+        gate = Gate()
+        if self.is_service:
+            from titan.cli.submit.attached import until_healthy
+
+            staying = until_healthy(client, handle.id, JobId(self._job), as_json=as_json)
+        elif self._items is not None:
+            from titan.cli.submit.many import follow_copies
+
+            items = {JobId(f"{self._job}.{name}"): item for name, item in self._items.items()}
+            staying = follow_copies(client, handle.id, items, gate)
+        else:
+            from titan.cli.submit.attached import follow_job
+
+            staying = follow_job(
+                client,
+                handle.id,
+                JobId(self._job),
+                gate,
+                outlives_us=outlives_us,
+                hint=self._hint,
+            )
+        return await watched(client, handle.id, staying, gate=gate, outlives=outlives_us)
+
+
+def _schedule(cron: str, timezone: str) -> ScheduleSpec | None:
+    if timezone and not cron:
+        raise UserError("--timezone needs --cron")
+    if not cron:
+        return None
+    from titan.sdk.schedules import read_schedule
+
+    return read_schedule({"cron": cron, "timezone": timezone or "UTC"})
+
+
+def _deploy(submission: _Submission, masters: ask.Masters, *, as_json: bool) -> None:
+    async def work(client: AsyncClient) -> str:
+        return str(await submission.submit(client))
+
+    run_id = ask.run(masters, work)
+    if as_json:
+        output.print_json({"run": run_id})
+    else:
+        output.say(run_id)
+
+
+def _submission(
+    file: Path | None,
+    words: Words,
+    asked: Asked,
+    *,
+    pairs: tuple[str, ...],
+    labels: dict[str, str],
+    no_cache: bool,
+    is_attached: bool,
+    debugging: Debugging = _PLAIN,
+) -> _Submission:
+    """What submits it. Raises `UserError` for what does not go with it."""
+    if file is None:
+        if pairs:
+            raise UserError(
+                "--param is for pipelines", hint="put arguments after the script or command"
+            )
+        if no_cache:
+            raise UserError(
+                "--no-cache is for pipelines", hint="a script or command is never cached"
+            )
+        return _of_work(words, asked, labels, is_attached=is_attached, debugging=debugging)
+    parameters = read_parameters(file, pairs)
+
+    async def submit(client: AsyncClient) -> AsyncRunHandle:
+        if debugging.only:
+            return await client._submit_only(
+                file,
+                debugging.only,
+                await resolve_run(client, debugging.inputs_from),
+                parameters,
+                labels,
+                interactive=debugging.tty,
+            )
+        return await client.submit_yaml(
+            file, parameters=parameters, labels=labels, no_cache=no_cache
+        )
+
+    return _Submission(submit, out=local_files.out_patterns(asked.out), debugging=debugging)
+
+
+def _of_work(
+    words: Words, asked: Asked, labels: dict[str, str], *, is_attached: bool, debugging: Debugging
+) -> _Submission:
+    from titan.cli.submit.many import items_of
+    from titan.sdk import TitanJob
+
+    work = work_of(words, asked)
+    keeps_alive = is_service(words, asked)
+    if keeps_alive and asked.service is None and asked.port is None:
+        how = (
+            f"{work.name} runs as a service because it has a --port argument; use "
+            "--no-service to run it as a job"
+        )
+        output.say(Styled(how, "dim"), err=True)
+    given = streams.given_to_stdin() if asked.stdin else None
+    watches_stdin = (
+        not (asked.stdin or asked.each or debugging.tty) and not local_files.note_unread_input()
+    )
+    is_line = isinstance(work.how.get("command"), bytes)
+    arguments = (
+        [one.strip("'\";<") for one in words.words[0].split()] if is_line else words.words[1:]
+    )
+    arguments = [word for word in arguments if not work.inputs.has(word)]
+    local_files.note_missing_arguments(arguments, folder=work.folder, out=asked.out)
+    job = TitanJob(work.name, **work.how)
+    spec = job.to_spec()
+    check_environment(spec.environment, folder=work.folder, script=job.source, inputs=work.inputs)
+    items = items_of(asked.each, asked.array) if asked.each or asked.array else None
+
+    async def submit(client: AsyncClient) -> AsyncRunHandle:
+        project, how = await streams.prepared(
+            client,
+            work,
+            given,
+            is_attached=is_attached,
+            is_single=items is None and not keeps_alive,
+        )
+        if debugging.tty:
+            how["interactive"] = True
+        named = None if items is None else items.items()
+        return await client._submit_copies(job, named, labels=labels, project=project, streams=how)
+
+    return _Submission(
+        submit,
+        job=work.name,
+        items=items,
+        is_service=keeps_alive,
+        out=asked.out,
+        watches_stdin=watches_stdin,
+        hint=partial(missing_package_hint, spec=spec, folder=work.folder, script=job.source),
+        debugging=debugging,
+    )
+
+
+def read_parameters(file: Path, pairs: tuple[str, ...]) -> dict[str, Parameter]:
+    """`--param` values as the file declares them. Raises `UserError` with everything that is wrong."""
+    if not pairs:
+        return {}
+    from titan.pipeline_file.loader import load_pipeline
+    from titan.spec.inputs import fill_typed
+
+    spec, given = load_pipeline(file).spec, read_pairs(pairs)
+    values, wrong = fill_typed(spec.inputs, given, undeclared=spec.undeclared, complete=False)
+    if wrong:
+        raise InvalidSpec(problems=tuple(f"--param {one}" for one in wrong))
+    return values
+
+
+def read_pairs(pairs: tuple[str, ...], *, option: str = "--param") -> dict[str, Parameter]:
+    """`NAME=VALUE` pairs as text: what they mean is known where they are declared."""
+    given: dict[str, Parameter] = {}
+    for pair in pairs:
+        name, equals, text = pair.partition("=")
+        if not equals:
+            raise UserError(f"{option} {pair!r} is not NAME=VALUE")
+        given[name] = text
+    return given

@@ -1,0 +1,83 @@
+"""`titan validate`: everything that is wrong with pipeline files, without a cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from titan.cli import output
+from titan.cli.options import json_option
+from titan.cli.paths import EXISTING_FILE
+from titan.cli.submit.work import is_script
+from titan.cli.text import Styled
+from titan.errors import InvalidSpec, TitanError, UserError
+from titan.spec.problems import Problem, Problems
+
+
+@click.command()
+@click.argument("files", nargs=-1, required=True, type=EXISTING_FILE, metavar="FILE...")
+@json_option()
+def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
+    """Check pipeline files for errors.
+
+    Reports every error with its line and column, and exits with 2 if a file is invalid. Does not
+    need a cluster.
+
+    \b
+    Examples:
+      titan validate pipeline.yaml
+    """
+    found = [_looked_at(file) for file in files]
+    if as_json:
+        output.print_json(found)
+    else:
+        for one in found:
+            _print(one)
+    return UserError.exit_code if any(one["problems"] for one in found) else 0
+
+
+def _looked_at(file: Path) -> dict[str, Any]:
+    """The file with what HTTP says of a declaration, and how many jobs it has."""
+    from titan.pipeline_file.loader import parse_pipeline
+
+    if is_script(file):
+        raise UserError(f"{file} is a script, not a pipeline", hint=f"titan run {file}")
+    problems, jobs = Problems(str(file)), 0
+    more: list[str] = []  # what only packing its files tells
+    try:
+        loaded = parse_pipeline(file.read_bytes(), path=file, problems=problems)
+        jobs = len(loaded.spec.jobs)
+        if (bundle := loaded.pack(split=True)) is not None:
+            bundle.close()
+    except InvalidSpec as error:
+        more = (
+            []
+            if problems
+            else [one.removeprefix(f"{file}: ") for one in error.problems or (str(error),)]
+        )
+    except TitanError as error:
+        more = [str(error)]
+    wrong = [*map(_view, problems.found), *(_view(Problem(text)) for text in more)]
+    return {
+        "file": str(file),
+        "jobs": jobs,
+        "problems": wrong,
+        "notes": list(map(_view, problems.noted)),
+    }
+
+
+def _view(one: Problem) -> dict[str, Any]:
+    line, column = one.place or (0, 0)
+    return {"message": one.message, "field": one.field, "line": line, "column": column}
+
+
+def _print(found: dict[str, Any]) -> None:
+    for kind, style, name in (("problems", "bold red", "error"), ("notes", "yellow", "note")):
+        for one in found[kind]:
+            place = f":{one['line']}:{one['column']}" if one["line"] else ""
+            said = ": ".join(part for part in (one["field"], one["message"]) if part)
+            output.say(f"{found['file']}{place}: ", Styled(name, style), f": {said}")
+    if not found["problems"]:
+        output.say(f"{found['file']}: {output.counted(found['jobs'], 'job')}, ready to run")

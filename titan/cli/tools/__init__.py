@@ -1,0 +1,1 @@
+"""`titan mcp`, `schema`, `completion` and `help`."""
