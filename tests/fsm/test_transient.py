@@ -21,7 +21,7 @@ from titan.limits import LAST_INPUT_BYTES_MIN
 from titan.master.leader.dispatch import run_message
 from titan.master.leader.last_inputs import with_last_inputs
 from titan.master.leader.transient import lost_in_restart, may_stay
-from titan.sched.locality import nearest
+from titan.sched.placing.locality import nearest
 from titan.spec.manifest import FileEntry, Manifest, manifest_of
 from titan.spec.model import Call, JobSpec
 from titan.spec.worker_policy import WorkerPolicy

@@ -34,7 +34,7 @@ from titan.providers import (
     run_program,
     worker_command,
 )
-from titan.sched.explain import why
+from titan.sched.why.explain import why
 from titan.security.permissions import EVERYBODY, ROLES, Principal
 from titan.spec.worker_policy import WorkerPolicy
 

@@ -8,9 +8,9 @@ from typing import Final
 from titan.api.blockers import BlockerKind
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.state.model import Job, Run, State
-from titan.sched.explain import why
-from titan.sched.explain_blockers import _binding
 from titan.sched.planner import Planner
+from titan.sched.why.blockers import _binding
+from titan.sched.why.explain import why
 
 _STARTING: Final = "next placing unread"
 # Only the leader knows of sessions, rests, reservations and proposals.

@@ -12,7 +12,8 @@ from titan.fsm.state.model import Demand
 from titan.fsm.state.records import Pool
 from titan.ids import WorkerId
 from titan.limits import EPHEMERAL_IDLE_MS, LAUNCH_BACKOFF_MS, SATURATED_MS
-from titan.sched.autoscale import (
+from titan.sched.demand import need_of
+from titan.sched.pools.autoscale import (
     AT_MAX,
     BACKS_OFF,
     COOLS_DOWN,
@@ -24,8 +25,7 @@ from titan.sched.autoscale import (
     Situation,
     decide,
 )
-from titan.sched.backlog import Backlog
-from titan.sched.demand import need_of
+from titan.sched.pools.backlog import Backlog
 
 NOW_MS = 1_000_000
 IDLE_MS = 10_000

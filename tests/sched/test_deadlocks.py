@@ -23,8 +23,8 @@ from titan.fsm.invariants import validate
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.master.leader.deadlock_monitor import DeadlockMonitor
-from titan.sched.explain import why
 from titan.sched.lookahead import foresee
+from titan.sched.why.explain import why
 from titan.spec.model import JobSpec
 from titan.spec.more_memory import MoreMemory
 from titan.spec.sharing import read_concurrency as keys

@@ -3,7 +3,7 @@
 from tests.sched.world import World, job
 from titan.api.states import JobState
 from titan.limits import QUEUES_TOLD_MAX
-from titan.sched.queue_stats import queues
+from titan.sched.why.queue_stats import queues
 
 
 def test_ready_jobs_are_counted_by_requirement_with_what_they_wait_for() -> None:

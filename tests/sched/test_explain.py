@@ -6,9 +6,9 @@ from tests.sched.world import World, job
 from titan.api.states import JobState
 from titan.api.workers import DescribeWorker, RecordLaunch, SetPool
 from titan.ids import JobId, RunId, WorkerId
-from titan.sched.autoscale import AT_MAX, STARTING, Standing
-from titan.sched.explain import why
 from titan.sched.explain_types import Why
+from titan.sched.pools.autoscale import AT_MAX, STARTING, Standing
+from titan.sched.why.explain import why
 
 
 @pytest.fixture

@@ -15,10 +15,10 @@ from titan.api.workers import JoinWorker, RecordLaunch, SetPool
 from titan.fsm.state.model import Job, Run
 from titan.ids import WorkerId
 from titan.limits import SATURATED_MS
-from titan.sched.autoscale import decide, offered
-from titan.sched.autoscale_inputs import FleetObserver
-from titan.sched.explain import why
 from titan.sched.explain_types import Remedy, Why
+from titan.sched.pools.autoscale import decide, offered
+from titan.sched.pools.autoscale_inputs import FleetObserver
+from titan.sched.why.explain import why
 
 Step = Callable[[World], None]
 NOT_WAITING = ("placing", "unread", "running", "queued_on_worker")

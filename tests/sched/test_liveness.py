@@ -3,7 +3,7 @@
 import pytest
 
 from titan.ids import WorkerId
-from titan.sched.liveness import LeaseConfig, Leases
+from titan.sched.workers.liveness import LeaseConfig, Leases
 
 A, B = WorkerId("a"), WorkerId("b")
 CONFIG = LeaseConfig(silence_ms=6000, closed_ms=2000, grace_ms=8000, stall_ms=10**9)

@@ -8,9 +8,9 @@ from tests.sched.world import World, job
 from titan.api.runs import CancelRun
 from titan.api.teams import SetTeam
 from titan.api.workers import DescribeWorker, SetPool
-from titan.sched.autoscale import decide
-from titan.sched.autoscale_inputs import FleetObserver
-from titan.sched.unserved import unserved
+from titan.sched.pools.autoscale import decide
+from titan.sched.pools.autoscale_inputs import FleetObserver
+from titan.sched.why.unserved import unserved
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from titan.api.pauses import PauseRun, PauseStarts
 from titan.fsm.kernel.outcomes import Applied, Rejected
 from titan.ids import JobId, WorkerId
 from titan.limits import REFUSED_REST_MS, RETRACTION_TIMEOUT_MS
-from titan.sched.explain import why
 from titan.sched.hold import Hold
-from titan.sched.retraction import Retraction
+from titan.sched.placing.retraction import Retraction
+from titan.sched.why.explain import why
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import pytest
 from tests.sched.world import World, job
 from titan.fsm.state.model import Demand
 from titan.ids import JobId, RunId, WorkerId
-from titan.sched.queue import ReadyJob, ReadyQueue
+from titan.sched.ready.queue import ReadyJob, ReadyQueue
 
 ONE = Demand(("GENERAL",), (("slots", 1),))
 NOBODY = WorkerId("")

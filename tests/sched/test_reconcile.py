@@ -4,7 +4,7 @@ import pytest
 
 from tests.sched.world import World, job
 from titan.ids import AttemptId, WorkerId
-from titan.sched.reconcile import Reconciliation, reconcile
+from titan.sched.workers.reconcile import Reconciliation, reconcile
 
 A = WorkerId("a")
 

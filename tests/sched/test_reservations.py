@@ -15,9 +15,9 @@ from titan.api.teams import SetTeam
 from titan.api.workers import DescribeWorker
 from titan.ids import AttemptId, RunId
 from titan.limits import BACKFILL_UNKNOWN_MS, RESERVATION_STALL_MS
-from titan.sched.explain import why
 from titan.sched.explain_types import Why
-from titan.sched.unserved import unserved
+from titan.sched.why.explain import why
+from titan.sched.why.unserved import unserved
 from titan.spec.model import Rate
 
 

@@ -9,7 +9,7 @@ from titan.api.jobs import FinishAttempt
 from titan.api.services import SetServiceHealth
 from titan.api.workers import DescribeWorker
 from titan.ids import JobId, RunId, WorkerId
-from titan.sched.explain import why
+from titan.sched.why.explain import why
 from titan.spec.model import JobSpec
 
 

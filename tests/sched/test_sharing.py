@@ -25,11 +25,11 @@ from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wa
 from titan.fsm.invariants import validate
 from titan.fsm.sharing import claims, quotas, rates
 from titan.ids import AttemptId, RunId
-from titan.sched import explain
-from titan.sched.backlog import backlogs
 from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
-from titan.sched.team_stats import teams
+from titan.sched.pools.backlog import backlogs
+from titan.sched.why import explain
+from titan.sched.why.team_stats import teams
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 CARD = {"gpus": 1}

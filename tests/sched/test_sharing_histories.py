@@ -14,7 +14,7 @@ from titan.api.waits import LendSlot, RecallSlot, SuspendAttempt, Wait
 from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.waits.awaited import has_happened, suspension_of
-from titan.sched.explain import why
+from titan.sched.why.explain import why
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 

@@ -16,11 +16,11 @@ from titan.api.workers import JoinWorker, RecordLaunch, SetPool, SettleLaunch
 from titan.fsm.state.records import ENDING
 from titan.ids import RunId, WorkerId
 from titan.limits import SATURATED_MS
-from titan.sched.autoscale import Decisions, decide
-from titan.sched.autoscale_inputs import FleetObserver
-from titan.sched.explain import why
 from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
+from titan.sched.pools.autoscale import Decisions, decide
+from titan.sched.pools.autoscale_inputs import FleetObserver
+from titan.sched.why.explain import why
 from titan.spec.manifest import Manifest
 
 MINUTE = 60_000

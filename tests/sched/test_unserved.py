@@ -1,7 +1,7 @@
 """Jobs that no worker could take, however idle all were."""
 
 from tests.sched.world import World, job
-from titan.sched.unserved import unserved
+from titan.sched.why.unserved import unserved
 
 
 def test_only_what_no_worker_offers_needs_people() -> None:

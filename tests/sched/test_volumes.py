@@ -31,8 +31,8 @@ from titan.fsm.views import read
 from titan.limits import VOLUME_SNAPSHOTS_MAX, WORKER_FORGET_MS
 from titan.master.leader.dispatch import run_message
 from titan.master.leader.volumes import tasks_for
-from titan.sched import volumes as planning
-from titan.sched.explain import why
+from titan.sched.ready import volumes as planning
+from titan.sched.why.explain import why
 from titan.spec import volumes
 
 DB = volumes.read("db")

@@ -16,7 +16,7 @@ from titan.exec.host.gpus import Cards
 from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.limits import LENDERS_PER_SLOT_MAX
-from titan.sched.explain import why
+from titan.sched.why.explain import why
 
 
 class Tasks(World):

@@ -8,9 +8,9 @@ from tests.sched.world import World, job
 from titan.api.jobs import AssignAttempt
 from titan.api.workers import JoinWorker
 from titan.errors import AccessDenied, UserError
-from titan.sched.explain import why
-from titan.sched.queue_stats import queues
-from titan.sched.unserved import unserved
+from titan.sched.why.explain import why
+from titan.sched.why.queue_stats import queues
+from titan.sched.why.unserved import unserved
 from titan.spec.worker_policy import worker_policy
 
 

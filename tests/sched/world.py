@@ -15,8 +15,8 @@ from titan.fsm.kernel.outcomes import Applied, Outcome
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import Attempt, Job, State
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.sched.durations import Durations
 from titan.sched.planner import Planner
+from titan.sched.timing.durations import Durations
 from titan.spec.model import JobSpec
 
 

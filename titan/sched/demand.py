@@ -49,7 +49,7 @@ class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
 
     @property
     def time_ms(self) -> int:
-        """How long a worker must still accept jobs for: see `time_needs.py`."""
+        """How long a worker must still accept jobs for: see `timing/time_needs.py`."""
         return 0 if self.shape[2] is None else self.shape[2].time_ms
 
 

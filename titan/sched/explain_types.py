@@ -1,4 +1,7 @@
-"""The shapes of an explanation, as programs see them. `explain.py` fills them. Codes are stable."""
+"""The shapes of an explanation, as programs see them. `why/explain.py` fills them. Codes are stable.
+
+The SDK returns these classes, so users' pickles name this module: it must not move.
+"""
 
 from __future__ import annotations
 

@@ -28,22 +28,22 @@ from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.workers.policies import is_selective, traits_of
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, TURNS_KEPT_MS
-from titan.sched.critical_path import CriticalPaths
-from titan.sched.deep_prefill import DeepPrefill
-from titan.sched.durations import prefill_depth
-from titan.sched.estimates import Estimates
-from titan.sched.fleet import Fleet
 from titan.sched.hold import JobKey
-from titan.sched.intake import Intake
-from titan.sched.lane import Lane
-from titan.sched.lineage import tasks_above
-from titan.sched.locality import parents_worker
-from titan.sched.priority_line import ReadyJob
-from titan.sched.queue import ReadyQueue
-from titan.sched.throttle import Throttle
-from titan.sched.time_needs import TimeNeeds, pool_time_ms
-from titan.sched.turns import Turns, flow_of
-from titan.sched.volumes import VolumeJobs
+from titan.sched.placing.deep_prefill import DeepPrefill
+from titan.sched.placing.locality import parents_worker
+from titan.sched.placing.throttle import Throttle
+from titan.sched.ready.intake import Intake
+from titan.sched.ready.lane import Lane
+from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.ready.turns import Turns, flow_of
+from titan.sched.ready.volumes import VolumeJobs
+from titan.sched.reserving.lineage import tasks_above
+from titan.sched.timing.critical_path import CriticalPaths
+from titan.sched.timing.durations import prefill_depth
+from titan.sched.timing.estimates import Estimates
+from titan.sched.timing.time_needs import TimeNeeds, pool_time_ms
+from titan.sched.workers.fleet import Fleet
 from titan.spec.worker_policy import JobTraits
 
 

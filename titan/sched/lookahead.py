@@ -27,12 +27,12 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.transient.consumers import consumes
 from titan.ids import JobId
 from titan.limits import FORESEEN_AMONG_MAX, FORESEEN_MAX
-from titan.sched import filters
 from titan.sched.demand import Need, need_of
 from titan.sched.hold import Hold
-from titan.sched.locality import nearest
+from titan.sched.placing.locality import nearest
 from titan.sched.planner import Planner
-from titan.sched.worker_load import FULL, WorkerLoad
+from titan.sched.workers import filters
+from titan.sched.workers.worker_load import FULL, WorkerLoad
 from titan.spec import conditions
 from titan.spec.model import UNATTENDED, JobSpec
 from titan.spec.volumes import persistent

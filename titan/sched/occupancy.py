@@ -21,17 +21,17 @@ from titan.fsm.workers.policies import is_selective
 from titan.ids import AttemptId, WorkerId
 from titan.limits import PREFILL_COVER_US
 from titan.sched.demand import need_of
-from titan.sched.durations import Durations, is_short
-from titan.sched.estimates import Estimates
 from titan.sched.feed import Feed
-from titan.sched.fleet import Fleet
 from titan.sched.hold import Hold, JobKey
-from titan.sched.locality import parents_worker
-from titan.sched.preemption import Preemptions
-from titan.sched.queue import ReadyQueue
-from titan.sched.retraction import Retractions
-from titan.sched.throttle import Throttle
-from titan.sched.waiters import Resumptions, Returns
+from titan.sched.placing.locality import parents_worker
+from titan.sched.placing.preemption import Preemptions
+from titan.sched.placing.retraction import Retractions
+from titan.sched.placing.throttle import Throttle
+from titan.sched.placing.waiters import Resumptions, Returns
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.timing.durations import Durations, is_short
+from titan.sched.timing.estimates import Estimates
+from titan.sched.workers.fleet import Fleet
 
 
 class Occupancy:

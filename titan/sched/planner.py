@@ -2,7 +2,7 @@
 
 Incremental: events say what changed, and only that is looked at. Everything here can be rebuilt from
 the state, which is what an election does. Reads the state, never changes it. `feed.py` and
-`occupancy.py` follow the events. Read `placement.py` next.
+`occupancy.py` follow the events. Read `placing/placement.py` next.
 """
 
 from __future__ import annotations
@@ -48,28 +48,28 @@ from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, REFUSED_REST_MS
-from titan.sched.critical_path import CriticalPaths
 from titan.sched.demand import Need
-from titan.sched.durations import Durations, is_short
-from titan.sched.estimates import Estimates
 from titan.sched.feed import Feed
-from titan.sched.fleet import Fleet, pinned_load
 from titan.sched.hold import Hold, JobKey
-from titan.sched.intake import Intake
-from titan.sched.lane import Lane
-from titan.sched.locality import nearest
 from titan.sched.occupancy import Occupancy
-from titan.sched.placement import Placement
-from titan.sched.preemption import Preemptions
-from titan.sched.priority_line import ReadyJob
-from titan.sched.queue import ReadyQueue
-from titan.sched.quota_reservations import QuotaReservations
-from titan.sched.reservations import Reservations
-from titan.sched.retraction import Retraction, Retractions
-from titan.sched.throttle import Throttle
-from titan.sched.waiters import Resumptions, Returns
-from titan.sched.warm import WarmProcesses
-from titan.sched.worker_load import WorkerLoad
+from titan.sched.placing.locality import nearest
+from titan.sched.placing.placement import Placement
+from titan.sched.placing.preemption import Preemptions
+from titan.sched.placing.retraction import Retraction, Retractions
+from titan.sched.placing.throttle import Throttle
+from titan.sched.placing.waiters import Resumptions, Returns
+from titan.sched.placing.warm import WarmProcesses
+from titan.sched.ready.intake import Intake
+from titan.sched.ready.lane import Lane
+from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.reserving.quota_reservations import QuotaReservations
+from titan.sched.reserving.reservations import Reservations
+from titan.sched.timing.critical_path import CriticalPaths
+from titan.sched.timing.durations import Durations, is_short
+from titan.sched.timing.estimates import Estimates
+from titan.sched.workers.fleet import Fleet, pinned_load
+from titan.sched.workers.worker_load import WorkerLoad
 
 
 class Planner:
@@ -152,7 +152,7 @@ class Planner:
 
     @classmethod
     def twin(cls, state: State, *, durations: Durations) -> Planner:
-        """One that plans over `state` and knows nothing of it yet: `what_if.py` fills it."""
+        """One that plans over `state` and knows nothing of it yet: `why/what_if.py` fills it."""
         made = cls(State(), durations=durations)
         made._state = state
         return made

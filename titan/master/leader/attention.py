@@ -10,7 +10,7 @@ from titan.fsm.activity.attention import Finding, attention, deadlock, no_worker
 from titan.fsm.state.model import State
 from titan.limits import ATTENTION_FRESH_RUNS_MAX, ATTENTION_REUSE_MS
 from titan.sched.planner import Planner
-from titan.sched.unserved import stranded
+from titan.sched.why.unserved import stranded
 
 
 class AttentionWatch:

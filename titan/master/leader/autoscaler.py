@@ -1,4 +1,4 @@
-"""Grows and shrinks the pools: records what `titan.sched.autoscale` decides; `launches.py` carries it out.
+"""Grows and shrinks the pools: records what `titan.sched.pools` decides; `launches.py` carries it out.
 
 Lives for one leadership; what it remembers is in `FleetObserver` and costs nothing to lose.
 """
@@ -18,9 +18,9 @@ from titan.ids import new_launch_id
 from titan.master.leader.launches import Launcher
 from titan.master.leader.proposer import Answer
 from titan.master.providers.registry import Providers
-from titan.sched.autoscale import Decisions, LaunchWorkers, Retire, Standing, decide
-from titan.sched.autoscale_inputs import FleetObserver
 from titan.sched.planner import Planner
+from titan.sched.pools.autoscale import Decisions, LaunchWorkers, Retire, Standing, decide
+from titan.sched.pools.autoscale_inputs import FleetObserver
 
 log = logging.getLogger(__name__)
 

@@ -47,11 +47,11 @@ from titan.master.leader.worker_sessions import TokenOf, TraceOf, WorkerSessions
 from titan.master.providers.registry import Providers
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
-from titan.sched import explain
 from titan.sched.explain_types import Why
-from titan.sched.liveness import Leases, online_workers
 from titan.sched.lookahead import foresee
 from titan.sched.planner import Planner
+from titan.sched.why import explain
+from titan.sched.workers.liveness import Leases, online_workers
 from titan.spec.version_gates import Since
 from titan.wire.messages import Retract
 

@@ -45,7 +45,7 @@ from titan.master.leader.dispatch import kill_message, run_message
 from titan.master.leader.last_inputs import with_last_inputs
 from titan.master.leader.proposer import Answer
 from titan.master.secrets import Secrets
-from titan.sched.reconcile import Reconciliation, reconcile
+from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
 from titan.spec.gpu_shares import MILLI
 from titan.spec.manifest import Manifest

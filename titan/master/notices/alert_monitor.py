@@ -22,7 +22,7 @@ from titan.limits import NOTICE_CHARS_MAX
 from titan.master.leader.services import LeaderService
 from titan.master.membership.peers import Peers
 from titan.sched.planner import Planner
-from titan.sched.unserved import unserved
+from titan.sched.why.unserved import unserved
 from titan.spec.notify import BACKUP, CERTIFICATE, DISK_FULL, MASTER_DOWN, NO_WORKER, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble
 

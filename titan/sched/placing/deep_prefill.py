@@ -1,0 +1,91 @@
+"""Deep pre-fill: longer queues on workers while one run of very short jobs has them to itself.
+
+The masters pay for each entry of the log, so the more results share one the better. Nobody else is to pay
+for that: when another run wants a worker, or a worker is idle, the surplus over the usual depth is pulled
+back (`retraction.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from titan.ids import RunId, WorkerId
+from titan.limits import DEEP_PREFILL_ALONE_MS
+from titan.sched.ready.lane import Lane
+from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.timing.durations import deep_prefill_depth, prefill_depth
+from titan.sched.workers.fleet import Fleet
+from titan.sched.workers.worker_load import FULL, WorkerLoad
+from titan.spec.version_gates import Since
+
+
+class DeepPrefill:
+    """Whether queues may be deep now, and which of them are."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._able: dict[WorkerId, None] = {}  # new enough, while the cluster may not be yet
+        self._usual: dict[WorkerId, int] = {}  # of those that hold more: the usual depth
+        self._last = (RunId(""), 0)  # run and urgency of the job that was seen last
+        self._now_ms = 0
+        self._shared_until_ms = 0
+
+    def admit(self, worker: WorkerId, *, reads: int) -> None:
+        """A worker has registered. An old one would give back what is beyond the usual depth."""
+        self._able.pop(worker, None)
+        if reads >= Since.DEEP_PREFILL:
+            self._able[worker] = None
+
+    def advance(self, *, now_ms: int, version: int) -> None:
+        """A plan begins, in a cluster of that version."""
+        self._now_ms = now_ms
+        while self._able and version >= Since.DEEP_PREFILL:
+            self._fleet.deepen(self._able.popitem()[0])
+
+    def note(self, job: ReadyJob) -> None:
+        """A job was queued or placed. One of another run or priority is a competitor of what waits."""
+        seen = (job.run, job.urgency)
+        if seen != self._last:
+            self._last = seen
+            if self._fleet.crowded:
+                self._shared_until_ms = self._now_ms + DEEP_PREFILL_ALONE_MS
+
+    def placed(self, job: ReadyJob, load: WorkerLoad, *, typical_us: int | None) -> None:
+        """The job is about to be proposed for that worker."""
+        self.note(job)
+        usual = prefill_depth(typical_us)
+        if usual and load.level >= FULL * (1 + usual) and load.id in self._fleet.deep:
+            self._usual[load.id] = usual
+
+    def depth(self, lane: Lane, typical_us: int | None) -> int:
+        """How many of the lane's jobs may wait for each slot of a worker that takes deep queues.
+
+        Jobs with affinity cannot be pulled back, so they stay at the usual depth.
+        """
+        if lane.prefers or self._now_ms < self._shared_until_ms:
+            return prefill_depth(typical_us)
+        return deep_prefill_depth(typical_us)
+
+    @property
+    def is_in_the_way(self) -> bool:
+        """Whether a competitor may be waiting behind a deep queue."""
+        return bool(self._usual) and self._now_ms < self._shared_until_ms
+
+    def surplus(self) -> Iterator[tuple[WorkerLoad, int]]:
+        """Workers whose queue is to be cut back, each with the depth that it keeps. One is named until
+        the caller has gone on to the next."""
+        for worker, usual in list(self._usual.items()):
+            load = self._fleet.loads.get(worker)
+            if load is not None and worker in self._fleet.crowded:
+                if not self.is_in_the_way and not self._has_taker(load):
+                    continue
+                yield load, usual
+                if load.proposed:
+                    continue  # more is on its way there
+            del self._usual[worker]
+
+    def _has_taker(self, load: WorkerLoad) -> bool:
+        """Whether a worker with a free slot could run what was queued there last."""
+        if not self._fleet.roomy or not load.held:
+            return False
+        return self._fleet.idle_for(next(reversed(load.held.values())).need) is not None

@@ -1,0 +1,174 @@
+"""Ready jobs under a quota or a rate: they wait in throttled lanes, so that they delay nobody.
+
+While its limit has room, such a lane lets one job through to compete for workers, and the next once that
+is placed: a limit that many wait for costs no more than one that a single job does. The job is checked
+again when it is about to be placed. Counts proposals on their way beside the state.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+
+from titan.api.blockers import BlockerKind
+from titan.fsm.blockers.find import Uncommitted, limit_blockers
+from titan.fsm.jobs.ranks import total_demand
+from titan.fsm.sharing import quotas, rates
+from titan.fsm.state.model import Demand, Job, Run, State
+from titan.fsm.state.sharing import Team, WindowId
+from titan.sched.hold import JobKey
+from titan.sched.ready.lane import Lane, Limit
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.reserving.quota_reservations import QuotaReservations
+from titan.spec.sharing import counted
+
+
+class Throttle:
+    """Quotas and rates, as the planner heeds them."""
+
+    def __init__(self, state: State, queue: ReadyQueue, reservations: QuotaReservations) -> None:
+        self._reservations = reservations
+        self._state = state
+        self._queue = queue
+        self.reserved: dict[JobKey, tuple[str, Demand, list[rates.Cost]]] = {}
+        self._amounts: dict[str, dict[str, int]] = {}  # of those, by team
+        self._units: dict[WindowId, int] = {}
+        self._alarms: list[tuple[int, WindowId]] = []  # a heap: when rates have room again
+        self._alarm_ms: dict[WindowId, int] = {}
+        self._short: dict[WindowId, dict[Lane, None]] = {}  # who waits for those
+
+    @property
+    def wake_at_ms(self) -> int | None:
+        """When a rate that is waited for has room again."""
+        return self._alarms[0][0] if self._alarms else None
+
+    def reserve(self, run: Run, job: Job, costs: list[rates.Cost]) -> None:
+        """Count what the state does not count yet."""
+        demand = total_demand(job)
+        self.reserved[run.id, job.id] = (run.namespace, demand, costs)
+        quotas.add(self._amounts.setdefault(run.namespace, {}), demand)
+        for cost in costs:
+            self._units[cost.window] = self._units.get(cost.window, 0) + cost.units
+
+    def unreserve(self, key: JobKey) -> None:
+        """The state counts it now, or it came to nothing."""
+        if key not in self.reserved:
+            return
+        team, demand, costs = self.reserved.pop(key)
+        quotas.add(self._amounts[team], demand, sign=-1)
+        self._queue.ease(team)
+        for cost in costs:
+            if left := self._units.pop(cost.window, 0) - cost.units:
+                self._units[cost.window] = left
+            self.ease(cost.window)
+
+    def ease(self, window: WindowId) -> None:
+        """The rate may have more room than before."""
+        self._queue.eased.update(self._short.pop(window, {}))
+
+    def limit_of(self, run: Run, job: Job) -> Limit | None:
+        """Where a job that becomes ready waits: at its rates, else at its quota."""
+        if costs := rates.costs_of(self._state, run, job):
+            return tuple([cost.window for cost in costs])
+        return run.namespace if quotas.has_quota(self._state, run.namespace) else None
+
+    def in_the_way(self, run: Run, job: Job, *, now_ms: int) -> Limit | None:
+        """The limit that the job does not fit beside what is proposed: its rates before its quota."""
+        beside = Uncommitted(self._amounts, self._units)
+        found = list(limit_blockers(self._state, run, job, now_ms=now_ms, beside=beside))
+        if any(blocker.kind is BlockerKind.RATE for blocker in found):
+            return self.limit_of(run, job)
+        return run.namespace if found else None
+
+    def let_through(self, *, now_ms: int) -> None:
+        """The first job of each throttled lane whose limit has room for it by now."""
+        while self._alarms and self._alarms[0][0] <= now_ms:
+            _, window = heapq.heappop(self._alarms)
+            self._alarm_ms.pop(window, None)
+            self.ease(window)
+        while self._queue.eased:
+            fitting = [
+                lane
+                for lane in self._take_eased()
+                if lane.size and lane.passed is None and self._has_room(lane, now_ms)
+            ]
+            for lane in self._in_turn(fitting) if self._short else fitting:
+                self._queue.let_through(lane)
+
+    def _take_eased(self) -> dict[Lane, None]:
+        """With a lane that was short of a rate come all that may have given way to it."""
+        lanes: dict[Lane, None] = {}
+        while self._queue.eased:
+            lane, _ = self._queue.eased.popitem()
+            lanes[lane] = None
+            for window in _windows(lane) if self._short else ():
+                if lane in self._short.get(window, ()):
+                    self.ease(window)
+        return lanes
+
+    def _in_turn(self, lanes: list[Lane]) -> Iterator[Lane]:
+        """The others wait with a lane that goes first and needs more units: else these never add up."""
+        scarce = {one: None for lane in lanes for one in _windows(lane) if one in self._short}
+        first = {one: min(map(Lane.standing, self._short[one])) for one in scarce}
+        for lane in lanes:
+            behind = [
+                one for one in _windows(lane) if one in first and first[one] < lane.standing()
+            ]
+            if behind:
+                self._short[behind[0]][lane] = None
+            else:
+                yield lane
+
+    def fitting(self, *, now_ms: int) -> Iterator[tuple[Lane, int]]:
+        """How many jobs of throttled lanes their limits have room for, beside the one let through."""
+        for lane, limit in self._queue.throttled_lanes():
+            if not limit and (count := min([lane.size + 1, *self._rooms(lane, now_ms)]) - 1) > 0:
+                yield lane, count
+
+    def _rooms(self, lane: Lane, now_ms: int) -> Iterator[int]:
+        """For how many jobs like the lane's head each of its limits has room."""
+        team = self._state.teams.get(team_of(lane)) or Team()
+        for name, amount in counted(lane.need.total.resources).items():
+            if name in team.quota:
+                yield (team.quota[name] - team.used.get(name, 0)) // amount
+        for cost in self._costs(lane):
+            spent = sum(units for _, units in rates.recent(self._state, cost.window, now_ms=now_ms))
+            yield (cost.limit - spent) // max(1, cost.units)
+
+    def _has_room(self, lane: Lane, now_ms: int) -> bool:
+        """When a rate has none, an alarm is set for the lane."""
+        if isinstance(lane.limit, str):
+            fits = self.fits_quota(lane.limit, lane.need.total, is_service=lane.is_of_services)
+            return fits and not self._reservations.refuses(lane.limit, lane, self._queue.head(lane))
+        for cost in self._costs(lane):
+            if at_ms := self._free_at_ms(cost, now_ms):
+                self._short.setdefault(cost.window, {})[lane] = None
+                if at_ms < self._alarm_ms.get(cost.window, at_ms + 1):
+                    self._alarm_ms[cost.window] = at_ms
+                    heapq.heappush(self._alarms, (at_ms, cost.window))
+                return False
+        return True
+
+    def fits_quota(self, name: str, demand: Demand, *, is_service: bool) -> bool:
+        """Whether the team has room for the demand beside what is reserved."""
+        team = quotas.team_for(self._state, name, is_service=is_service)
+        return team is None or not quotas.lacking(team, demand, beside=self._amounts.get(name))
+
+    def _costs(self, lane: Lane) -> list[rates.Cost]:
+        head = self._queue.head(lane)
+        job = self._state.job(head.run, head.job)
+        return [] if job is None else rates.costs_of(self._state, self._state.runs[head.run], job)
+
+    def _free_at_ms(self, cost: rates.Cost, now_ms: int) -> int:
+        beside = self._units.get(cost.window, 0)
+        return rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=beside)
+
+
+def _windows(lane: Lane) -> tuple[WindowId, ...]:
+    return lane.limit if isinstance(lane.limit, tuple) else ()
+
+
+def team_of(lane: Lane) -> str:
+    """Whose jobs a throttled lane has."""
+    assert lane.limit is not None
+    return lane.limit if isinstance(lane.limit, str) else lane.limit[0][0]

@@ -1,0 +1,1 @@
+"""Autoscaling: how many workers each pool should have. Start at `autoscale.py`."""

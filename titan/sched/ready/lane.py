@@ -1,0 +1,79 @@
+"""A lane of the ready queue: the jobs with one demand, and where they are parked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from titan.fsm.state.model import Demand
+from titan.fsm.state.sharing import WindowId
+from titan.ids import WorkerId
+from titan.sched.demand import Borrows, Need
+from titan.sched.ready.fair_line import FairLine
+from titan.sched.ready.priority_line import PriorityLine, ReadyJob
+from titan.spec.worker_policy import JobTraits
+
+LaneKey = tuple[Demand, WorkerId, int, Borrows, JobTraits | None, int]
+Limit = str | tuple[WindowId, ...]  # the quota of a team, or all rates of a job
+Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
+NO_SERVICE: Final = -1  # in place of a port
+
+
+class Lane:
+    """Ready jobs that ask for exactly the same thing, so what one cannot have none can."""
+
+    __slots__ = (
+        "ahead", "behind", "entered", "is_of_services", "key", "limit", "line", "need", "number",
+        "parked_in", "parked_with", "passed", "port", "prefers", "size",
+    )  # fmt: skip
+
+    def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
+        self.key = key
+        self.need = need
+        self.number = number
+        self.prefers: WorkerId = key[1]
+        self.port = key[2]  # that services must have; 0 when any will do
+        # Services go where they were if there is room, else elsewhere; they never wait on a worker.
+        self.is_of_services = self.port != NO_SERVICE
+        self.line: PriorityLine | FairLine = PriorityLine()  # with stale entries
+        self.entered: ReadyJob | None = None  # the head it competes with
+        self.size = 0  # live entries
+        self.parked_in: dict[int, Lane] | None = None  # the waiting room, while parked
+        self.parked_with: ReadyJob | None = None  # the head that found no room
+        self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
+        self.behind: dict[int, Lane] = {}  # those that did so for this one
+        self.limit: Limit | None = None  # of a throttled lane, which never competes
+        self.passed: ReadyJob | None = None  # its job that was let through and is still queued
+
+    @property
+    def is_awake(self) -> bool:
+        """Whether it has jobs and is not parked."""
+        return self.size > 0 and self.parked_in is None
+
+    def standing(self) -> Standing:
+        """While accounts take turns: how its head compares with those of other lanes."""
+        assert isinstance(self.line, FairLine)
+        return self.line.standing(), self.line.first()
+
+    def wake(self) -> bool:
+        """Leave the waiting room; answers whether it was in one."""
+        if self.parked_in is None:
+            return False
+        del self.parked_in[self.number]
+        self.parked_in = None
+        for other in self.ahead.values():
+            del other.behind[self.number]
+        self.ahead = {}
+        return True
+
+    def park(self, room: dict[int, Lane], *, head: ReadyJob) -> None:
+        """Wait in `room`, where there is none for `head`, until somebody wakes it."""
+        self.parked_with = head
+        self.parked_in = room
+        room[self.number] = self
+
+    def give_way(self, others: Iterable[Lane]) -> None:
+        """While parked: wake as well when one of these, parked with more urgent heads, does."""
+        for other in others:
+            self.ahead[other.number] = other
+            other.behind[self.number] = self

@@ -1,0 +1,368 @@
+"""Workers reserved for jobs that do not fit yet, so that smaller jobs cannot starve them.
+
+A parked lane reserves workers for its head only when a later job is about to take room that it could use,
+so a queue of equal jobs costs nothing. It gets one worker for each node or none, and a worker is reserved
+for one lane at a time. `backfill.py` decides who may pass, and `idle_limit.py` when everybody may. A new
+leader starts without reservations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from copy import copy
+from itertools import chain, islice
+
+import msgspec
+
+from titan import limits
+from titan.fsm.state.model import State
+from titan.ids import WorkerId
+from titan.sched.demand import Need
+from titan.sched.hold import JobKey
+from titan.sched.ready.lane import Lane, LaneKey
+from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how_to_pass, window_of
+from titan.sched.reserving.idle_limit import IdleLimit
+from titan.sched.timing.estimates import Estimates, Remaining
+from titan.sched.workers import filters
+from titan.sched.workers.fleet import Fleet, pinned_load
+from titan.sched.workers.worker_load import WorkerLoad
+from titan.spec.gpu_shares import taken
+
+
+class Reservation(msgspec.Struct, eq=False):
+    """Workers kept for the head of one lane."""
+
+    key: LaneKey
+    need: Need
+    head: ReadyJob
+    workers: dict[WorkerId, dict[JobKey, Pass]] = {}  # each with the jobs that have passed there
+    windows: dict[WorkerId, Window] = {}  # computed once per plan
+    idle: IdleLimit = msgspec.field(default_factory=IdleLimit)
+
+    def nth(self, time_ms: Callable[[Window], int]) -> Window:
+        """The window of the last of the workers that the job would start on."""
+        return sorted(self.windows.values(), key=time_ms)[self.need.nodes - 1]
+
+
+class Reservations:
+    """All reservations of workers. `is_limited` says if a pause or quota holds a lane's head."""
+
+    def __init__(
+        self,
+        state: State,
+        fleet: Fleet,
+        queue: ReadyQueue,
+        estimates: Estimates,
+        *,
+        is_limited: Callable[[Lane], bool],
+    ) -> None:
+        self._state, self._fleet, self._queue = state, fleet, queue
+        self._estimates = estimates
+        self._is_limited = is_limited
+        self.by_lane: dict[LaneKey, Reservation] = {}
+        self._hopeless: dict[LaneKey, None] = {}  # could reserve nothing since the last review
+        self._now_ms = 0
+        self.review_at_ms = 0
+        self._original: Reservations | None = None  # of a rehearsal
+
+    def copy_from(self, real: Reservations) -> None:
+        """Start a rehearsal. Its queue lacks most lanes, so reservations do not end with theirs."""
+        self._state, self._estimates, self._original = real._state, real._estimates, real
+        self._hopeless, self.review_at_ms = dict(real._hopeless), real.review_at_ms
+        for key, one in real.by_lane.items():
+            lane = real._queue.lanes.get(key)
+            if lane is not None or real._rate_lane(one) is not None:
+                workers = {worker: dict(passed) for worker, passed in one.workers.items()}
+                head = one.head if lane is None else real._queue.head(lane)
+                self.by_lane[key] = Reservation(key, one.need, head, workers, idle=copy(one.idle))
+                self._fleet.reserved.update(dict.fromkeys(workers, key))
+
+    # --- what the planner tells ----------------------------------------------------------------
+
+    def advance(self, now_ms: int) -> None:
+        """A plan begins. Estimates change with time, so at each review the refused jobs ask again."""
+        self._now_ms = now_ms
+        is_due = now_ms >= self.review_at_ms
+        if is_due:
+            self.review_at_ms = now_ms + limits.RESERVATION_REVIEW_MS
+            self._hopeless.clear()
+        for one in list(self.by_lane.values()):
+            if one.key not in self.by_lane:
+                continue  # a more urgent job has just taken its worker
+            one.windows = {}
+            lane = self._queue.lanes.get(one.key)
+            loads = map(self._fleet.loads.get, one.workers)
+            if not self._is_waiting(one) or any(load is None or load.is_closed for load in loads):
+                self._release(one)
+                continue
+            if lane is not None:
+                one.head = self._queue.head(lane)
+            if is_due and self._is_valid(one):
+                self._fleet.freed.update(dict.fromkeys(one.workers))
+                if lane is not None:
+                    self._widen(one, lane)
+
+    def _is_waiting(self, one: Reservation) -> bool:
+        if self._original is not None:
+            return True
+        lane = self._queue.lanes.get(one.key) or self._rate_lane(one)
+        return lane is not None and one.idle.may_keep(lane, now_ms=self._now_ms)
+
+    def _rate_lane(self, one: Reservation) -> Lane | None:
+        """Where its job waits for a rate limit. It keeps its workers, or it might never have both."""
+        _, lane = self._queue.find(one.head.seq) or (None, None)
+        return lane if lane and lane.key == one.key and isinstance(lane.limit, tuple) else None
+
+    def placed(self, lane: Lane, head: ReadyJob, loads: Sequence[WorkerLoad]) -> None:
+        """The job is about to be proposed for these workers."""
+        passes = [
+            (one, load.id, self._how_to_pass(one, load, lane.need, head))
+            for load in loads
+            if (one := self._of(load))
+            and self.is_for_another(load, lane, head)
+            and self._is_valid(one)
+        ]
+        # Only now: computing a window forgets jobs that hold nothing yet.
+        for one, worker, how in passes:
+            one.workers[worker][head.run, head.job] = how or Pass.BEFORE
+            one.idle.was_used |= how is None
+        for touched in filter(None, map(self._of, loads)):
+            touched.windows = {}
+        self.head_left(lane)
+
+    def head_left(self, lane: Lane) -> None:
+        """The lane's head was placed or dropped, or waits for a limit now. The next reserves anew."""
+        own = self.by_lane.get(lane.key)
+        if own is not None and (lane.size or self._rate_lane(own) is None):
+            self._release(own)
+
+    def keep(self, lane: Lane, loads: Sequence[WorkerLoad]) -> None:
+        """Reserve these workers for the lane's head, beside those it has: preemption makes room there."""
+        own = self.by_lane.get(lane.key) or Reservation(lane.key, lane.need, self._queue.head(lane))
+        for load in loads:
+            if (other := self._of(load)) is not None and other is not own:
+                self._release(other)
+            own.workers.setdefault(load.id, {})
+            self._fleet.reserved[load.id] = lane.key
+        own.windows = {}
+        self.by_lane[lane.key] = own
+
+    # --- what placement asks -------------------------------------------------------------------
+
+    def refuses(self, lane: Lane, head: ReadyJob, load: WorkerLoad) -> bool:
+        """Whether the job must leave the worker's free room to an earlier one, which may reserve it now."""
+        if load.waiting or any(load.rooms):
+            self._let_reserve(load, lane, head)
+        if load.id not in self._fleet.reserved or not self.is_for_another(load, lane, head):
+            return False
+        one = self.by_lane[self._fleet.reserved[load.id]]
+        if not self._is_valid(one) or one.idle.is_stalled:
+            return False
+        return self._how_to_pass(one, load, lane.need, head) is None
+
+    def is_for_another(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> bool:
+        """Whether the worker is reserved for a job that this one does not outrank."""
+        one = self._of(load)
+        return one is not None and one.key != lane.key and not self._outranks(head, one)
+
+    def could_start(self, lane: Lane) -> bool:
+        """Whether enough workers would have room for the lane's head once their jobs have ended."""
+        found = self._windows(lane, self.usable(lane))
+        return len(list(islice(found, lane.need.nodes))) == lane.need.nodes
+
+    def sample(self, lane: Lane) -> list[Window]:
+        """The windows of some workers that the lane's head could wait for."""
+        found = (window for _, window in self._windows(lane, self.usable(lane)))
+        return list(islice(found, lane.need.nodes + limits.RESERVATION_CANDIDATES_MAX))
+
+    def start_of(self, key: LaneKey, *, now_ms: int) -> Remaining | None:
+        """When the lane's reservation is expected to be fulfilled; None without one. Changes nothing."""
+        one = self.by_lane.get(key)
+        if one is None:
+            return None
+        found = [
+            self._window(self._fleet.loads[worker], one.need, dict(passed), now_ms=now_ms)
+            for worker, passed in one.workers.items()
+            if worker in self._fleet.loads
+        ]
+        first = sorted(filter(None, found), key=_start_ms)[: one.need.nodes]
+        if len(first) < one.need.nodes:
+            return None
+        return Remaining(first[-1].start_ms, all(window.is_known for window in first))
+
+    # --- who goes first ------------------------------------------------------------------------
+
+    def _of(self, load: WorkerLoad) -> Reservation | None:
+        key = self._fleet.reserved.get(load.id)
+        return None if key is None else self.by_lane[key]
+
+    def _outranks(self, job: ReadyJob, one: Reservation) -> bool:
+        """Turns change all the time, so under fair share only a higher priority undoes a reservation."""
+        if (self._original or self)._queue.turns is None:
+            return _order(job) < _order(one.head)
+        return job.urgency < one.head.urgency
+
+    def _let_reserve(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> None:
+        queue = self._queue
+        earlier = [
+            other
+            for room in (load.waiting, *load.rooms)
+            for other in room.values()
+            if other is not lane
+            and other.key not in self.by_lane
+            and other.key not in self._hopeless
+            if (
+                _order(queue.head(other)) < _order(head)
+                if queue.turns is None
+                else queue.goes_before(other, head)
+            )
+            and not filters.too_small(load, other.need)
+        ]
+        for other in sorted(earlier, key=queue.head if queue.turns is None else Lane.standing):
+            if self._is_limited(other):
+                queue.wake(other)  # it has to wait for its limit first
+            elif not self._reserve(other, near=load):
+                self._hopeless[other.key] = None
+
+    # --- choosing workers ----------------------------------------------------------------------
+
+    def _reserve(self, lane: Lane, *, near: WorkerLoad) -> bool:
+        best = self._best(lane, count=lane.need.nodes, near=near)
+        if len(best) < lane.need.nodes:
+            return False
+        if len(self.by_lane) >= limits.RESERVATIONS_MAX:
+            last = max(self.by_lane.values(), key=lambda one: _order(one.head))
+            if _order(last.head) < _order(self._queue.head(lane)):
+                return False
+            self._release(last)
+        self.keep(lane, [load for load, _ in best])
+        return True
+
+    def _widen(self, one: Reservation, lane: Lane) -> None:
+        """Add a worker that is expected to have room twice as soon. The others stay: moving a reservation
+        back and forth could starve it."""
+        start_ms = one.nth(_start_ms).start_ms
+        if start_ms > limits.RESERVATION_REVIEW_MS:
+            for load, window in self._best(lane, count=1):
+                if 2 * window.start_ms < start_ms:
+                    self.keep(lane, [load])
+
+    def _best(
+        self, lane: Lane, *, count: int, near: WorkerLoad | None = None
+    ) -> list[tuple[WorkerLoad, Window]]:
+        """The workers that have room soonest, of a sample of those that the lane may take."""
+        head = self._queue.head(lane)
+        loads = (
+            load
+            for load in self.usable(lane, near=near)
+            if (other := self._of(load)) is None or self._outranks(head, other)
+        )
+        sample = islice(self._windows(lane, loads), count + limits.RESERVATION_CANDIDATES_MAX)
+        return sorted(sample, key=lambda pair: (pair[1].start_ms, pair[0].level, pair[0].id))[
+            :count
+        ]
+
+    def usable(self, lane: Lane, *, near: WorkerLoad | None = None) -> Iterator[WorkerLoad]:
+        """Open workers that could run the lane's head if they were idle, `near` first. The rest begins
+        elsewhere at each review, so that samples differ."""
+        if lane.need.nodes == 1 and (pinned := pinned_load(self._fleet, lane)) is not None:
+            yield pinned
+            return
+        members = self._fleet.pool(lane.need.shape).members.values()
+        reviews = self._now_ms // limits.RESERVATION_REVIEW_MS
+        first = reviews * limits.RESERVATION_CANDIDATES_MAX % max(1, len(members))
+        others = chain(islice(members, first, None), islice(members, first))
+        needs_port = lane.is_of_services or lane.need.nodes > 1
+        for load in chain([near] if near else [], (one for one in others if one is not near)):
+            if load.is_closed or filters.too_small(load, lane.need):
+                continue
+            if not needs_port or not filters.lacks_port(load, max(0, lane.port), self._state.ports):
+                yield load
+
+    # --- windows -------------------------------------------------------------------------------
+
+    def _windows(
+        self, lane: Lane, loads: Iterator[WorkerLoad]
+    ) -> Iterator[tuple[WorkerLoad, Window]]:
+        for load in loads:
+            if window := self._window(load, lane.need, {}, now_ms=self._now_ms):
+                yield load, window
+
+    def _window(
+        self, load: WorkerLoad, need: Need, passed: dict[JobKey, Pass], *, now_ms: int
+    ) -> Window | None:
+        """A waiting task may wait for anything, so what it does not lend never comes free."""
+        if filters.has_too_many_lenders(load, need):
+            return None
+        spare = {
+            name: filters.available(load, need, name) - amount
+            for name, amount in taken(need.demand.resources, load.totals)
+            if amount
+        }
+        occupants = [
+            Occupant(
+                hold.job,
+                taken(hold.need.demand.resources, load.totals),
+                self._estimates.left(hold.job, attempt, now_ms=now_ms),
+            )
+            for attempt, hold in holds_of(load)
+            if not hold.is_lent
+        ]
+        return window_of(spare, occupants, passed)
+
+    def _is_valid(self, one: Reservation) -> bool:
+        """Compute its windows. Release it if its job could not start even when they end."""
+        if one.windows:
+            return True
+        lane = self._queue.lanes.get(one.key)
+        if lane is not None and self._is_limited(lane):
+            self._queue.wake(lane)
+            self._release(one)
+            return False
+        for worker, passed in one.workers.items():
+            load = self._fleet.loads[worker]
+            window = self._window(load, one.need, passed, now_ms=self._now_ms)
+            is_unfit = filters.is_unfit(load, one.need) or filters.lacks_time(load, one.need)
+            if window is None or is_unfit:
+                self._release(one)
+                return False
+            one.windows[worker] = window
+        one.idle.update(self._state, one.head, one.windows.values(), now_ms=self._now_ms)
+        return True
+
+    def _how_to_pass(
+        self, one: Reservation, load: WorkerLoad, need: Need, job: ReadyJob
+    ) -> Pass | None:
+        window = one.windows[load.id]
+        return how_to_pass(
+            self._state,
+            self._estimates,
+            job,
+            taken(need.demand.resources, load.totals),
+            window=window,
+            open_ms=max(window.open_ms, one.nth(_open_ms).open_ms, one.idle.rate_open_ms),
+            awaited={key: None for other in one.windows.values() for key in other.awaited},
+        )
+
+    def _release(self, one: Reservation) -> None:
+        del self.by_lane[one.key]
+        self._hopeless.clear()
+        for worker in one.workers:
+            del self._fleet.reserved[worker]
+            if worker in self._fleet.loads:
+                self._fleet.freed[worker] = None
+
+
+def _order(job: ReadyJob) -> tuple[int, ...]:
+    """The order of the queue without its preference for child jobs, of which there may be no end."""
+    return job.urgency, job.place, job.path, job.seq
+
+
+def _start_ms(window: Window) -> int:
+    return window.start_ms
+
+
+def _open_ms(window: Window) -> int:
+    return window.open_ms

@@ -1,0 +1,182 @@
+"""The part of `titan why` about jobs that do not wait for a worker: it elaborates on their blocker."""
+
+from __future__ import annotations
+
+from titan.api.attempts import begun
+from titan.api.blockers import Blocker, BlockerKind
+from titan.api.pauses import PauseView, how_to_end, pause_words
+from titan.api.states import JobState
+from titan.fsm.blockers.deadlocks import deadlock_of
+from titan.fsm.blockers.find import unfinished_parents
+from titan.fsm.budgets import debits
+from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.pauses.standing import pause_over, view_of
+from titan.fsm.services.lifecycle import shown_health
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.volumes.placement import obstacle
+from titan.fsm.waits.loans import QUOTA, why_not_back
+from titan.fsm.workers import lost_after
+from titan.ids import JobId
+from titan.sched.explain_types import NOTHING, Binding, Remedy
+from titan.sched.planner import Planner
+from titan.sched.why.remedies import some
+from titan.spec.durations import in_words
+
+
+def unblocked(state: State, planner: Planner, run: Run, job: Job, *, now_ms: int) -> Binding:
+    """The job has no blocker: it has ended, or a worker has it."""
+    if not job.live:
+        return _over(job)
+    if not state.workers[job.worker].online:
+        return _disconnected(state, job, now_ms=now_ms)
+    return _running(state, planner, run, job)
+
+
+def deadlocked(state: State, run: Run, job: Job) -> Binding | None:
+    """The deadlock that the job is part of, or waits behind."""
+    found = deadlock_of(state, run.id, job.id)
+    if found is None:
+        return None
+    victim = f"'{found.job}'" if found.job else f"run {found.run}"
+    if found.job and found.run != run.id:
+        victim += f" of run {found.run}"
+    if found.may_time_out:
+        text = "a wait timing out, or cancelling one of them"
+    else:
+        text = f"no timeout can end this, so Titan is about to fail {victim}"
+    own = tuple(one.job for one in found.cycle if one.run == run.id and one.job)
+    return Binding("circle", found.text, Remedy(kind="cancel", text=text, jobs=own))
+
+
+def blocked(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int) -> Binding:
+    """The binding blocker, and a pause. Scripts rely on the code `paused` for all that has not started."""
+    found = _binding(state, run, job, blocker, now_ms=now_ms)
+    if blocker.kind is BlockerKind.PAUSED or job.live or not (pause := pause_over(state, run)):
+        return found
+    paused = _paused(view_of(state, pause), now_ms=now_ms)
+    first = found if blocker.kind is BlockerKind.SUSPENDED else paused
+    return Binding(first.code, f"{found.text}; {paused.text}", first.change)
+
+
+def _binding(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int) -> Binding:
+    def words() -> str:
+        return Reasons(state).describe(run, job, blocker)
+
+    match blocker.kind:
+        case BlockerKind.GATE:
+            return _gate(run, job)
+        case BlockerKind.SUBRUN:
+            return Binding("subrun", f"it is running as sub-run {blocker.holder}")
+        case BlockerKind.PARENTS:
+            return _parents(run, job)
+        case BlockerKind.INPUTS:
+            return Binding("parents", words())
+        case BlockerKind.BUDGET:
+            return _unpaid(state, run)
+        case BlockerKind.PAUSED:
+            return _paused(view_of(state, blocker.holder), now_ms=now_ms)
+        case BlockerKind.DELAY | BlockerKind.RETRY:
+            return _timer(job, blocker, now_ms=now_ms)
+        case BlockerKind.VOLUME if (found := obstacle(state, run, job)) and found.remedy:
+            return Binding("volume", f"it is {words()}", Remedy(kind="volume", text=found.remedy))
+        case BlockerKind.RETURNING:
+            return Binding("returning", f"it is {words()}: others use {_borrowed(state, run, job)}")
+        case _:
+            return Binding(blocker.kind.value, f"it is {words()}")
+
+
+def _borrowed(state: State, run: Run, job: Job) -> str:
+    lacking = why_not_back(state, state.attempts[job.live]) or "slots"
+    if lacking == QUOTA:
+        return f"the quota of {run.namespace}"
+    return f"the {lacking} on worker {job.worker}"
+
+
+def _timer(job: Job, blocker: Blocker, *, now_ms: int) -> Binding:
+    wait_ms = max(0, blocker.at_ms - now_ms)
+    change = Remedy(kind="time", text=f"waiting {in_words(wait_ms)}", after_ms=wait_ms)
+    if blocker.kind is BlockerKind.DELAY:
+        return Binding("delay", f"its delay ends in {in_words(wait_ms)}", change)
+    text = f"attempt {begun(job) + 1} starts in {in_words(wait_ms)}"
+    text += f" because the last one failed: {job.reason}" if job.reason else ""
+    return Binding("retry", text, change)
+
+
+def _paused(pause: PauseView, *, now_ms: int) -> Binding:
+    text = f"{pause_words(pause)} for {in_words(max(0, now_ms - pause.since_ms))}"
+    return Binding(
+        "paused",
+        text,
+        Remedy(kind="resume", text=how_to_end(pause)),
+    )
+
+
+def _over(job: Job) -> Binding:
+    text = f"it is {job.state.value}" + (f": {job.reason}" if job.reason else "")
+    if job.state in (JobState.COMPLETED, JobState.SKIPPED):
+        return Binding("over", text)
+    return Binding("over", text, Remedy(kind="retry", text=f"retry '{job.id}'", jobs=(job.id,)))
+
+
+def _running(state: State, planner: Planner, run: Run, job: Job) -> Binding:
+    worker = state.attempts[job.live].worker
+    load = planner.fleet.loads.get(worker)
+    if load is None or job.live not in load.queued():
+        text = f"attempt {job.live} is on worker {worker}"
+        if building := state.attempts[job.live].building:
+            return Binding("building", f"{text}, {building}; its log shows the progress")
+        service = run.services.get(job.id)
+        if service is not None and service.detail:
+            text += f", {shown_health(service)}: {service.detail}"
+        return Binding("running", text)
+    text = f"attempt {job.live} is queued on worker {worker} behind short jobs"
+    first = next(iter(load.held))
+    change = Remedy(
+        kind="free",
+        text=f"a slot on worker {worker}",
+        worker=worker,
+        attempts=(first,),
+        jobs=(load.held[first].job[1],),
+    )
+    return Binding("queued_on_worker", text, change)
+
+
+def _disconnected(state: State, job: Job, *, now_ms: int) -> Binding:
+    attempt = state.attempts[job.live]
+    worker = state.workers[attempt.worker]
+    away, left = (
+        in_words(max(1000, round(span_ms, -3)))
+        for span_ms in (now_ms - worker.disconnected_ms, lost_after.due_ms(state, attempt) - now_ms)
+    )
+    return Binding(
+        "disconnected",
+        f"attempt {attempt.id} is on worker {worker.id}, {lost_after.state_of(worker)} for {away}; "
+        f"the job is rescheduled unless the worker returns within {left}",
+    )
+
+
+def _unpaid(state: State, run: Run) -> Binding:
+    """No budget has paid for the job."""
+    names = [one.name for one in debits.covering(state, run) if debits.why_empty(state, one)]
+    change = Remedy(kind="budget", text=f"raise budget {', '.join(names)}") if names else NOTHING
+    return Binding("budget", debits.why_unpaid(state, run), change)
+
+
+def _gate(run: Run, job: Job) -> Binding:
+    """The job is a gate that a person has to open."""
+    what = f": {job.reason}" if job.reason else ""
+    change = Remedy(kind="approve", text=f"approve '{job.id}'", jobs=(job.id,))
+    return Binding("gate", f"gate '{job.id}' of run {run.id} is waiting for approval{what}", change)
+
+
+def _parents(run: Run, job: Job) -> Binding:
+    """Parents that have not ended; one that is a gate is named as what it is."""
+    parents = [run.jobs[name] for name in unfinished_parents(run, job)]
+    gates = tuple(parent.id for parent in parents if parent.state is JobState.WAITING)
+    names = some([f"'{parent.id}' ({parent.state.value})" for parent in parents])
+    if gates and len(gates) == len(parents):
+        change = Remedy(kind="approve", text=f"approve {some(gates)}", jobs=gates)
+        return Binding("gate", f"it is waiting for {names}, which needs approval", change)
+    jobs: tuple[JobId, ...] = tuple(parent.id for parent in parents)
+    change = Remedy(kind="parents", text=f"completion of {some(jobs)}", jobs=jobs)
+    return Binding("parents", f"it is waiting for {names}", change)

@@ -1,0 +1,61 @@
+"""How much waits, and for what: the ready queue by requirement, and what is not ready yet.
+
+For people who look at the whole cluster. Costs what there are kinds of waiting jobs and live runs, not what
+there are jobs; the leader asks once a second at most. Never changes the planner.
+"""
+
+from __future__ import annotations
+
+from titan.api.fleet import Depth, Queues
+from titan.api.states import JobState
+from titan.fsm.state.model import State
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import QUEUES_TOLD_MAX
+from titan.sched.planner import Planner
+from titan.sched.ready.lane import Lane
+from titan.sched.why.explain import binding_of_lane
+
+
+def queues(state: State, planner: Planner, *, namespace: str = DEFAULT_NAMESPACE) -> Queues:
+    """The current depths. Queues without jobs of the namespace are counted but not named."""
+    ready = 0  # throttled jobs want no worker yet
+    grouped: dict[tuple[str, ...], list[Lane]] = {}
+    for lane in planner.queue.for_workers():
+        ready += lane.size
+        if not state.namespaces or planner.queue.has_team(lane, namespace):
+            grouped.setdefault(lane.need.requirement, []).append(lane)
+    counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
+    counted.sort(key=lambda pair: (-pair[0], pair[1]))
+    told = tuple(
+        _depth(state, planner, tags, jobs, grouped[tags])
+        for jobs, tags in counted[:QUEUES_TOLD_MAX]
+    )
+    pending, waiting, unpaid = _not_running(state)
+    return Queues(
+        ready=ready,
+        requirements=told,
+        others=ready - sum(depth.jobs for depth in told),
+        held=max(0, pending - ready - unpaid),
+        unpaid=unpaid,
+        waiting=waiting,
+        placed=len(state.attempts),
+    )
+
+
+def _depth(
+    state: State, planner: Planner, tags: tuple[str, ...], jobs: int, lanes: list[Lane]
+) -> Depth:
+    deepest = max(lanes, key=lambda lane: (lane.size, -lane.number))
+    code, text = binding_of_lane(state, planner, planner.queue.lanes.get(deepest.key, deepest))
+    return Depth(requirement=tags, jobs=jobs, code=code, text=text)
+
+
+def _not_running(state: State) -> tuple[int, int, int]:
+    """How many jobs of live runs are pending, wait for people, or lack a budget's payment."""
+    pending = waiting = unpaid = 0
+    for run in state.runs.values():
+        if not run.ended_ms:
+            pending += run.counts.get(JobState.PENDING, 0)
+            waiting += run.counts.get(JobState.WAITING, 0)
+            unpaid += len(run.unpaid)
+    return pending, waiting, unpaid

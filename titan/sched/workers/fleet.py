@@ -1,0 +1,334 @@
+"""The workers, indexed by load for every shape of demand in use.
+
+Owns every `WorkerLoad`. Finding the least loaded capable worker costs the logarithm of the fleet; a change
+of one worker costs one index entry per shape it serves.
+`placing/placement.py` decides who gets a job.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+
+from titan.fsm.state.model import Demand, Worker
+from titan.ids import AttemptId, WorkerId
+from titan.limits import POOLS_IDLE_MAX
+from titan.sched.demand import Need, Shape
+from titan.sched.hold import Hold, JobKey
+from titan.sched.ready.lane import Lane, LaneKey
+from titan.sched.workers import filters
+from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
+
+Veto = Callable[[WorkerLoad], bool]
+
+
+class Pool:
+    """The workers that offer one shape, least loaded first. Entries go stale instead of moving."""
+
+    __slots__ = ("_aside", "_heap", "members", "parked", "shape")
+
+    def __init__(self, shape: Shape) -> None:
+        self.shape = shape
+        self.members: dict[WorkerId, WorkerLoad] = {}
+        self.parked: dict[int, Lane] = {}  # lanes that wait for room here, by number
+        self._heap: list[tuple[int, WorkerId, WorkerLoad]] = []
+        self._aside: list[tuple[int, WorkerId, WorkerLoad]] = []
+
+    def admits(self, load: WorkerLoad) -> bool:
+        """Whether the worker accepts such jobs, offers the tags and has any of each resource."""
+        requirement, names, traits = self.shape
+        if filters.refuses(load, traits):
+            return False
+        if filters.lacks_tags(load.capabilities, requirement):
+            return False
+        return all(load.totals.get(name, 0) > 0 for name in names)
+
+    def push(self, load: WorkerLoad) -> None:
+        """Index a worker under its present load."""
+        heap = self._heap
+        heapq.heappush(heap, (load.level, load.id, load))
+        if len(heap) > 2 * len(self.members) + 64:
+            self.compact()
+
+    def compact(self) -> None:
+        """Index every member once."""
+        live = [s for s in self.members.values() if s.level != OUT_OF_USE]
+        self._heap = [(s.level, s.id, s) for s in live]
+        heapq.heapify(self._heap)
+
+    def pick(self, need: Need, *, below: int, queued: bool, veto: Veto | None) -> WorkerLoad | None:
+        """The least loaded member with room, under the load `below`; ties go to the lower id.
+
+        `queued` lets the job wait on the worker, so free slots do not matter. Members without room
+        are set aside until `restore`: jobs of equal need that follow do not look at them again.
+        """
+        heap = self._heap
+        while heap:
+            level, _, load = heap[0]
+            if level != load.level:
+                heapq.heappop(heap)
+                continue
+            if level >= below:
+                return None
+            has_room = queued or not filters.lacks_slots(load, need)
+            if has_room and not filters.lacks_room(load, need) and not (veto and veto(load)):
+                return load
+            self._aside.append(heapq.heappop(heap))
+        return None
+
+    def restore(self) -> None:
+        """Bring back what `pick` set aside."""
+        for entry in self._aside:
+            heapq.heappush(self._heap, entry)
+        self._aside.clear()
+
+
+class Fleet:
+    """Every known worker. Tells through `freed` whose room grew since the last plan."""
+
+    def __init__(self) -> None:
+        self.loads: dict[WorkerId, WorkerLoad] = {}
+        self.clock = Clock()
+        self.sessions: dict[WorkerId, None] = {}
+        self.deep: dict[WorkerId, None] = {}  # connected, and able to hold a deep queue
+        self.freed: dict[WorkerId, None] = {}
+        self.crowded: dict[WorkerId, None] = {}  # with attempts beyond their slots
+        self.roomy: dict[WorkerId, None] = {}  # open, with a free slot
+        self.resting: dict[WorkerId, None] = {}
+        self.reserved: dict[WorkerId, LaneKey] = {}  # kept by `reserving/reservations.py`
+        self._pools: dict[Shape, Pool] = {}
+        self._pools_of: dict[WorkerId, list[Pool]] = {}
+        self._serial = 0
+
+    # --- workers come, change and go ----------------------------------------------------------
+
+    def replace(self, worker: Worker, holds: dict[AttemptId, Hold]) -> WorkerLoad:
+        """Count a worker afresh from its record and what it holds; proposals in flight stay."""
+        old = self.remove(worker.id)
+        self._serial += 1
+        load = WorkerLoad(
+            worker, serial=self._serial, session=worker.id in self.sessions, clock=self.clock
+        )
+        load.set_depth(is_deep=worker.id in self.deep)
+        for attempt, hold in holds.items():
+            load.held[attempt] = hold
+            load.take(hold)
+        if old is not None:
+            load.started = {a: None for a in old.started if a in holds}
+            if old.rests_until_ms:
+                load.rests_until_ms = old.rests_until_ms
+                load.trouble = old.trouble
+                self.resting[worker.id] = None
+            load.waiting = old.waiting
+            load.proposed = old.proposed
+            for hold in load.proposed.values():
+                load.take(hold)
+        self.loads[worker.id] = load
+        self._pools_of[load.id] = []
+        for pool in self._pools.values():
+            self._join(pool, load)
+        self._reindex(load)
+        self.freed[load.id] = None
+        return load
+
+    def remove(self, worker: WorkerId) -> WorkerLoad | None:
+        """Forget a worker; answers what was known of it."""
+        load = self.loads.pop(worker, None)
+        if load is not None:
+            load.level = OUT_OF_USE
+            for pool in self._pools_of.pop(worker):
+                del pool.members[worker]
+            self.crowded.pop(worker, None)
+            self.roomy.pop(worker, None)
+            self.resting.pop(worker, None)
+            self.freed.pop(worker, None)
+        return load
+
+    def set_session(self, worker: WorkerId, *, is_up: bool) -> None:
+        """A worker may have work only while it is connected to this leader."""
+        if is_up:
+            self.sessions[worker] = None
+        else:
+            self.sessions.pop(worker, None)
+        self.deep.pop(worker, None)
+        load = self.loads.get(worker)
+        if load is not None:
+            load.set_depth(is_deep=False)
+        if load is not None and load.session is not is_up:
+            load.session = is_up
+            self._reindex(load)
+            self.freed[worker] = None
+
+    def deepen(self, worker: WorkerId) -> None:
+        """The worker may hold a deep queue for as long as its session lasts."""
+        load = self.loads.get(worker)
+        if load is not None and load.session:
+            self.deep[worker] = None
+            load.set_depth(is_deep=True)
+
+    def rest(self, worker: WorkerId, *, until_ms: int, why: str = "") -> None:
+        """Give a worker nothing until then, or longer if it rests already."""
+        load = self.loads.get(worker)
+        if load is not None and until_ms > load.rests_until_ms:
+            load.rests_until_ms = until_ms
+            load.trouble = why
+            self.resting[worker] = None
+            self._reindex(load)
+            self.freed[worker] = None
+
+    def end_rests(self, now_ms: int) -> None:
+        """Let those who have rested take work again."""
+        for worker in list(self.resting):
+            load = self.loads[worker]
+            if load.rests_until_ms <= now_ms:
+                del self.resting[worker]
+                load.rests_until_ms = 0
+                self._reindex(load)
+                self.freed[worker] = None
+
+    # --- capacity is taken and given back -----------------------------------------------------
+
+    def reserve(self, load: WorkerLoad, hold: Hold) -> None:
+        """Take room for a proposal."""
+        load.proposed[hold.job] = hold
+        load.take(hold)
+        self._reindex(load)
+
+    def unreserve(self, worker: WorkerId, job: JobKey) -> None:
+        """The proposal came to nothing."""
+        load = self.loads.get(worker)
+        hold = None if load is None else load.proposed.pop(job, None)
+        if load is not None and hold is not None:
+            load.give(hold)
+            self._reindex(load)
+            self.freed[worker] = None
+
+    def confirm(self, worker: WorkerId, attempt: AttemptId, job: JobKey, *, demand: Demand) -> bool:
+        """Turn a proposal into the attempt that came of it; answers whether the attempt is counted.
+
+        The job may have been changed since it was proposed: then the proposal is given back."""
+        load = self.loads.get(worker)
+        if load is None:
+            return False
+        if attempt in load.held:
+            return True  # its worker was counted afresh meanwhile; the proposal is to be given back
+        hold = load.proposed.get(job)
+        if hold is None:
+            return False
+        if hold.need.demand is not demand and hold.need.demand != demand:
+            self.unreserve(worker, job)
+            return False
+        del load.proposed[job]
+        load.held[attempt] = hold
+        return True
+
+    def hold(self, worker: WorkerId, attempt: AttemptId, hold: Hold) -> None:
+        """Count a live attempt that no proposal of this planner led to."""
+        load = self.loads.get(worker)
+        if load is not None and attempt not in load.held:
+            load.held[attempt] = hold
+            load.take(hold)
+            self._reindex(load)
+
+    def release(self, worker: WorkerId, attempt: AttemptId) -> None:
+        """The attempt is not live any more."""
+        load = self.loads.get(worker)
+        hold = None if load is None else load.held.pop(attempt, None)
+        if load is not None and hold is not None:
+            load.started.pop(attempt, None)
+            load.give(hold)
+            self._reindex(load)
+            self.freed[worker] = None
+
+    def free_machine(self, worker: WorkerId) -> None:
+        """A port came free on the worker's machine, which all workers there share."""
+        load = self.loads.get(worker)
+        if load is not None:
+            for other in self.loads.values():
+                if other.machine == load.machine:
+                    self.freed[other.id] = None
+
+    def try_on(self, load: WorkerLoad, hold: Hold) -> None:
+        """Take room for the length of one calculation; `take_off` must follow."""
+        load.take(hold)
+        self._reindex(load)
+
+    def take_off(self, load: WorkerLoad, hold: Hold) -> None:
+        """Undo `try_on`."""
+        load.give(hold)
+        self._reindex(load)
+
+    def _reindex(self, load: WorkerLoad) -> None:
+        level = OUT_OF_USE if filters.closed(load) else load.measure()
+        if load.session and load.used > load.slots:
+            self.crowded[load.id] = None
+        else:
+            self.crowded.pop(load.id, None)
+        if level == load.level:
+            return
+        load.level = level
+        if OUT_OF_USE < level < FULL:
+            self.roomy[load.id] = None
+        else:
+            self.roomy.pop(load.id, None)
+        if level != OUT_OF_USE:
+            for pool in self._pools_of[load.id]:
+                pool.push(load)
+
+    # --- pools --------------------------------------------------------------------------------
+
+    def pool(self, shape: Shape) -> Pool:
+        """The index for a shape, made from all workers the first time it is asked for."""
+        pool = self._pools.get(shape)
+        if pool is None:
+            pool = self._pools[shape] = Pool(shape)
+            for load in self.loads.values():
+                self._join(pool, load)
+            pool.compact()
+        return pool
+
+    def _join(self, pool: Pool, load: WorkerLoad) -> None:
+        if pool.admits(load):
+            pool.members[load.id] = load
+            self._pools_of[load.id].append(pool)
+            load.rooms.append(pool.parked)
+
+    def idle_for(self, need: Need) -> WorkerLoad | None:
+        """The least loaded worker that could start such a job at once, and is not reserved."""
+        pool = self.pool(need.shape)
+        found = pool.pick(
+            need, below=FULL, queued=False, veto=lambda load: load.id in self.reserved
+        )
+        pool.restore()
+        return found
+
+    def prune(self, in_use: Callable[[Shape], bool]) -> None:
+        """Drop indexes that no ready job needs once there are too many of them."""
+        if len(self._pools) <= POOLS_IDLE_MAX:
+            return
+        for shape in [s for s in self._pools if not in_use(s)]:
+            pool = self._pools.pop(shape)
+            for load in pool.members.values():
+                self._pools_of[load.id].remove(pool)
+                load.rooms = [room for room in load.rooms if room is not pool.parked]
+
+    def take_freed(self) -> list[WorkerLoad]:
+        """Workers that changed or whose room grew since the last call."""
+        freed, self.freed = self.freed, {}
+        return [self.loads[worker] for worker in freed]
+
+
+def pinned_load(fleet: Fleet, lane: Lane) -> WorkerLoad | None:
+    """The worker that the lane's jobs must wait for; None when any worker will do.
+
+    The preferred worker counts while it is usable: open, capable, and large enough when idle.
+    Services only like a worker; they wait for none.
+    """
+    if not lane.prefers or lane.is_of_services:
+        return None
+    load = fleet.loads.get(lane.prefers)
+    if load is None or filters.closed(load):
+        return None
+    if filters.is_unfit(load, lane.need):
+        return None
+    return None if filters.too_small(load, lane.need) else load

@@ -1,0 +1,177 @@
+"""A worker as the planner counts it: what it offers, what it holds, how loaded it is."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from titan.fsm.state.model import Worker
+from titan.fsm.workers.policies import is_old
+from titan.ids import AttemptId, WorkerId
+from titan.limits import DEEP_PREFILL_PER_SLOT_MAX, PREFILL_PER_SLOT_MAX, PREFILL_PLENTY
+from titan.sched.hold import Hold, JobKey
+from titan.sched.ready.lane import Lane
+from titan.sched.ready.volumes import tags_of
+from titan.spec.gpu_shares import GPUS, MILLI, WHOLE, taken
+
+FULL: Final = 1 << 20  # load of a worker whose slots are all taken and that queues nothing
+SATURATED: Final = 1 << 60  # load of a worker with every slot behind work not known to be short
+OUT_OF_USE: Final = -1  # equal to no load, so every index entry of the worker is stale
+
+
+class Clock:
+    """The time of the last plan, shared by all workers of a fleet."""
+
+    now_ms = 0
+
+
+class WorkerLoad:
+    """Capacity of one worker. `Fleet` alone changes it."""
+
+    __slots__ = (
+        "capabilities",
+        "clock",
+        "count",
+        "count_max",
+        "ends_ms",
+        "free",
+        "held",
+        "id",
+        "is_old",
+        "lenders",
+        "lent",
+        "level",
+        "machine",
+        "mode",
+        "offers_services",
+        "online",
+        "policy",
+        "proposed",
+        "recalls",
+        "rests_until_ms",
+        "rooms",
+        "serial",
+        "session",
+        "slots",
+        "slow",
+        "started",
+        "totals",
+        "trouble",
+        "used",
+        "waiting",
+    )  # fmt: skip
+
+    def __init__(self, worker: Worker, *, serial: int, session: bool, clock: Clock) -> None:
+        self.id: WorkerId = worker.id
+        self.serial = serial
+        self.capabilities: tuple[str, ...] = tags_of(worker)
+        self.policy = worker.policy
+        self.is_old = is_old(worker)
+        self.ends_ms = worker.ends_ms
+        self.clock = clock
+        self.slots = worker.slots
+        self.totals: dict[str, int] = worker.resources
+        self.free: dict[str, int] = dict(worker.resources)
+        self.mode = worker.mode
+        self.online = worker.online
+        self.session = session
+        self.machine = worker.machine
+        self.offers_services = worker.ports[1] > 0
+        self.rests_until_ms = 0
+        self.trouble = ""  # why it rests, when it has said so itself
+        self.count = 0  # attempts and proposals
+        self.count_max = worker.slots * (1 + PREFILL_PER_SLOT_MAX)
+        self.used = 0  # slots taken
+        self.slow = 0  # slots taken by what is not known to be short
+        self.lenders = 0  # attempts that wait; in no other count
+        self.lent: dict[str, int] = {}  # by them, slots too
+        self.recalls = 0
+        self.held: dict[AttemptId, Hold] = {}  # in order of assignment
+        self.proposed: dict[JobKey, Hold] = {}  # proposals in flight
+        self.started: dict[AttemptId, None] = {}  # what the worker said it has started
+        self.level = OUT_OF_USE
+        self.rooms: list[dict[int, Lane]] = []  # the parked lanes of each pool that it is in
+        self.waiting: dict[int, Lane] = {}  # lanes that want this worker and no other
+
+    def __lt__(self, other: WorkerLoad) -> bool:
+        """Breaks ties of index entries for two lives of one worker."""
+        return self.serial < other.serial
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it takes no work now; `filters.closed` says why."""
+        return self.level == OUT_OF_USE
+
+    @property
+    def left_ms(self) -> int:
+        """Until it interrupts its jobs, if it has `ends_ms`."""
+        return self.ends_ms - self.clock.now_ms
+
+    @property
+    def has_plenty(self) -> bool:
+        """Whether so many short attempts wait there that no slot will be free for a while."""
+        return (
+            not self.is_closed
+            and not self.recalls
+            and self.used >= self.slots * (1 + PREFILL_PLENTY)
+        )
+
+    def queued(self) -> dict[AttemptId, None]:
+        """The attempts that wait for a slot there, as far as the leader knows. They start in order."""
+        found: dict[AttemptId, None] = {}
+        slots = 0
+        for attempt, hold in self.held.items():
+            needed = 0 if hold.is_lent else hold.need.slots
+            slots += needed
+            if needed and slots > self.slots and attempt not in self.started:
+                found[attempt] = None
+        return found
+
+    def set_depth(self, *, is_deep: bool) -> None:
+        """Say whether it may hold a deep queue."""
+        depth = DEEP_PREFILL_PER_SLOT_MAX if is_deep else PREFILL_PER_SLOT_MAX
+        self.count_max = self.slots * (1 + depth)
+
+    def free_of(self, name: str) -> int:
+        """How much of a resource a job could have: of cards those that nobody shares."""
+        free = self.free.get(name, 0)
+        return min(free, self.free[MILLI] // WHOLE) if name == GPUS and MILLI in self.free else free
+
+    def take(self, hold: Hold) -> None:
+        """Count a hold."""
+        self._count(hold, sign=1)
+
+    def give(self, hold: Hold) -> None:
+        """Stop counting a hold."""
+        self._count(hold, sign=-1)
+
+    def _count(self, hold: Hold, *, sign: int) -> None:
+        if hold.is_lent:
+            self.lenders += sign
+            for name, amount in taken(hold.need.demand.resources, self.totals):
+                self.lent[name] = self.lent.get(name, 0) + amount * sign
+            return
+        if hold.is_recalled:
+            self.recalls += sign
+        slots = hold.need.slots * sign
+        self.count += sign
+        self.used += slots
+        if not hold.is_short:
+            self.slow += slots
+        asked = hold.need.others
+        if asked and MILLI in self.totals:
+            asked = taken(asked, self.totals)
+        for name, amount in asked:
+            self.free[name] = self.free.get(name, 0) - amount * sign
+
+    def measure(self) -> int:
+        """How loaded it is: below `FULL` the share of slots taken, above it the queue.
+
+        The queue is counted per slot that short work goes through, because a slot behind long work
+        does not come free: comparing loads then compares how long a queued job would wait.
+        """
+        if self.used < self.slots:
+            return self.used * FULL // self.slots
+        quick = self.slots - self.slow
+        if quick <= 0 or self.recalls:  # a queue that never ends would keep them waiting
+            return SATURATED
+        return FULL + (self.used - self.slots) * FULL // quick
