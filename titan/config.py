@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 from typing import Final
 
 from titan.errors import UserError
@@ -10,6 +11,11 @@ from titan.errors import UserError
 DEFAULT_LISTEN: Final = "127.0.0.1:9090"
 DEFAULT_HTTP: Final = "127.0.0.1:9080"
 PORT_MAX: Final = 65_535
+
+
+def has_fast_paths() -> bool:
+    """False only in Titan's own tests, which compare the results with and without them."""
+    return not os.environ.get("TITAN_TEST_NO_FAST_PATHS")
 
 
 def split_address(address: str, *, default_port: int | None = None) -> tuple[str, int]:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from tests.reference.generator import NEUTRAL, Generator
 from tests.reference.scenario import Scenario
-from titan.fsm.inputs.identity import NOT_INPUTS
+from titan.spec.fast_paths import INPUTS
 from titan.spec.fields import JOB_FIELDS
 
 
@@ -44,8 +44,8 @@ def test_the_generator_knows_every_job_field():
             " tests/reference/generator.py. If the field can change a result, add it to RUNTIMES"
             " there and to PLAIN_INPUTS in interpreter.py instead."
         )
-        assert field.name not in NEUTRAL or not field.attr or field.attr in NOT_INPUTS, (
-            f'add "{field.attr}" to NOT_INPUTS in titan/fsm/inputs/identity.py'
+        assert field.name not in NEUTRAL or all(one.name != field.attr for one in INPUTS), (
+            f'declare "{field.attr}" as NoInput in titan/spec/model.py'
         )
 
 

@@ -14,8 +14,8 @@ from titan.sched.why.explain import why
 from titan.sdk import task
 from titan.sdk.graph.pipeline import call_graph
 from titan.spec.environments import EnvironmentSpec, SetupSpec
+from titan.spec.fast_paths import OLD_WORKER
 from titan.spec.model import Call, JobSpec
-from titan.spec.worker_versions import needs_new_worker
 
 
 def join(world, name, *, reads):
@@ -66,8 +66,8 @@ def test_no_rank_goes_to_an_old_worker():
 
 
 def test_new_values_need_a_new_worker():
-    assert not needs_new_worker(JobSpec(id="a", call=Call("m", "f"), python="python3"))
-    assert needs_new_worker(JobSpec(id="a", call=Call("m", "f", has_new_values=True)))
+    assert OLD_WORKER.allows(JobSpec(id="a", call=Call("m", "f"), python="python3"))
+    assert not OLD_WORKER.allows(JobSpec(id="a", call=Call("m", "f", has_new_values=True)))
 
 
 @pytest.mark.parametrize(
@@ -76,4 +76,4 @@ def test_new_values_need_a_new_worker():
 )
 def test_calls_of_executors_async_tasks_and_generators_need_a_new_worker(function, is_new):
     graph, _ = call_graph(task(serializer="cloudpickle")(function), ("x",), {})
-    assert needs_new_worker(graph.specs()[0]) == is_new
+    assert OLD_WORKER.allows(graph.specs()[0]) != is_new

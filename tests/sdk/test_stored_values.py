@@ -11,7 +11,7 @@ from titan.calls.values import encode_stored
 from titan.errors import LimitExceeded
 from titan.ids import Digest
 from titan.sdk import Pipeline, ValueRef, task
-from titan.spec.worker_versions import needs_new_worker
+from titan.spec.fast_paths import OLD_WORKER
 
 
 def anything(*_values: object) -> None:
@@ -65,7 +65,7 @@ def test_only_calls_with_references_or_arrays_need_a_new_worker() -> None:
     def is_new(value: object) -> bool:
         graph = Pipeline("p")
         graph.add(plain, (1, [value]), {})
-        return needs_new_worker(graph._specs[0])
+        return not OLD_WORKER.allows(graph._specs[0])
 
     assert is_new(stored(1))
     assert not is_new(bytes(2**21))

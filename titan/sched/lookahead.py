@@ -16,13 +16,11 @@ from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import SubmitRun
 from titan.api.states import JobState
 from titan.fsm.blockers.find import blockers
-from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, may_be_timed
 from titan.fsm.jobs.triggers import TriggerVerdict, verdict_at_end
 from titan.fsm.pauses.standing import may_be_paused
 from titan.fsm.runs.admission import demand_of
 from titan.fsm.sharing.quotas import has_quota
-from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.transient.consumers import consumes
 from titan.ids import JobId
@@ -33,9 +31,8 @@ from titan.sched.placing.locality import nearest
 from titan.sched.planner import Planner
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import FULL, WorkerLoad
-from titan.spec import conditions
-from titan.spec.model import UNATTENDED, JobSpec
-from titan.spec.volumes import persistent
+from titan.spec import fast_paths
+from titan.spec.model import JobSpec
 
 
 def foresee(state: State, planner: Planner, command: Command) -> list[AssignAttempt]:
@@ -102,11 +99,10 @@ def _will_be_ready(state: State, run: Run, child: Job) -> bool:
     """Whether nothing but one parent, which ends well, keeps the job from being assigned."""
     if child.state is not JobState.PENDING or child.waiting_for != 1:
         return False
-    if child.nodes > 1 or child.features & (Feature.VOLUME | Feature.WARM):
+    # Before version 7, a job could get these features without having their fields.
+    if asks_first(child) or may_be_timed(child):
         return False
-    if child.id in run.services or not asks_for_worker(child):
-        return False
-    if asks_first(child) or may_be_timed(child) or child.features & Feature.RATED:
+    if not fast_paths.LOOKAHEAD.allows_encoded(child.spec):
         return False
     if any(one.kind is not BlockerKind.PARENTS for one in blockers(state, run, child)):
         return False
@@ -143,7 +139,7 @@ def _after_submit(state: State, planner: Planner, command: SubmitRun) -> list[As
     if len(roots) > 1 and planner.paths.has_history(command.name):
         return []  # which of them go first is known once the run exists
     proposals: list[AssignAttempt] = []
-    for spec in _most_urgent([spec for spec in roots if _starts_at_once(spec)]):
+    for spec in _most_urgent([spec for spec in roots if fast_paths.LOOKAHEAD.allows(spec)]):
         need = need_of(demand_of(spec))
         at = _elsewhere(planner, need)
         if at is None or planner.proposed_to(command.run, spec.id) is not None:
@@ -155,15 +151,6 @@ def _after_submit(state: State, planner: Planner, command: SubmitRun) -> list[As
 
 def _most_urgent(specs: Sequence[JobSpec]) -> Iterable[JobSpec]:
     return sorted(specs, key=lambda spec: -spec.priority)[:FORESEEN_MAX]
-
-
-def _starts_at_once(spec: JobSpec) -> bool:
-    if spec.type in UNATTENDED or spec.type == "service" or spec.delay_ms or spec.queue_timeout_ms:
-        return False
-    if spec.volumes and persistent(spec):
-        return False
-    asks = spec.when or spec.expressions or spec.cache_ms or conditions.is_foreach(spec)
-    return not asks and not spec.concurrency and not spec.rates and spec.nodes == 1
 
 
 # --- room -------------------------------------------------------------------------------------------

@@ -183,8 +183,7 @@ class Occupancy:
         job = None if run is None else run.jobs.get(attempt.job)
         if run is None or job is None:
             return None
-        is_service = job.id in run.services
-        short = not is_service and is_short(self._estimates.prefill_us(run, job))
+        short = is_short(self._estimates.prefill_us(run, job))
         is_recalled = (
             attempt.id in self._returns.line and attempt.id not in self._returns.over_quota
         )

@@ -398,10 +398,8 @@ class Planner:
     def _place_head(self, lane: Lane, run: Run, job: Job) -> AssignAttempt | None:
         """Place the lane's most urgent job, or park the lane when there is no room for it."""
         head = self.queue.head(lane)
-        is_rated = job.features & Feature.RATED  # it must start when it pays, so no prefill
-        typical_us = (
-            None if lane.is_of_services or is_rated else self.estimates.prefill_us(run, job)
-        )
+        is_rated = job.features & Feature.RATED
+        typical_us = self.estimates.prefill_us(run, job)
         peers: list[WorkerLoad] = []
         if lane.need.nodes > 1:
             peers = self._placement.choose_ranks(lane, head)

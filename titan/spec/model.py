@@ -3,18 +3,21 @@
 These structs are the normal form: v1 names are translated, units are integers, defaults are merged,
 files are paths inside a content-addressed bundle. `titan.pipeline_file.loader` and `titan.sdk` produce it.
 Encoded with omitted defaults, so a plain job costs tens of bytes. Field names are on disk: none is renamed
-or used again, and a new one says since which version it is there (`versions.py`).
+or used again, and a new one says since which version it is there (`versions.py`). Each field of a job
+also has a rule (`field_rules.py`).
 """
 
-from __future__ import annotations
-
+# No postponed annotations: every process would compile and evaluate the rules several times.
 from typing import Annotated, ClassVar, Final
 
 import msgspec
 
 from titan.ids import Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
-from titan.spec.environments import EnvironmentSpec, SetupSpec
+from titan.spec.call_marks import INVOKE_PREFIX
+from titan.spec.environments import EnvironmentSpec, SetupSpec, is_version, wanted
+from titan.spec.field_rules import ALL, Fast, IsInput, NoInput
+from titan.spec.gpu_shares import GPUS, MEMORY, MILLI
 from titan.spec.more_memory import MoreMemory
 from titan.spec.notify import Rules
 from titan.spec.service import DEFAULT_DRAIN_MS, HealthSpec, ReplicasSpec, RestartSpec
@@ -36,6 +39,47 @@ DEFAULT_CAPABILITY: Final = "GENERAL"
 DEFAULT_TIMEOUT_MS: Final = 86_400_000
 
 Scalar = str | int | float | bool | None
+
+# Fast paths that tolerate a kind of field, and conditions for fields whose value matters.
+_ON_MASTERS: Final = Fast.LOOKAHEAD | Fast.PREFILL | Fast.LOCAL_RESULT
+_UNPREPARED: Final = Fast.DIRECT_START | Fast.STANDBY
+_HELD: Final = ALL & ~Fast.LOOKAHEAD  # the state machine acts before the job becomes ready
+_PREPARED: Final = ALL & ~_UNPREPARED  # the worker builds or fetches something first
+_OWN_STREAMS: Final = ALL & ~(Fast.SHARED_PROCESS | Fast.WARM_PYTHON)
+_GPUS: Final = frozenset((GPUS, MILLI, MEMORY))
+
+
+def _keeps_warm(job: "JobSpec") -> bool:
+    """Such a call has agreed to share its secrets and resource limits with the calls before it."""
+    return job.call is not None and job.call.keep_warm_ms != 0
+
+
+def _may_share_resources(job: "JobSpec") -> bool:
+    return job.resources.keys() - _GPUS <= {"slots"} or _keeps_warm(job)
+
+
+def _has_no_gpus(job: "JobSpec") -> bool:
+    return _GPUS.isdisjoint(job.resources)
+
+
+def _has_no_environment(job: "JobSpec") -> bool:
+    return wanted(job.environment) is None
+
+
+def _has_no_setup(job: "JobSpec") -> bool:
+    return job.setup is None or not job.setup.run
+
+
+def _names_a_program(job: "JobSpec") -> bool:
+    return not is_version(job.python)
+
+
+def _has_only_caches(job: "JobSpec") -> bool:
+    return all(one.is_cache for one in job.volumes)
+
+
+def _is_named_function(job: "JobSpec") -> bool:
+    return job.call is None or not job.call.name.startswith(INVOKE_PREFIX)
 
 
 class Input(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -78,23 +122,31 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     Titan's own processes carry `args`, `blobs` and the results of `inputs` and never look into them.
     """
 
-    module: str
-    name: str  # qualified: `make`, `Tools.make`
-    args: bytes = b""  # see `titan/calls/values.py`; empty when there are none
-    inputs: tuple[JobId, ...] = ()  # jobs whose outputs `args` refers to, by position
-    path: str = ""  # file in the bundle to import as `module`, which no import would find
-    serializer: str = (
-        ""  # "": values by their types; pickle: decoded only in the task's own process
-    )
-    isolated: bool = False  # a process of its own, as a script has
-    workspace: bool = False  # an empty folder of its own to work in
-    blobs: tuple[BlobRef, ...] = ()  # large arguments, which `args` refers to by position
-    args_are_blob: bool = False  # `args` themselves are the last of `blobs`
-    has_new_values: Since7[bool] = False  # arrays, stored values, async or generators
-    setup: Since7[CallSetup | None] = None
-    keep_warm_ms: Since7[int] = 0  # not 0: a process is reused even with secrets or a memory limit
+    module: Annotated[str, IsInput(ALL)]
+    # qualified: `make`, `Tools.make`
+    name: Annotated[str, IsInput(ALL, old_workers=_is_named_function)]
+    # see `titan/calls/values.py`; empty when there are none
+    args: Annotated[bytes, IsInput(ALL)] = b""
+    # jobs whose outputs `args` refers to, by position
+    inputs: Annotated[tuple[JobId, ...], IsInput(ALL)] = ()
+    # file in the bundle to import as `module`, which no import would find
+    path: Annotated[str, IsInput(ALL)] = ""
+    # "": values by their types; pickle: decoded only in the task's own process
+    serializer: Annotated[str, IsInput(ALL)] = ""
+    # a process of its own, as a script has
+    isolated: Annotated[bool, IsInput(ALL & ~Fast.SHARED_PROCESS)] = False
+    workspace: Annotated[bool, IsInput(ALL)] = False  # an empty folder of its own to work in
+    # large arguments, which `args` refers to by position
+    blobs: Annotated[tuple[BlobRef, ...], IsInput(_PREPARED)] = ()
+    # `args` themselves are the last of `blobs`
+    args_are_blob: Annotated[bool, IsInput(ALL)] = False
+    # arrays, stored values, async or generators
+    has_new_values: Annotated[Since7[bool], IsInput(ALL)] = False
+    setup: Annotated[Since7[CallSetup | None], IsInput(ALL)] = None
+    # not 0: a process is reused even with secrets or a memory limit
+    keep_warm_ms: Annotated[Since7[int], IsInput(ALL & ~Fast.LOOKAHEAD, old_workers=True)] = 0
 
-    def without_arguments(self, *, instead: bytes = b"") -> Call:
+    def without_arguments(self, *, instead: bytes = b"") -> "Call":
         """The rest of it, for comparing calls whose arguments are pickled."""
         return msgspec.structs.replace(self, args=instead, blobs=(), args_are_blob=False)
 
@@ -139,91 +191,161 @@ class JobSpec(
     """One vertex of a run. Exactly one of `file`, `argv`, `shell`, `call` is set for a `run` job, one of
     the first three for a service, none for a `gate` or a `pipeline`."""
 
-    id: JobId
-    type: Annotated[str, newer_values({"service": 2, "gate": 2, "pipeline": 2})] = "run"
-    file: str = ""  # path inside the bundle; .py by Python, .sh by bash, else executed
-    argv: tuple[bytes, ...] = ()  # a command as an argument list
-    shell: bytes = b""  # a command as a shell line, run by `bash -c`
-    args: tuple[bytes, ...] = ()  # appended to `file`, to `argv`, or given to `shell` as $1, $2, …
-    env: dict[str, str] = {}
-    bundle: Digest = Digest("")  # overrides the run's bundle
-    depends_on: tuple[JobId, ...] = ()
-    trigger: str = "all_success"
-    requirement: tuple[str, ...] = (DEFAULT_CAPABILITY,)  # every tag must be offered
-    resources: dict[str, int] = {}  # slots, cpu_milli, memory_mb, gpus, custom; slots default to 1
-    priority: int = 1  # higher first
-    delay_ms: int = 0  # from the moment the job is unblocked
-    affinity: bool = False  # prefer the worker that ran a parent
-    retries: int = 3
-    retry_backoff_ms: int = 1000
-    retry_backoff_cap_ms: int = 60_000
-    no_retry_exit_codes: tuple[int, ...] = ()
-    timeout_ms: int = DEFAULT_TIMEOUT_MS
-    queue_timeout_ms: int = 0  # 0: waits for ever
-    isolation: Annotated[str, newer_values({"sandbox": 2, "container": 2})] = "process"
-    image: Since2[str] = ""  # of a container
-    network: Since2[bool | None] = None  # None: only for `process`
-    limits: Since2[dict[str, int]] = {}  # open_files, output_mb, processes
-    python: Since2[str] = ""  # interpreter or environment on the worker, or in the container
-    requirements: Since2[tuple[str, ...]] = ()  # lines; the worker builds an environment for them
-    requirements_file: Since2[str] = ""  # the same as a path inside the bundle
-    artifacts_out: Since2[tuple[str, ...]] = ()  # patterns of files that it leaves for others
-    artifacts_in: Since2[tuple[str, ...]] = ()  # "job:pattern -> target", see `globs.py`
+    # `id`, `instance_of`, `bundle`, `requirement` and `depends_on` count as inputs in another form.
+    id: Annotated[JobId, NoInput(ALL)]
+    type: Annotated[
+        str,
+        newer_values({"service": 2, "gate": 2, "pipeline": 2}),
+        IsInput(ALL & ~(Fast.LOOKAHEAD | Fast.PREFILL | Fast.LOCAL_RESULT)),
+    ] = "run"
+    # path inside the bundle; .py by Python, .sh by bash, else executed
+    file: Annotated[str, IsInput(ALL)] = ""
+    argv: Annotated[tuple[bytes, ...], IsInput(ALL)] = ()  # a command as an argument list
+    shell: Annotated[bytes, IsInput(ALL)] = b""  # a command as a shell line, run by `bash -c`
+    # appended to `file`, to `argv`, or given to `shell` as $1, $2, …
+    args: Annotated[tuple[bytes, ...], IsInput(ALL)] = ()
+    env: Annotated[dict[str, str], IsInput(ALL)] = {}
+    bundle: Annotated[Digest, NoInput(ALL)] = Digest("")  # overrides the run's bundle
+    depends_on: Annotated[tuple[JobId, ...], NoInput(ALL)] = ()
+    trigger: Annotated[str, NoInput(ALL)] = "all_success"
+    # every tag must be offered
+    requirement: Annotated[tuple[str, ...], NoInput(ALL)] = (DEFAULT_CAPABILITY,)
+    # slots, cpu_milli, memory_mb, gpus, custom; slots default to 1
+    resources: Annotated[
+        dict[str, int],
+        NoInput(
+            ALL & ~(Fast.SHARED_PROCESS | Fast.STANDBY),
+            also={Fast.SHARED_PROCESS: _may_share_resources, Fast.STANDBY: _has_no_gpus},
+        ),
+    ] = {}
+    priority: Annotated[int, NoInput(ALL)] = 1  # higher first
+    delay_ms: Annotated[int, NoInput(_HELD)] = 0  # from the moment the job is unblocked
+    affinity: Annotated[bool, NoInput(ALL)] = False  # prefer the worker that ran a parent
+    retries: Annotated[int, NoInput(ALL)] = 3
+    retry_backoff_ms: Annotated[int, NoInput(ALL)] = 1000
+    retry_backoff_cap_ms: Annotated[int, NoInput(ALL)] = 60_000
+    no_retry_exit_codes: Annotated[tuple[int, ...], NoInput(ALL)] = ()
+    timeout_ms: Annotated[int, NoInput(ALL)] = DEFAULT_TIMEOUT_MS
+    queue_timeout_ms: Annotated[int, NoInput(_HELD)] = 0  # 0: waits for ever
+    isolation: Annotated[
+        str, newer_values({"sandbox": 2, "container": 2}), IsInput(_ON_MASTERS)
+    ] = "process"
+    image: Annotated[Since2[str], IsInput(ALL)] = ""  # of a container
+    network: Annotated[Since2[bool | None], IsInput(ALL)] = None  # None: only for `process`
+    # open_files, output_mb, processes
+    limits: Annotated[Since2[dict[str, int]], NoInput(ALL & ~Fast.SHARED_PROCESS)] = {}
+    # interpreter or environment on the worker, or in the container
+    python: Annotated[Since2[str], IsInput(_PREPARED, old_workers=_names_a_program)] = ""
+    # lines; the worker builds an environment for them
+    requirements: Annotated[Since2[tuple[str, ...]], IsInput(_PREPARED)] = ()
+    # `requirements` as a path inside the bundle
+    requirements_file: Annotated[Since2[str], IsInput(_PREPARED)] = ""
+    # patterns of files that it leaves for others
+    artifacts_out: Annotated[
+        Since2[tuple[str, ...]], IsInput(ALL & ~(Fast.SHARED_PROCESS | Fast.STANDBY))
+    ] = ()
+    # "job:pattern -> target", see `globs.py`
+    artifacts_in: Annotated[Since2[tuple[str, ...]], IsInput(_ON_MASTERS | Fast.WARM_PYTHON)] = ()
     # A gate, or the gate that is put after a job of another type (`gates.py`).
-    hitl_message: Since2[str] = ""  # what people are asked
-    max_wait_ms: Since2[int] = 172_800_000  # from the moment it waits; then it fails
-    approvers: Since2[Approvers] = Approvers()
-    form: Since2[dict[str, Input]] = {}  # whose answers are the gate's output
-    gate_of: Since2[JobId] = JobId("")  # the job that this gate was put after
+    hitl_message: Annotated[Since2[str], IsInput(ALL)] = ""  # what people are asked
+    # from the moment it waits; then it fails
+    max_wait_ms: Annotated[Since2[int], IsInput(ALL)] = 172_800_000
+    approvers: Annotated[Since2[Approvers], IsInput(ALL)] = Approvers()
+    # whose answers are the gate's output
+    form: Annotated[Since2[dict[str, Input]], IsInput(ALL)] = {}
+    # the job that this gate was put after
+    gate_of: Annotated[Since2[JobId], IsInput(ALL)] = JobId("")
     # A saved pipeline that runs as a sub-run.
-    pipeline: Since2[str] = ""
-    pipeline_version: Since2[int] = 0  # 0: the latest when it starts
-    parameters: Since2[dict[str, Scalar]] = {}
-    port: Since2[int] = 0  # services: 0 means that Titan picks one
-    health: Since2[HealthSpec | None] = None  # services: None asks by TCP
-    restart: Since2[RestartSpec | None] = None  # services
-    call: Since2[Call | None] = None
+    pipeline: Annotated[Since2[str], IsInput(ALL)] = ""
+    pipeline_version: Annotated[Since2[int], IsInput(ALL)] = 0  # 0: the latest when it starts
+    parameters: Annotated[Since2[dict[str, Scalar]], IsInput(ALL)] = {}
+    port: Annotated[Since2[int], IsInput(ALL)] = 0  # services: 0 means that Titan picks one
+    health: Annotated[Since2[HealthSpec | None], IsInput(ALL)] = None  # services: None asks by TCP
+    restart: Annotated[Since2[RestartSpec | None], IsInput(ALL)] = None  # services
+    call: Annotated[Since2[Call | None], IsInput(ALL & ~Fast.STANDBY)] = None
     # Conditions and instances (`conditions.py`).
-    when: Since2[str] = ""  # an expression; false: skipped
-    foreach: Since2[str] = ""  # an expression that comes to a list: one instance per element
-    foreach_items: Since2[bytes] = b""  # or such a list as it stands, as JSON
-    instance_of: Since2[JobId] = JobId("")  # the foreach job whose instance this is
-    strict: Since3[bool] = False  # `shell` ends at the first line that fails
-    stop_timeout_ms: Since3[int] = 0  # from TERM to KILL when it is ended; 0: as its worker has it
-    secrets: Since4[dict[str, str]] = {}  # variables whose texts refer to some: `secrets.py`
-    stdin: Since5[str] = ""  # path inside the bundle of what it reads there
-    tells_files: Since5[bool] = False  # which it leaves in its folder without being asked to
-    tells_stderr: Since5[bool] = False  # its log knows what went there: `wire/log_streams.py`
-    expressions: Since5[bool] = False  # its texts hold `${{ … }}`: `job_texts.py`
+    when: Annotated[Since2[str], NoInput(_HELD)] = ""  # an expression; false: skipped
+    # an expression that comes to a list: one instance per element
+    foreach: Annotated[Since2[str], IsInput(_HELD)] = ""
+    # or such a list as it stands, as JSON
+    foreach_items: Annotated[Since2[bytes], IsInput(_HELD)] = b""
+    # the foreach job whose instance this is
+    instance_of: Annotated[Since2[JobId], NoInput(ALL)] = JobId("")
+    # `shell` ends at the first line that fails
+    strict: Annotated[Since3[bool], IsInput(ALL)] = False
+    # from TERM to KILL when it is ended; 0: as its worker has it
+    stop_timeout_ms: Annotated[Since3[int], NoInput(ALL)] = 0
+    # variables whose texts refer to some: `secrets.py`
+    secrets: Annotated[
+        Since4[dict[str, str]],
+        IsInput(ALL & ~Fast.SHARED_PROCESS, also={Fast.SHARED_PROCESS: _keeps_warm}),
+    ] = {}
+    # path inside the bundle of what it reads there
+    stdin: Annotated[Since5[str], IsInput(_OWN_STREAMS)] = ""
+    # which it leaves in its folder without being asked to
+    tells_files: Annotated[Since5[bool], IsInput(ALL & ~Fast.SHARED_PROCESS)] = False
+    # its log knows what went there: `wire/log_streams.py`
+    tells_stderr: Annotated[Since5[bool], NoInput(_OWN_STREAMS)] = False
+    # its texts hold `${{ … }}`: `job_texts.py`
+    expressions: Annotated[Since5[bool], NoInput(_HELD)] = False
     # A foreach job above, whose instances this one's go with: the first begins when that one's first has
     # ended. An instance names the same job, and has its instance among its parents.
-    foreach_of: Since5[JobId] = JobId("")
-    numbers: Since5[dict[str, str]] = {}  # the same by number: "resources.memory_mb"
-    on_oom: Since5[MoreMemory | None] = None  # what a retry asks for after it ran out of memory
-    cache_ms: Since5[int] = 0  # so long its result counts for jobs that are given the same
-    preemptible: Since5[bool] = False  # gives its place to more urgent work, and goes on later
-    concurrency: Since6[tuple[Concurrency, ...]] = ()
-    rates: Since6[tuple[Rate, ...]] = ()
-    environment: Since7[EnvironmentSpec | None] = None
-    setup: Since7[SetupSpec | None] = None
-    volumes: Since7[tuple[VolumeSpec, ...]] = ()
-    cache_files: Since7[tuple[str, ...] | None] = None  # project files in the cache key; None: all
+    foreach_of: Annotated[Since5[JobId], NoInput(_HELD)] = JobId("")
+    # expressions in place of numbers, by path: "resources.memory_mb"
+    numbers: Annotated[Since5[dict[str, str]], NoInput(_HELD)] = {}
+    # what a retry asks for after it ran out of memory
+    on_oom: Annotated[Since5[MoreMemory | None], NoInput(ALL)] = None
+    # so long its result counts for jobs that are given the same
+    cache_ms: Annotated[Since5[int], NoInput(ALL & ~(Fast.LOOKAHEAD | Fast.LOCAL_RESULT))] = 0
+    # gives its place to more urgent work, and goes on later
+    preemptible: Annotated[Since5[bool], NoInput(ALL)] = False
+    concurrency: Annotated[Since6[tuple[Concurrency, ...]], NoInput(_HELD)] = ()
+    # It must start when it pays, so it cannot wait on a worker.
+    rates: Annotated[Since6[tuple[Rate, ...]], NoInput(_HELD & ~Fast.PREFILL)] = ()
+    environment: Annotated[
+        Since7[EnvironmentSpec | None],
+        IsInput(
+            _PREPARED, also={_UNPREPARED: _has_no_environment}, old_workers=_has_no_environment
+        ),
+    ] = None
+    setup: Annotated[
+        Since7[SetupSpec | None],
+        IsInput(_PREPARED, also={_UNPREPARED: _has_no_setup}, old_workers=_has_no_setup),
+    ] = None
+    volumes: Annotated[
+        Since7[tuple[VolumeSpec, ...]],
+        IsInput(Fast.WARM_PYTHON, also={_ON_MASTERS: _has_only_caches}),
+    ] = ()
+    # project files in the cache key; None: all
+    cache_files: Annotated[Since7[tuple[str, ...] | None], IsInput(ALL, old_workers=True)] = None
     # Patterns that may match nothing, by position in `artifacts_out` followed by `artifacts_in`.
-    artifacts_optional: Since7[tuple[int, ...]] = ()
-    transient: Since7[bool] = False  # its result stays on its worker, if another job consumes it
-    keeps_files: Since7[bool] = False  # the files that `tells_files` reports become artifacts
-    bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
-    lost_after_ms: Since7[int | None] = None  # it waits this long for a disconnected worker
-    nodes: Since7[int] = 1  # it runs on this many workers at once, with `resources` on each
-    result_from: Since7[RunId] = RunId("")  # it does not run, and takes its result from that run
-    interactive: Since7[bool] = False  # it starts once a client is attached to its standard streams
-    replicas: Since7[ReplicasSpec | None] = None  # services
-    drain_ms: Since7[int] = DEFAULT_DRAIN_MS  # services: how long open connections may delay a stop
-    lifetime: Since7[str] = "forever"  # services: "run" ends it with the other jobs of its run
-    watch: Since7[tuple[str, ...] | None] = (
-        None  # services: files that a deploy compares; None: all
-    )
-    uses: Since7[tuple[JobId, ...]] = ()  # services of its namespace whose addresses it gets
+    artifacts_optional: Annotated[Since7[tuple[int, ...]], IsInput(ALL)] = ()
+    # its result stays on its worker, if another job consumes it
+    transient: Annotated[Since7[bool], NoInput(ALL, old_workers=True)] = False
+    # the files that `tells_files` reports become artifacts
+    keeps_files: Annotated[
+        Since7[bool], IsInput(ALL & ~(Fast.LOCAL_RESULT | Fast.SHARED_PROCESS), old_workers=True)
+    ] = False
+    # modification times of the files in `bundle`
+    bundle_times: Annotated[Since7[Digest], NoInput(ALL, old_workers=True)] = Digest("")
+    # it waits this long for a disconnected worker
+    lost_after_ms: Annotated[Since7[int | None], NoInput(ALL, old_workers=True)] = None
+    # it runs on this many workers at once, with `resources` on each
+    nodes: Annotated[Since7[int], IsInput(~_ON_MASTERS)] = 1
+    # it does not run, and takes its result from that run
+    result_from: Annotated[Since7[RunId], IsInput(_HELD, old_workers=True)] = RunId("")
+    # it starts once a client is attached to its standard streams
+    interactive: Annotated[Since7[bool], IsInput(_ON_MASTERS)] = False
+    # of a service
+    replicas: Annotated[Since7[ReplicasSpec | None], NoInput(ALL, old_workers=True)] = None
+    # services: how long open connections may delay a stop
+    drain_ms: Annotated[Since7[int], NoInput(ALL, old_workers=True)] = DEFAULT_DRAIN_MS
+    # services: "run" ends it with the other jobs of its run
+    lifetime: Annotated[Since7[str], NoInput(ALL, old_workers=True)] = "forever"
+    # services: files that a deploy compares; None: all
+    watch: Annotated[Since7[tuple[str, ...] | None], NoInput(ALL, old_workers=True)] = None
+    # services of its namespace whose addresses it gets
+    uses: Annotated[Since7[tuple[JobId, ...]], IsInput(ALL, old_workers=True)] = ()
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing

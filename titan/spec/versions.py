@@ -40,6 +40,7 @@ class Field(NamedTuple):
     since: int
     values: Mapping[Any, int]
     structs: tuple[type[msgspec.Struct], ...]  # that it may hold
+    metadata: tuple[Any, ...]  # of its `Annotated`
 
 
 class Need(NamedTuple):
@@ -98,6 +99,7 @@ def fields_of(kind: type[msgspec.Struct]) -> tuple[Field, ...]:
                 pair for one in _declared(hints[field.name], "values", []) for pair in one.items()
             ),
             tuple(dict.fromkeys(structs_in(hints[field.name]))),
+            getattr(hints[field.name], "__metadata__", ()),
         )
         for field in msgspec.structs.fields(kind)
     )

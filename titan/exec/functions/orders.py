@@ -8,22 +8,14 @@ from titan.exec.functions.protocol import CallOrder
 from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest
 from titan.limits import CALL_INPUTS_BYTES_MAX
-from titan.spec import traceparent
+from titan.spec import fast_paths, traceparent
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
 
 def is_shared(spec: JobSpec) -> bool:
-    """Whether the job is a call for a reused process. Calls with secrets or resource limits must ask
-    for that, because they then share them with the calls before."""
-    call = spec.call
-    if call is None or call.isolated or spec.interactive:
-        return False
-    if spec.limits or spec.artifacts_out or spec.artifacts_in or spec.volumes:
-        return False
-    return bool(call.keep_warm_ms) or not (
-        spec.secrets or spec.resources.keys() - {"slots", "gpus", "gpu_milli", "gpu_memory_mb"}
-    )
+    """Whether the job is a call for a reused process."""
+    return spec.call is not None and fast_paths.SHARED_PROCESS.allows(spec)
 
 
 def is_warm(spec: JobSpec) -> bool:

@@ -20,6 +20,7 @@ import msgspec
 import titan
 from titan.errors import Unavailable, UserError
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
+from titan.spec import fast_paths
 from titan.spec.model import JobSpec
 from titan.wire.attempt_details import program_not_found
 
@@ -121,7 +122,9 @@ def _check_work(spec: JobSpec) -> None:
 
 
 def is_script(spec: JobSpec, argv: list[bytes], *, python: str) -> bool:
-    """Whether this command of the job's runs a Python with a script, and with no options before it."""
+    """Whether a warm interpreter can run the command: a Python with a script, and no options."""
+    if not fast_paths.WARM_PYTHON.allows(spec):
+        return False
     if spec.call is not None:
         return True
     return spec.file.endswith(".py") and (

@@ -6,7 +6,7 @@ only under it. A foreach item is part of its instance's environment; `lists.py` 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from titan.fsm.inputs import results, scans
 from titan.fsm.inputs.results import digest
@@ -18,22 +18,10 @@ from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
 from titan.spec import globs, job_texts, secrets
 from titan.spec.expressions import Expression, parse
+from titan.spec.fast_paths import INPUTS
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
-from titan.spec.versions import fields_of
-
-# Every other field of `JobSpec` is an input, so forgetting a new one costs a miss, never a wrong hit.
-NOT_INPUTS: Final = (
-    *("id", "instance_of", "bundle", "requirement", "depends_on"),  # these count in another form
-    *("trigger", "when", "foreach_of", "delay_ms", "priority", "affinity", "preemptible"),
-    *("resources", "numbers", "limits", "on_oom", "concurrency", "rates"),
-    *("retries", "retry_backoff_ms", "retry_backoff_cap_ms", "no_retry_exit_codes"),
-    *("timeout_ms", "queue_timeout_ms", "stop_timeout_ms", "lost_after_ms"),
-    *("cache_ms", "expressions", "bundle_times", "tells_stderr", "transient"),
-    *("replicas", "drain_ms", "lifetime", "watch"),
-)
-_INPUTS: Final = tuple([one for one in fields_of(JobSpec) if one.name not in NOT_INPUTS])
 
 
 def input_identity(turn: Turn, run: Run, job: Job, *, as_of: int = 0) -> Identity:
@@ -61,7 +49,7 @@ def input_identity(turn: Turn, run: Run, job: Job, *, as_of: int = 0) -> Identit
 
 def _input_fields(spec: JobSpec) -> dict[str, Any]:
     """Defaults are left out, so that a build with more fields computes the same digest."""
-    return {one.name: value for one in _INPUTS if (value := getattr(spec, one.name)) != one.default}
+    return {one.name: value for one in INPUTS if (value := getattr(spec, one.name)) != one.default}
 
 
 def _with_values(turn: Turn, run: Run, spec: JobSpec) -> tuple[JobSpec, list[JobId]]:

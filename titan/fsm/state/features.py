@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
-from titan.spec.worker_versions import NEW_WORKER, needs_new_worker
 
 UNKNOWN: Final = -1  # in a snapshot of an older master, until it is restored
 
@@ -75,7 +75,7 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
     found |= Feature.SERVICE if spec.type == "service" else 0
     if spec.bundle or spec.bundle_times or (spec.call is not None and spec.call.blobs):
         found |= Feature.BLOBS
-    if version >= NEW_WORKER and needs_new_worker(spec):
+    if version >= NEW_WORKER and not OLD_WORKER.allows(spec):
         found |= Feature.NEW_WORKER
     if version < Since.EXACT_FEATURES:
         for pattern, bits in _VERSION_6_MATCHES:

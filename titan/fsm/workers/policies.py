@@ -6,8 +6,8 @@ from typing import Final
 
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, Worker
+from titan.spec.fast_paths import NEW_WORKER
 from titan.spec.worker_policy import JobTraits
-from titan.spec.worker_versions import NEW_WORKER
 
 _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 

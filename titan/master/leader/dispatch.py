@@ -153,7 +153,7 @@ def _order(
         version=state.version,
         borrows_cards=attempt.borrows_cards,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
-        inputs=_inputs(state, run, spec),
+        inputs=_inputs(state, run, spec) if spec.artifacts_in else {},
         checkpoint=checkpoint.manifest if checkpoint is not None else None,
         results=_results(state, run, spec.call) if spec.call is not None else (),
         large_results=_large_results(state, run, spec.call) if spec.call is not None else {},
@@ -190,8 +190,6 @@ def _inputs(state: State, run: Run, spec: JobSpec) -> dict[JobId, Manifest]:
 
     For a `foreach` job these are its instances, which may be many: of them only what is wanted is told.
     """
-    if not spec.artifacts_in:
-        return {}
     left = state.artifacts.get(run.id, {})
     if spec.trigger == "any_success":  # it asks for the results of the parents that succeeded
         left = {one: left[one] for one in left if _has_result(state, run, run.jobs[one])}

@@ -16,7 +16,6 @@ import msgspec
 from titan.api.states import JobState
 from titan.api.transient import DropResults
 from titan.errors import AccessDenied, NotFound, Unavailable
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.transient import consumers, held
@@ -30,6 +29,7 @@ from titan.limits import (
 )
 from titan.master.leader.services import LeaderService
 from titan.master.leader_forwarding import pass_on
+from titan.spec import fast_paths
 from titan.spec.version_gates import Since
 from titan.wire.channel import Stream
 from titan.wire.messages import Message, RunAttempt
@@ -90,11 +90,10 @@ def with_transient(
 def may_stay(run: Run, job: Job) -> bool:
     """Return whether the job's result may stay on its worker. Final and cached results are stored, and
     so is that of a job with many attempts, which guarantees progress where results keep getting lost."""
-    kind = job.features & (Feature.TRANSIENT | Feature.CACHED | Feature.SERVICE | Feature.VOLUME)
     return (
-        kind == Feature.TRANSIENT
-        and job.nodes == 1
-        and not decode_spec(job).keeps_files
+        bool(job.features & Feature.TRANSIENT)
+        and job.nodes == 1  # an expression may have set it
+        and fast_paths.LOCAL_RESULT.allows_encoded(job.spec)
         and job.attempts <= TRANSIENT_ATTEMPTS_MAX
         and consumers.is_intermediate(run, job)
     )

@@ -47,12 +47,12 @@ from titan.master.leader.proposer import Answer
 from titan.master.secrets import Secrets
 from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
+from titan.spec.fast_paths import NEW_WORKER
 from titan.spec.gpu_shares import MILLI
 from titan.spec.manifest import Manifest
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
 from titan.spec.versions import known_to
-from titan.spec.worker_versions import NEW_WORKER
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing

@@ -6,13 +6,13 @@ from collections.abc import Container
 from typing import Final, NamedTuple
 
 from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId
 from titan.limits import BACKFILL_UNKNOWN_MS, PREFILL_COVER_US
 from titan.sched.hold import JobKey
 from titan.sched.timing.critical_path import CriticalPaths
 from titan.sched.timing.durations import Durations
+from titan.spec import fast_paths
 
 FOREVER_MS: Final = 1 << 62
 _TOLERANCE: Final = 1.25  # a job that has run this much longer than expected disproves its estimate
@@ -63,7 +63,9 @@ class Estimates:
     def prefill_us(self, run: Run, job: Job) -> int | None:
         """The duration that decides on pre-filling: a long job among short ones is known as long."""
         typical_us = self._durations.typical_us(run.name, team=run.namespace)
-        if typical_us is None or job.nodes > 1 or job.features & Feature.VOLUME:
+        if typical_us is None or job.nodes > 1:  # an expression may have set `nodes`
+            return None
+        if not fast_paths.PREFILL.allows_encoded(job.spec):
             return None
         own_us = 1000 * (self._paths.expected_ms(run, job) or 0)
         return own_us if own_us > PREFILL_COVER_US else typical_us

@@ -63,4 +63,5 @@ Internal:
   TITAN_CALL_SEPARATOR: Separates the logs of calls in a function process with secrets.
   TITAN_IMPORTING: Prevents submissions while a function's module is imported.
   TITAN_PADDING: Reserves space for a job's environment in a warm interpreter.
+  TITAN_TEST_NO_FAST_PATHS: Turns off the fast paths of a master or worker in Titan's own tests.
   TITAN_TEST_STUBS: Directory of the stubs that the master of a test cluster applies.
