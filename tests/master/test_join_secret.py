@@ -47,7 +47,7 @@ async def test_a_master_with_data_starts_without_kubernetes(tmp_path, monkeypatc
         await resolve(master(1, tmp_path), stop=asyncio.Event())
     (tmp_path / IDENTITY_FILE).touch()
     config = await resolve(master(1, tmp_path), stop=asyncio.Event())
-    assert (config.peers, config.join, config.is_safe) == ((), (), True)
+    assert (config.peers, config.join, config.uses_tls) == ((), (), True)
 
 
 def test_a_token_is_replaced_when_it_ages_is_revoked_or_names_an_old_authority():
@@ -69,9 +69,9 @@ def test_a_token_is_replaced_when_it_ages_is_revoked_or_names_an_old_authority()
 
 def test_binding_beyond_loopback_turns_security_on(tmp_path):
     config = MasterConfig(data_dir=tmp_path, bind="::")
-    assert config.is_safe
+    assert config.uses_tls
     assert config.bound(config.listen) == "[::]:9090"
-    assert not MasterConfig(data_dir=tmp_path, bind="127.0.0.2").is_safe
+    assert not MasterConfig(data_dir=tmp_path, bind="127.0.0.2").uses_tls
 
 
 @pytest.mark.parametrize(

@@ -41,8 +41,8 @@ AS_CLIENT, AS_WORKER = Hello(role=ROLE_CLIENT), Hello(role=ROLE_WORKER, id="w-1"
 class Here:
     """This master leads."""
 
-    async def at_leader(self, _message, here, *, forwarded):
-        return await here()
+    async def at_leader(self, message, here):
+        return await here(message)
 
 
 class Ring:
@@ -79,15 +79,15 @@ class World:
             MasterConfig(listen=self.address, http="", data_dir=folder / "m", tls=True),
             member_id="m-1",
             state=lambda: self.machine.state,
+        )
+        self.security.cluster = security.Cluster(
+            routes=Here(),
+            leads=None,
+            has_left=self.gone.__contains__,
+            keys=Ring(self.security.keyring),
+            catch_up=self.catch_up,
+            write=write,
             propose=propose,
-            cluster=security.Cluster(
-                routes=Here,
-                leads=None,
-                has_left=self.gone.__contains__,
-                keys=lambda: Ring(self.security.keyring),
-                catch_up=self.catch_up,
-                write=write,
-            ),
         )
         self.security._caught_up_s = float("inf")
 

@@ -12,7 +12,7 @@ from titan.api.runs import CancelRun, SubmitRun
 from titan.api.security import SetUser
 from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable
 from titan.exec.logs import reader
-from titan.master import gateway, rights
+from titan.master import rights, writes
 from titan.master.job_identity import JobIdentities, of_worker
 from titan.security.keyring import Keyring, new_secrets_key
 from titan.spec.version_gates import Since
@@ -36,7 +36,7 @@ class Cluster:
 
     def may(self, by, command):
         write = Write(client="c", request=1, floor=1, command=encode_command(command))
-        write, command = gateway._signed(write, command, by)
+        write, command = writes._signed(write, command, by)
         rights.check(self.machine.state, command, by)
         return write, command
 

@@ -20,9 +20,10 @@ from titan.exec.config import WorkerConfig
 from titan.files.data_folders import CREDENTIALS
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, JoinToken, Root, User
-from titan.master import gateway, security
+from titan.master import gateway, security, writes
 from titan.master.config import MasterConfig
 from titan.master.http.identities import Identities, SignIn
+from titan.master.wiring import Master
 from titan.sdk.transport import retry
 from titan.security import certificates as c
 from titan.security.credentials import Credentials
@@ -71,15 +72,15 @@ async def master(tmp_path, monkeypatch):
         MasterConfig(listen="127.0.0.1:9090", http="", data_dir=tmp_path, tls=True),
         member_id="m-1",
         state=lambda: state,
+    )
+    made.cluster = security.Cluster(
+        routes=None,
+        leads=None,
+        has_left=lambda _: False,
+        keys=Ring(made.keyring),
+        catch_up=catch_up,
+        write=None,
         propose=None,
-        cluster=security.Cluster(
-            routes=None,
-            leads=None,
-            has_left=lambda _: False,
-            keys=lambda: Ring(made.keyring),
-            catch_up=catch_up,
-            write=None,
-        ),
     )
     made._caught_up_s = math.inf
     await made.prepare()
@@ -242,13 +243,13 @@ def test_a_cluster_without_admin_invites_one_again(master):
 def test_nobody_changes_a_run_in_the_name_of_another():
     ann = Principal("ann", ROLES["submitter"], "certificate")
     write = Write(client="c", request=1, floor=1, command=b"")
-    message, command = gateway._signed(write, MutateRun(run="r", edits=(), by="bob"), ann)
+    message, command = writes._signed(write, MutateRun(run="r", edits=(), by="bob"), ann)
     assert (message.who, command.by) == ("ann (certificate)", "ann")
     assert b"bob" not in message.command
     as_job = Write(client="c", request=1, floor=1, command=b"", attempt=7)
     decision = DecideGate(run="r", gate="g", by="bob", decision="approve")
     with pytest.raises(AccessDenied, match="on behalf of a job"):
-        gateway._signed(as_job, decision, ann)
+        writes._signed(as_job, decision, ann)
 
 
 def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
@@ -256,17 +257,17 @@ def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
     write = Write(client="c", request=1, floor=1, command=b"")
     event = TakeEvent(name="p.t", revision=1, id="1", outcome="started")
     with pytest.raises(AccessDenied, match=r"trigger\.take"):
-        gateway._signed(write, event, ann)
+        writes._signed(write, event, ann)
     for on, what in (("key", "x"), ("files", "/etc/*")):
         triggers = {"t": TriggerSpec(on=on, what=what)}
         order = SetTriggers(pipeline="p", triggers=triggers, owner="bob")
         if on == "key":
-            assert gateway._signed(write, order, ann)[1].owner == "ann"
+            assert writes._signed(write, order, ann)[1].owner == "ann"
             continue
         staged = StagePipelineChanges(batch="b", part=0, steps=(order,))
         for command in (order, staged, ApplyPipelineChanges(steps=(order,))):
             with pytest.raises(AccessDenied, match="set file triggers"):
-                gateway.Gateway._admit_write(None, write, command, ann)
+                writes.Writes._admit_write(None, write, command, ann)
 
 
 def test_a_token_of_a_removed_person_opens_nothing(master):
@@ -309,12 +310,12 @@ async def test_a_worker_that_was_off_for_too_long_says_what_it_needs(master, tmp
         await worker.run()
 
 
-async def test_the_audit_of_masters_names_who_was_proved():
+async def test_the_audit_of_masters_names_who_was_proved(tmp_path):
     asked = []
-    served = SimpleNamespace(govern=lambda message, forwarded: asked.append(message))
-    served.admit = lambda message, _by: message
+    parts = Master(MasterConfig(data_dir=tmp_path))
+    parts.forwarding.at_leader = lambda message, _here, forwarded: asked.append(message)
     ann = Principal("ann", ROLES["admin"], "certificate")
-    handler = gateway.ClientHandler(served, forwarded=False, principal=ann)
+    handler = gateway.ClientHandler(parts.connections.gateway, gateway.Caller(ann))
     handler.on_call(None, RemoveMaster(address="10.0.0.1:9090", who="bob"))
     assert asked[0].who == "ann (certificate)"
 

@@ -27,6 +27,7 @@ from titan.api.commands import decode_client_command
 from titan.api.coordination import AcquireLock, KvPut
 from titan.api.effects import CommitEffects
 from titan.api.rules import named
+from titan.consensus.raft import RaftNode
 from titan.exec.core import WorkerCore
 from titan.exec.proxy.addresses import StableAddresses
 from titan.exec.volumes.store import VolumeStore
@@ -35,7 +36,6 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Lock
 from titan.master.blobs.keeper import BlobKeeper
-from titan.master.gateway import Gateway
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.leadership import Leadership
 from titan.master.leader.proposer import Proposer, Settled
@@ -59,22 +59,10 @@ def no_sync() -> None:
 def stale_reads() -> None:
     """Reads that do not ask a majority, at any master."""
 
-    class Confirmed:
-        def __init__(self, raft: Any) -> None:
-            self._raft = raft
+    async def read_index(self: RaftNode, *, timeout_s: float, is_lazy: bool = False) -> int:
+        return 0
 
-        def __getattr__(self, name: str) -> Any:
-            return getattr(self._raft, name)
-
-        async def read_index(self, *, timeout_s: float, is_lazy: bool = False) -> int:
-            return 0
-
-    made = Gateway.__init__
-
-    def init(self: Gateway, **parts: Any) -> None:
-        made(self, **{**parts, "raft": Confirmed(parts["raft"])})
-
-    Gateway.__init__ = init  # type: ignore[method-assign]
+    RaftNode.read_index = read_index  # type: ignore[method-assign]
 
 
 def early_answers() -> None:

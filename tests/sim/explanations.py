@@ -16,7 +16,7 @@ JOBS_ASKED_MAX: Final = 12  # at each look
 def check_explanations(world: World) -> None:
     """Ask every master that leads about the newest unfinished jobs. Changes nothing."""
     for host in world.all_masters:
-        term = None if host.master is None else host.master._leadership.current
+        term = None if host.master is None else host.master.leadership.current
         if term is None or not term.is_on or term.planner is None:
             continue
         state, planner = term.state, term.planner

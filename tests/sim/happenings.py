@@ -74,7 +74,7 @@ class Happenings:
         if not living:
             return  # nobody takes the web hook
         master = self._rng.choice(living)
-        trigger = master._replica.state.triggers.get(f"{PIPELINE}.told")
+        trigger = master.replica.state.triggers.get(f"{PIPELINE}.told")
         if trigger is None:
             return
         ident = f"event {self._rng.randrange(_EVENTS)}"

@@ -16,9 +16,10 @@ from titan.consensus.membership import Removed
 from titan.errors import Conflict, Fatal
 from titan.exec.app import Worker
 from titan.exec.config import WorkerConfig
-from titan.master.app import Master, run_master
+from titan.master.app import run_master
 from titan.master.config import MasterConfig
 from titan.master.runtime import Runtime
+from titan.master.wiring import Master
 from titan.sdk.async_client import AsyncClient
 
 if TYPE_CHECKING:
@@ -207,16 +208,16 @@ class MasterHost(Host):
     @property
     def core(self) -> Core | None:
         """Its consensus, once it has read its log."""
-        return None if self.master is None else getattr(self.master._raft._replica, "core", None)
+        return None if self.master is None else getattr(self.master.raft._replica, "core", None)
 
     @property
     def has_served(self) -> bool:
         """Whether this life has read its disk back and let anybody in."""
-        return self.master is not None and self.master._is_open
+        return self.master is not None and self.master.connections.is_open
 
     def died(self, *, power: bool, is_clean: bool) -> None:
         if self.master is not None:
-            self.world.guards.update(self.master._raft.counters)
+            self.world.guards.update(self.master.raft.counters)
         if self.damaged and self.has_served:
             self.world.happened(f"started right with a damaged {self.damaged}")
             self.damaged = ""

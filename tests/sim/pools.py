@@ -117,7 +117,7 @@ class Pools:
             self.world.loop.later(self.rng.choice((0.0, 0.4, 5.0)), host.start)
 
     def destroy(self, launch: str) -> None:
-        living = [one.master._replica.state for one in self.world.all_masters if one.master]
+        living = [one.master.replica.state for one in self.world.all_masters if one.master]
         known = max(living, key=lambda state: state.index).launches.get(launch)
         if known is not None and known.state != ENDING:
             self.world.violate(f"I18 launch {launch} was ended while it is {known.state}")

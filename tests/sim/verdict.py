@@ -56,7 +56,7 @@ def unsettled(world: World) -> str:
         if lacking := [
             digest[:8]
             for digest, blob in state.blobs.items()
-            if blob.holders and not master.master._blobs.store.has(digest)
+            if blob.holders and not master.master.blobs.store.has(digest)
         ]:
             return f"{master.name} has not got the blobs {lacking}"
     if state.attempts:
@@ -108,7 +108,7 @@ def _workers(world: World, state: State) -> str:
     ]
     leader = world.leader()
     leadership = (
-        leader.master._leadership.current
+        leader.master.leadership.current
         if leader is not None and leader.master is not None
         else None
     )
@@ -123,12 +123,12 @@ def _about(state: State, number: int) -> str:
 
 def _member(master: MasterHost):  # type: ignore[no-untyped-def]
     assert master.master is not None
-    return master.master._raft._replica
+    return master.master.raft._replica
 
 
 def _state(master: MasterHost) -> State:
     assert master.master is not None
-    return master.master._replica.state
+    return master.master.replica.state
 
 
 def judge(world: World) -> None:
@@ -281,11 +281,11 @@ def leftovers(world: World) -> Iterator[str]:
         master = host.master
         assert master is not None
         left = {
-            "proposals": len(master._proposer._waiting),
-            "entries in flight": master._proposer._in_flight,
-            "index waiters": len(master._replica._waiting),
-            "watchers": len(master._gateway._watches),
-            "fetches": len(master._blobs._fetching),
+            "proposals": len(master.proposer._waiting),
+            "entries in flight": master.proposer._in_flight,
+            "index waiters": len(master.replica._waiting),
+            "watchers": len(master.reads.watches),
+            "fetches": len(master.blobs._fetching),
         }
         found = {name: count for name, count in left.items() if count}
         if found:

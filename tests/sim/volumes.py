@@ -98,7 +98,7 @@ class Volumes:
             leader = self._world.leader()
             if leader is None or leader.master is None or self._world.workload.busy:
                 continue
-            runs = leader.master._replica.state.runs
+            runs = leader.master.replica.state.runs
             waiting = [run for run in self.runs if run in runs and not runs[run].ended_ms]
             if not waiting:
                 return

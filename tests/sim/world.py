@@ -16,6 +16,7 @@ from typing import Any, TextIO
 import titan.consensus.raft
 import titan.master.app
 import titan.master.leader.worker_sessions
+import titan.master.wiring
 from tests.sim.children import Executions
 from tests.sim.explanations import check_explanations
 from tests.sim.faults.plan import Faults
@@ -31,8 +32,8 @@ from tests.sim.witness import Witness
 from tests.sim.workload import Workload
 from titan.errors import TitanError
 from titan.fsm.state.model import Attempt, State
-from titan.master.app import Master
 from titan.master.leader.dispatch import run_message
+from titan.master.wiring import Master
 from titan.sdk.async_client import AsyncClient
 from titan.wire.messages import RunAttempt
 
@@ -137,7 +138,7 @@ class World:
                 world.master_of(world.life()).master = self
 
         titan.master.app.Master = WatchedMaster  # type: ignore[misc]
-        titan.master.app.Replica = watched_replica(  # type: ignore[misc]
+        titan.master.wiring.Replica = watched_replica(  # type: ignore[misc]
             self.ledger, self.witness, self.life
         )
         titan.master.leader.worker_sessions.run_message = self._watched_order
@@ -176,13 +177,13 @@ class World:
     def committed_ms(self) -> int:
         """The time of the newest entry that any living master has applied."""
         living = [one.master for one in self.all_masters if one.master is not None]
-        return max((master._replica.state.now_ms for master in living), default=0)
+        return max((master.replica.state.now_ms for master in living), default=0)
 
     def voters(self) -> list[MasterHost]:
         """Whose votes count, as the newest leader knows it."""
         leader = self.leader()
         if leader is not None and leader.master is not None:
-            addresses = leader.master._raft._replica.members.voters
+            addresses = leader.master.raft._replica.members.voters
             self._voters = tuple(address.partition(":")[0] for address in addresses)
         return [master for master in self.all_masters if master.name in self._voters]
 
@@ -247,7 +248,7 @@ class World:
         for master in self.all_masters:
             happened.update(master.disk.happened)
             if master.master is not None:
-                guards.update(master.master._raft.counters)
+                guards.update(master.master.raft.counters)
                 if master.damaged and master.has_served:
                     happened[f"started right with a damaged {master.damaged}"] += 1
         happened["segments of a connection given up"] += self.network.overtaken

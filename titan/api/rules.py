@@ -1,6 +1,6 @@
 """The rules that every command declares: permission, namespace scope and audit entry.
 
-Enforced by `titan/master/gateway.py`, `titan/fsm/namespaces/writing.py` and `titan/fsm/audit.py`.
+Enforced by `titan/master/writes.py`, `titan/fsm/namespaces/writing.py` and `titan/fsm/audit.py`.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from titan.errors import Conflict
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.security.authorities import holders
 from titan.fsm.state.model import State
-from titan.ids import AttemptId, WorkerId
+from titan.ids import WorkerId
 from titan.limits import WHO_CHARS_MAX
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.elections import CurrentLeadership
@@ -80,12 +80,7 @@ class Authorities:
         await self._keys.share(key)  # before anybody counts on it
         rotate = rotation(self._keyring.get(trust.issuer), key, keep_ms=order.keep_ms)
         settled = await self._proposer.submit_encoded(
-            encode_command(rotate),
-            client="",
-            request=0,
-            floor=0,
-            attempt=AttemptId(0),
-            who=order.who[:WHO_CHARS_MAX] or "unknown",
+            encode_command(rotate), who=order.who[:WHO_CHARS_MAX] or "unknown"
         )
         if isinstance(settled.outcome, Rejected) and settled.outcome.code != "conflict":
             raise Conflict(settled.outcome.why, reason=settled.outcome.code)

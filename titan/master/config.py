@@ -31,8 +31,8 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[str, ...] = ()  # who founds the cluster, this one included; none: a cluster of one
     join: tuple[str, ...] = ()  # masters of a cluster that this one asks to be let in
     insecure: bool = False  # allow addresses beyond this machine without TLS
-    tls: bool = False  # a safe cluster on loopback, too
-    token: str = ""  # by which this master joins a safe cluster
+    tls: bool = False  # a secure cluster on loopback, too
+    token: str = ""  # by which this master joins a secure cluster
     own_files: OwnFiles | None = None  # certificates of one's own company for everything
     pages_files: tuple[Path, ...] = ()  # certificate and key for the pages alone
     rtt_budget_ms: int = 0  # 0: the default of titan.consensus
@@ -57,8 +57,8 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
         return join_address(self.bind, split_address(address)[1]) if self.bind else address
 
     @property
-    def is_safe(self) -> bool:
-        """Whether this master wants TLS: told so, reachable by others, or a member of a safe cluster."""
+    def uses_tls(self) -> bool:
+        """Whether this master wants TLS: told so, reachable by others, or a member of a secure cluster."""
         if self.insecure:
             return self.tls
         if self.tls or self.token or self.own_files or (self.data_dir / CREDENTIALS).is_dir():
@@ -72,7 +72,7 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_lenient(self) -> bool:
-        """On the way from an open cluster to a safe one: TLS for who asks for it, open to the others."""
+        """On the way from an open cluster to a secure one: TLS for who asks for it, open to the others."""
         return self.tls and self.insecure
 
     def check(self) -> None:
@@ -83,25 +83,25 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
             )
         TrustedProxies(self.trusted_proxies)
         public = PublicUrl.parse(self.public_url)
-        if self.is_safe and not self.is_lenient and public.origin.startswith("http:"):
+        if self.uses_tls and not self.is_lenient and public.origin.startswith("http:"):
             raise UserError(
                 "a secure cluster requires sign-in, and browsers do not keep a secure session "
                 f"for {self.public_url}",
                 hint="configure the proxy to serve https://",
             )
-        if self.is_safe and split_address(self.listen)[0] in ("0.0.0.0", "::"):  # noqa: S104
+        if self.uses_tls and split_address(self.listen)[0] in ("0.0.0.0", "::"):  # noqa: S104
             raise UserError(
                 f"cannot advertise the wildcard address {self.listen}",
                 hint="listen on the address that other machines connect to, such as 10.0.0.1:9090",
             )
-        if self.pages_files and not (self.is_safe and self.http and len(self.pages_files) == 2):
+        if self.pages_files and not (self.uses_tls and self.http and len(self.pages_files) == 2):
             raise UserError(
                 "a custom HTTPS certificate requires a certificate file, a key file and a secure cluster",
                 hint="--http-cert CERTIFICATE --http-key KEY, and --tls on a loopback address",
             )
         self._check_names()
         is_own = self.own_files is not None or self.is_lenient
-        is_new = self.is_safe and not is_own and not (self.data_dir / CREDENTIALS).is_dir()
+        is_new = self.uses_tls and not is_own and not (self.data_dir / CREDENTIALS).is_dir()
         if is_new and len(self.peers) > 1 and not self.join_secret:
             raise UserError(
                 "a secure cluster starts with one master, and the others join it with a token",
@@ -129,7 +129,7 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
             raise UserError(
                 "--join-secret cannot be combined with --insecure, --tls-cert, --token or --join"
             )
-        if self.tls_names and (self.own_files or not self.is_safe):
+        if self.tls_names and (self.own_files or not self.uses_tls):
             raise UserError("--tls-name requires a secure cluster with the built-in CA")
         for name in filter(None, (self.bind, *self.tls_names)):
             if not _is_host(name):

@@ -24,9 +24,10 @@ from titan.fsm.state.model import Job, Run, State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, JobId, RunId, WorkerId
 from titan.limits import AUDIT_CHARS_MAX, WHO_CHARS_MAX
 from titan.master import rights
+from titan.master.gateway import Caller
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer, write_done
-from titan.master.leader_forwarding import pass_on
+from titan.master.leader_forwarding import LeaderForwarding, pass_on
 from titan.master.membership.audit_notes import UNDECLARED
 from titan.master.state.replica import Replica
 from titan.security.permissions import EVERYBODY, Principal
@@ -72,14 +73,30 @@ def _check(state: State, run: Run, by: Principal) -> None:
 
 
 class ExecRelay:
-    """Serves `Exec` and `FetchLeftFiles` on the leader."""
+    """Serves `Exec` and `FetchLeftFiles`."""
 
-    def __init__(self, replica: Replica, leadership: CurrentLeadership, proposer: Proposer) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        leadership: CurrentLeadership,
+        proposer: Proposer,
+        forwarding: LeaderForwarding,
+    ) -> None:
+        self._forwarding = forwarding
         self._replica = replica
         self._leadership = leadership
         self._proposer = proposer
 
-    async def serve(self, message: Exec, channel: Stream) -> Message:
+    async def exec(self, message: Exec, channel: Stream, caller: Caller) -> Message:
+        """Authorize a session here, and serve it at the leader."""
+        if not caller.forwarded:
+            await self._forwarding.catch_up()
+            message = authorize(self._replica.state, message, caller.by)
+        return await self._forwarding.relay(
+            message, channel, self._serve, forwarded=caller.forwarded
+        )
+
+    async def _serve(self, message: Exec, channel: Stream) -> Message:
         """Connect the channel to the worker of the attempt."""
         run, job = _job(self._replica.state, message.namespace, message.run, message.job)
         if message.debug_run:
@@ -147,10 +164,6 @@ class ExecRelay:
         refuse_unreadable(command, version=self._replica.state.version)
         settled = await self._proposer.submit_encoded(
             encode_command(command),
-            client="",
-            request=0,
-            floor=0,
-            attempt=AttemptId(0),
             who=message.who[:WHO_CHARS_MAX] or UNDECLARED,
             namespace=message.namespace or DEFAULT_NAMESPACE,
         )

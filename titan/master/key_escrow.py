@@ -25,6 +25,13 @@ class KeyEscrow(LeaderService):
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
     period_s = 0.5
 
+    def __post_init__(self) -> None:
+        self.keys.on_shared = self._tick_while_leading
+
+    async def _tick_while_leading(self) -> None:
+        if self.term.is_on:
+            await self.tick()
+
     async def tick(self) -> None:
         """Encrypt the key ring again if it or the recovery key has changed."""
         async with self._lock:

@@ -17,6 +17,7 @@ import msgspec
 
 from titan.errors import Conflict, ProtocolError, TitanError, Unavailable
 from titan.ids import new_key_id
+from titan.master.gateway import Caller, Reply
 from titan.master.membership.peers import Peers
 from titan.security.keyring import SECRETS, Key, Keyring, new_secrets_key, packed, unpacked
 from titan.spec.version_gates import Since
@@ -42,7 +43,6 @@ class KeyExchange:
         voters: Callable[[], tuple[str, ...]],
         version: Callable[[], int],
         now_ms: Callable[[], int],
-        on_shared: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._keyring = keyring
         self._peers = peers
@@ -50,7 +50,7 @@ class KeyExchange:
         self._voters = voters
         self._version = version
         self._now_ms = now_ms
-        self._on_shared = on_shared
+        self.on_shared: Callable[[], Awaitable[None]] | None = None  # set by `KeyEscrow`
         self._first = asyncio.Lock()  # one secret makes the first key, the others wait for it
         self._shared: set[str] = set()  # ids that a majority has held
         self._asking: set[asyncio.Task[tuple[str, str]]] = set()  # `run` ends them
@@ -66,8 +66,8 @@ class KeyExchange:
         if key.id in self._shared:
             return
         await self._ask_majority(KeepRingKeys(keys=packed([key])), what=f"store the key {key.id}")
-        if self._on_shared is not None:
-            await self._on_shared()
+        if self.on_shared is not None:
+            await self.on_shared()
         self._shared.add(key.id)
 
     async def get(self, key_id: str) -> Key:
@@ -130,15 +130,17 @@ class KeyExchange:
 
     # --- for the others -----------------------------------------------------------------------
 
-    def serve(self, message: GetRingKeys | KeepRingKeys) -> Message:
+    def serve(self, message: GetRingKeys | KeepRingKeys, caller: Caller) -> Reply:
         """Answer another master; who else asks is turned away before."""
         if isinstance(message, GetRingKeys):
+            if caller.tls_address is not None:
+                return self._give(message, to=caller.tls_address)
             return RingKeys(keys=packed(self._keyring.beside(message.known)))
         self._keep(*_read(message.keys))
         return Ok()
 
-    async def give(self, message: GetRingKeys, *, to: str) -> Message:
-        """The same in a safe cluster: keys go to the address of a member alone, by a connection that this
+    async def _give(self, message: GetRingKeys, *, to: str) -> Message:
+        """With TLS, keys go to the address of a member alone, by a connection that this
         master makes. A certificate in wrong hands gets none. Raises `NotLeader` for other addresses."""
         connection = await self._peers.connect(to)
         if lacking := self._keyring.beside(message.known):

@@ -8,26 +8,35 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeVar
 
+import msgspec
+
+from titan.api.coordination import KvGet
 from titan.consensus.api import Raft, Role
 from titan.errors import ConnectionLost, NotLeader, UnknownOutcome
 from titan.master.leader.proposer import Proposer
 from titan.master.membership.peers import Peers
+from titan.master.state.replica import Replica
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
-from titan.wire.messages import Message
+from titan.wire.messages import Message, Read, ReadDone
 
 LEADER_WAIT_S: Final = 2.0  # an election is usually over by then
 LOOK_AGAIN_S: Final = 0.005
 FORWARD_TIMEOUT_S: Final = 10.0
+READ_TIMEOUT_S: Final = 5.0
+
+_BARRIER: Final = Read(query=msgspec.msgpack.encode(KvGet(key="")))
+_Request = TypeVar("_Request", bound=Message)
 
 
 class LeaderForwarding:
     """The way from this master to whoever leads."""
 
-    def __init__(self, *, raft: Raft, proposer: Proposer, peers: Peers) -> None:
+    def __init__(self, *, raft: Raft, replica: Replica, proposer: Proposer, peers: Peers) -> None:
         self._raft = raft
+        self._replica = replica
         self._proposer = proposer
         self._peers = peers
         self._changed = asyncio.Event()
@@ -65,7 +74,11 @@ class LeaderForwarding:
             pass
 
     async def at_leader(
-        self, message: Message, here: Callable[[], Awaitable[Message]], *, forwarded: bool
+        self,
+        message: _Request,
+        here: Callable[[_Request], Awaitable[Message]],
+        *,
+        forwarded: bool = False,
     ) -> Message:
         """Serve with `here` when this master leads, else ask the leader. Sees elections through: the
         ids of a write make it safe to repeat, and reads have no effect."""
@@ -74,7 +87,7 @@ class LeaderForwarding:
         while True:
             leader = await self._leader_or_doubt(deadline_s, doubt, forwarded=forwarded)
             try:
-                return await (self._forward(leader, message) if leader else here())
+                return await (self._forward(leader, message) if leader else here(message))
             except NotLeader:
                 pass  # it had no effect
             except (ConnectionLost, UnknownOutcome) as error:
@@ -100,9 +113,28 @@ class LeaderForwarding:
             raise NotLeader(f"the last known leader, {leader}, cannot be reached") from None
         return await connection.call(message, timeout_s=FORWARD_TIMEOUT_S)
 
-    async def relay(self, leader: str, message: Message, channel: Stream) -> Message:
-        """Serve a channel by opening the same one at the leader."""
-        return await pass_on(await self._peers.connect(leader), message, channel)
+    async def relay(
+        self,
+        message: _Request,
+        channel: Stream,
+        here: Callable[[_Request, Stream], Awaitable[Message]],
+        *,
+        forwarded: bool,
+    ) -> Message:
+        """Serve a channel with `here` when this master leads, else by opening it at the leader."""
+        if leader := await self.leader(time.monotonic() + LEADER_WAIT_S, forwarded=forwarded):
+            return await pass_on(await self._peers.connect(leader), message, channel)
+        return await here(message, channel)
+
+    async def catch_up(self, *, forwarded: bool = False) -> None:
+        """Wait until this master has applied what was committed before the call."""
+        done = await self.at_leader(_BARRIER, self._confirmed, forwarded=forwarded)
+        assert isinstance(done, ReadDone)
+        await self._replica.wait_applied(done.index, timeout_s=READ_TIMEOUT_S)
+
+    async def _confirmed(self, _barrier: Read) -> ReadDone:
+        await self._raft.read_index(timeout_s=READ_TIMEOUT_S)
+        return ReadDone(index=self._replica.state.index, value=b"")
 
 
 async def pass_on(connection: Connection, message: Message, channel: Stream) -> Message:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from titan.config import split_address
-from titan.master.gateway import need_sign_ins
+from titan.errors import Conflict
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
@@ -23,6 +23,19 @@ from titan.wire.messages import (
 
 if TYPE_CHECKING:
     from titan.master.security import Security
+    from titan.master.sign_in.service import SignIns
+
+
+def need_sign_ins(sign_ins: SignIns | None) -> SignIns:
+    """Raises `Conflict` in an open cluster."""
+    if sign_ins is None:
+        raise Conflict(
+            "this cluster is insecure: authentication is disabled",
+            hint="a cluster is secure when its first master listens on a non-loopback address or "
+            "uses --tls",
+            reason="not_safe",
+        )
+    return sign_ins
 
 
 class JoinerHandler(Refusing):
@@ -42,9 +55,7 @@ class JoinerHandler(Refusing):
                 now_ms = self._now_ms()
                 return Roots(certificates=self._security.vouched_roots(), now_ms=now_ms)
             case Enroll():
-                return self._routes.at_leader(
-                    message, lambda: self._security.enrolled(message), forwarded=False
-                )
+                return self._routes.at_leader(message, self._security.enrolled)
             case BeginSignIn() | FinishSignIn():
                 return need_sign_ins(self._security.sign_ins).serve(message)
             case PasswordLogin():

@@ -35,10 +35,21 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.security import AccessToken, User
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import CALLERS_MAX
-from titan.security.permissions import OWN, OWN_RUN, ROLES, START, JobScope, Principal
+from titan.master.gateway import Caller
+from titan.security.permissions import (
+    EVERYBODY,
+    OPERATE,
+    OWN,
+    OWN_RUN,
+    ROLES,
+    START,
+    JobScope,
+    Principal,
+)
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import ALL
 from titan.spec.scopes import KEYS, SUBMIT, covers, scopes_in
+from titan.wire.messages import WhoAmI, YouAre
 
 _NOBODY_ELSE: Final = "a job can modify only its own run and runs that it submitted"
 _NO_LABELS: Final[Mapping[str, str]] = MappingProxyType({})
@@ -68,6 +79,20 @@ def of_user(
 def _rights_in(namespace: str, roles: Mapping[str, str], *, unsaid: str) -> frozenset[str]:
     role = roles.get(namespace, roles.get(ALL))
     return frozenset() if role is None else ROLES[role or unsaid]
+
+
+def who_am_i(message: WhoAmI, caller: Caller) -> YouAre:
+    """The caller, with its rights in the namespace."""
+    who = caller.by
+    return YouAre(
+        name=who.name,
+        how=who.how,
+        rights=tuple(sorted(who.within(message.namespace or who.namespace).rights)),
+        operates_cluster=OPERATE in who.rights,
+        groups=who.groups,
+        is_safe=who is not EVERYBODY,
+        may=who.narrowed,
+    )
 
 
 # --- checking -------------------------------------------------------------------------------------

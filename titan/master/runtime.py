@@ -26,7 +26,7 @@ def wall_clock_ms() -> int:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Runtime:
-    """Given to `Master` as one; see the module."""
+    """The machine of one master."""
 
     disk: Disk = field(default_factory=OsDisk)  # of the log, its snapshots and the peers' bindings
     clock: Callable[[], float] = time.monotonic  # of elections

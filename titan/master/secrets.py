@@ -15,17 +15,24 @@ from titan.api.secrets import FinishRotation, KeepSecret, ResealSecret
 from titan.errors import NotFound, UserError
 from titan.fsm.secrets import uses
 from titan.fsm.state.model import Job, Run, State
-from titan.ids import DEFAULT_NAMESPACE, AttemptId
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import WHO_CHARS_MAX
+from titan.master.gateway import Caller
 from titan.master.key_escrow import is_escrowed, unreadable_secrets
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.proposer import Proposer, Settled, write_done
 from titan.master.membership.audit_notes import UNDECLARED
 from titan.security.keyring import SECRETS, Keyring, KeyringMissing
-from titan.security.permissions import Principal
 from titan.spec.namespaces import as_option, namespace_of, plain, qualified, spelt
 from titan.spec.secrets import why_not_name, why_not_value
-from titan.wire.messages import KeyringStatus, PutSecret, RotateSecrets, WriteDone
+from titan.wire.messages import (
+    CheckKeyring,
+    KeyringChecked,
+    KeyringStatus,
+    PutSecret,
+    RotateSecrets,
+    WriteDone,
+)
 
 
 class Secrets:
@@ -99,17 +106,18 @@ class Secrets:
                     await self._keys.drop(old)
         return done
 
-    async def check(self, by: Principal) -> KeyringStatus:
+    async def check(self, _message: CheckKeyring, caller: Caller) -> KeyringChecked:
         """Try to decrypt every secret, and report those that the caller may know of."""
         await self._keys.catch_up()
-        state = self._state()
+        state, by = self._state(), caller.by
         lost = unreadable_secrets(state, self._keyring)
-        return KeyringStatus(
+        status = KeyringStatus(
             has_keys=bool(self._keyring.keys),
             recovery_key=state.trust.recovery_key,
             is_in_backups=is_escrowed(state, self._keyring),
             unreadable=tuple(spelt(one) for one in lost if by.within(namespace_of(one)).rights),
         )
+        return KeyringChecked(status=status)
 
     # --- for jobs -----------------------------------------------------------------------------
 
@@ -149,11 +157,5 @@ class Secrets:
     async def _propose(self, command: Command, *, who: str, namespace: str = "") -> Settled:
         refuse_unreadable(command, version=self._state().version)
         return await self._proposer.submit_encoded(
-            encode_command(command),
-            client="",
-            request=0,
-            floor=0,
-            attempt=AttemptId(0),
-            who=who,
-            namespace=namespace,
+            encode_command(command), who=who, namespace=namespace
         )

@@ -1,4 +1,4 @@
-"""What makes a master safe: its certificate and key ring, who may greet it, and who gets a certificate.
+"""TLS on a master: its certificate and key ring, who may greet it, and who gets a certificate.
 
 The first master founds the cluster's authority. Every other machine gets its certificate by a join token,
 which is committed as used before anything is signed. Keys stay in the key ring,
@@ -109,38 +109,30 @@ _TOKEN_REFUSALS: Final = {  # of the state machine → of `distrust.py`
 }
 _Known = tuple[Principal, tuple[str, ...]]  # somebody let in, and the authorities of that moment
 _SPEAKS_AS: Final = {"worker": ROLE_WORKER, "master": ROLE_PEER}  # in its own name
-Propose = Callable[[Command, str], Awaitable[Settled]]  # and who asks, for the audit log
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """What this master needs of the others."""
+    """What `Security` needs of the parts that are made after it, because they use its certificate."""
 
-    routes: Callable[[], LeaderForwarding]
+    routes: LeaderForwarding
     leads: Callable[[], bool]  # whether this master does
-    keys: Callable[[], KeyExchange]
+    keys: KeyExchange
     has_left: Callable[[str], bool]  # whether a master with this id was removed
     catch_up: Callable[[], Awaitable[None]]  # the state here is what the cluster agrees on then
     write: Callable[[ClientCommand], Awaitable[object]]  # here or at the leader
+    propose: Callable[[Command, str], Awaitable[Settled]]  # as the leader; and who asks
 
 
 class Security:
-    """Of one master in a safe cluster. `propose` goes to the leader; `state` is this master's own."""
+    """Of one master in a secure cluster. `state` is this master's own."""
 
-    def __init__(
-        self,
-        config: MasterConfig,
-        *,
-        member_id: str,
-        state: Callable[[], State],
-        propose: Propose,
-        cluster: Cluster,
-    ) -> None:
-        self._cluster = cluster
+    cluster: Cluster  # set before `prepare`
+
+    def __init__(self, config: MasterConfig, *, member_id: str, state: Callable[[], State]) -> None:
         self._config = config
         self._member_id = member_id
         self._state = state
-        self._propose = propose
         self.credentials = Credentials(config.data_dir / CREDENTIALS, for_pages=config.pages_files)
         self.credentials.use(config.own_files)
         self.credentials.client.may_be_plain = config.is_lenient
@@ -241,7 +233,7 @@ class Security:
         if not self._state().trust.issuer:
             return False
         try:
-            await self._cluster.catch_up()  # an older state would take newer authorities away
+            await self.cluster.catch_up()  # an older state would take newer authorities away
         except TitanError:
             authority = self._own_authority()
             if self.credentials.is_due(now=_now()) and authority is not None:
@@ -249,7 +241,7 @@ class Security:
             return False
         self._caught_up_s = time.monotonic()
         try:
-            await self._cluster.keys().get(self._state().trust.issuer)
+            await self.cluster.keys.get(self._state().trust.issuer)
         except KeyringMissing:
             await self._announce_again()
         await self._repeat_rotations()
@@ -302,10 +294,10 @@ class Security:
         """The company's authority signs for everybody; the cluster only notes that it is a safe one."""
         roots = self.credentials.roots
         digest = next(iter(certificates.digests_of(roots)), "")
-        if digest not in self._state().trust.roots and self._cluster.leads():
-            await self._cluster.keys().for_secrets()  # what sessions and jobs show is made of it
+        if digest not in self._state().trust.roots and self.cluster.leads():
+            await self.cluster.keys.for_secrets()  # what sessions and jobs show is made of it
             await self._announce(digest, roots)
-        await self._cluster.catch_up()
+        await self.cluster.catch_up()
         self._caught_up_s = time.monotonic()
         return bool(self._state().trust.issuer)
 
@@ -318,7 +310,7 @@ class Security:
             self.credentials.trust(self.roots())
             is_old = certificates.issuer_of(self.credentials.certificate) != signs
         if is_old or self.credentials.is_due(now=_now()):
-            key = await self._cluster.keys().get(issuer) if is_old else self.keyring.get(issuer)
+            key = await self.cluster.keys.get(issuer) if is_old else self.keyring.get(issuer)
             self._certify_itself(_authority_of(key))
             self._certify_pages(trust)
         elif len(trust.roots) == 1:
@@ -349,7 +341,7 @@ class Security:
             order = RecordCertificate(
                 holder=name, authority=authority, until_ms=until_ms, launch=launch
             )
-            done = await self._cluster.write(order)
+            done = await self.cluster.write(order)
             if isinstance(done, WriteDone) and done.rejected:
                 if launch:
                     raise distrust(_TOKEN_REFUSALS.get(done.rejected, "token_unknown"))
@@ -357,10 +349,10 @@ class Security:
 
     async def _found(self) -> None:
         mine = self.keyring.newest(AUTHORITY)
-        if mine is None and self._config.is_lenient and self._cluster.leads():
+        if mine is None and self._config.is_lenient and self.cluster.leads():
             mine = new_authority_key(self._config.listen, now=_now())
-            await self._cluster.keys().share(mine)  # the others certify themselves with it
-            await self._cluster.keys().for_secrets()
+            await self.cluster.keys.share(mine)  # the others certify themselves with it
+            await self.cluster.keys.for_secrets()
         if mine is None or self._state().version < Since.TRUST:
             return
         await self._announce(mine.id, mine.certificate)
@@ -415,7 +407,7 @@ class Security:
         return tuple(dict.fromkeys((*hosts, *self._config.tls_names, certificates.ANY_MASTER)))
 
     async def _commit(self, command: Command) -> Settled:
-        settled = await self._propose(command, "")
+        settled = await self.cluster.propose(command, "")
         if isinstance(settled.outcome, Rejected):
             raise AccessDenied(f"{settled.outcome.why} ({settled.outcome.code})")
         return settled
@@ -443,7 +435,7 @@ class Security:
         elif holder.role == "worker" and self.credentials.own_files is not None:
             self._principal(holder)  # raises if the certificate's own name is barred
             holder = dataclasses.replace(holder, id=hello.id)  # its connection for files
-        if hello.role != ROLE_PEER and self._cluster.has_left(
+        if hello.role != ROLE_PEER and self.cluster.has_left(
             holder.id
         ):  # a peer is told by consensus
             raise distrust("removed_master", id=holder.id)
@@ -534,7 +526,7 @@ class Security:
     def joiner(self) -> JoinerHandler:
         """The handler for somebody who is not known yet."""
         return JoinerHandler(
-            self, self._cluster.routes(), now_ms=lambda: int(_now().timestamp() * 1000)
+            self, self.cluster.routes, now_ms=lambda: int(_now().timestamp() * 1000)
         )
 
     def roots(self) -> bytes:
@@ -564,7 +556,7 @@ class Security:
         if token.role != known.role:
             raise distrust("token_for_other_role", given=known.role, role=token.role)
         how = f"token of {known.issuer}" if known.issuer else "join token"
-        outcome = (await self._propose(use, f"{name} ({how})")).outcome
+        outcome = (await self.cluster.propose(use, f"{name} ({how})")).outcome
         if isinstance(outcome, Rejected):
             reason = _TOKEN_REFUSALS.get(outcome.code)
             if reason is None:
@@ -597,7 +589,7 @@ class Security:
         """The next certificate for whom the present one names."""
         if not connection.peer_names:
             raise AccessDenied("only the holder of a certificate can renew it")
-        await self._cluster.catch_up()  # an older state would lead back to an older authority
+        await self.cluster.catch_up()  # an older state would lead back to an older authority
         holder = certificates.holder_of(connection.peer_names)
         self._principal(holder)  # raises for whoever was shut out
         if holder.role == "client" and self._state().trust.users[holder.id].subject:
@@ -608,7 +600,7 @@ class Security:
 
     async def log_in(self, message: PasswordLogin, *, address: str) -> Enrolled:
         """Issue a certificate for a password. Shares its rate limit with the dashboard."""
-        await self._cluster.catch_up()
+        await self.cluster.catch_up()
         state, name = self._state(), message.name
         record = RecordLogin(name=name, address=address)
         refuse_unreadable(record, version=state.version)
@@ -617,7 +609,7 @@ class Security:
         await self.identities.check(SignIn(name, message.password), address=address)
         self._principal(holder)  # raises if access was revoked during the check
         issued = await self._issued(message.request, holder, hosts=(), keys=b"")
-        await self._cluster.write(record)
+        await self.cluster.write(record)
         return issued
 
     async def certify(self, name: str, request: bytes) -> Enrolled:
@@ -640,7 +632,7 @@ class Security:
             raise distrust("own_authority")
         if not issuer:
             raise Unavailable("the cluster is still initializing")
-        authority = _authority_of(await self._cluster.keys().get(issuer))
+        authority = _authority_of(await self.cluster.keys.get(issuer))
         made = authority.issue(
             request,
             holder,

@@ -23,7 +23,7 @@ _RENEWED_AT_ONCE: Final = ENTRY_BYTES_MAX // 128  # a digest takes 66 bytes
 
 
 class BlobLedger:
-    """Serves on the leader; `Routes` brings the question here."""
+    """Serves on the leader; the gateway brings the question here."""
 
     def __init__(self, replica: Replica, leadership: CurrentLeadership) -> None:
         self._replica = replica

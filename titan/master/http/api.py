@@ -15,7 +15,7 @@ import hashlib
 import time
 from collections.abc import Callable, Mapping
 from copy import copy
-from typing import Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import msgspec
 from aiohttp import web
@@ -24,7 +24,6 @@ from titan.api.base import ClientCommand, Query
 from titan.api.commands import encode_command
 from titan.api.namespaces import NamespaceView
 from titan.api.paging import page_size
-from titan.consensus.api import Raft
 from titan.errors import TimedOut, TitanError, UserError
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import State
@@ -37,15 +36,17 @@ from titan.master.gateway import Gateway
 from titan.master.http.folds import Folds
 from titan.master.http.hook_limits import HookLimits
 from titan.master.http.identities import Identities
-from titan.master.metrics.throughput import Pulse
 from titan.master.public_url import NOWHERE
-from titan.master.state.replica import Replica
+from titan.master.reads import Reads
+from titan.master.secrets import Secrets
 from titan.master.watch.feed import Feed
+from titan.master.writes import SEEN_TIMEOUT_S
 from titan.security.permissions import ADMIN, EVERYBODY, Principal
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 from titan.wire.messages import (
     ClusterInfo,
+    GetCluster,
     Message,
     PutSecret,
     Read,
@@ -59,8 +60,10 @@ from titan.wire.messages.discovery import ServiceRoute
 from titan.wire.refusals import refusal
 from titan.wire.session import ClientSession
 
+if TYPE_CHECKING:
+    from titan.master.sign_in.service import SignIns
+
 WRITE_TIMEOUT_S: Final = 10.0
-SEEN_TIMEOUT_S: Final = 2.0  # a master that lags more answers before it can show what was written
 _UNNAMED: Final = 1  # the number that older masters give the only request of a key
 _Answer = TypeVar("_Answer")
 _Request = TypeVar("_Request", bound=Message)
@@ -86,21 +89,24 @@ class Api:
         self,
         *,
         gateway: Gateway,
-        replica: Replica,
-        raft: Raft,
-        pulse: Pulse,
+        reads: Reads,
+        secrets: Secrets,
+        sign_ins: SignIns | None,
         identities: Identities,
     ) -> None:
         self.gateway = gateway
-        self.pulse = pulse
+        self.reads = reads
+        self.secrets = secrets
+        self.sign_ins = sign_ins
+        self.pulse = reads.pulse
         self.hooks = HookLimits()
         self.folds = Folds()
-        self.feed = Feed(replica)
+        self.feed = Feed(gateway.replica)
         self.headers: Callable[[web.Request], dict[str, str]] = lambda _: {}  # set by the server
         self.public = NOWHERE  # set by the server, too
         self.project_slots = asyncio.Semaphore(EDITED_PROJECTS_MAX)  # see `sources.project_of`
-        self._replica = replica
-        self._raft = raft
+        self._replica = gateway.replica
+        self._raft = reads.raft
         self._session = ClientSession()
         self._who = ""  # who asks, for the audit
         self._by = EVERYBODY  # the same, as it was proved
@@ -188,7 +194,7 @@ class Api:
 
         That of a master that is down stays known: a page that it has served goes on here.
         """
-        info = await self.gateway.cluster()
+        info = await self.gateway.ask(GetCluster(), ClusterInfo)
         known = {
             one.address: one.http or self._masters.get(one.address, "") for one in info.masters
         }
@@ -217,8 +223,7 @@ class Api:
     async def read_at_leader(self, query: Query, answer: type[_Answer]) -> _Answer:
         """For a query that needs what only the leader knows."""
         asked = self._scoped(Read(query=msgspec.msgpack.encode(query)))
-        done = await self.gateway.read(asked, forwarded=False, by=self._by)
-        assert isinstance(done, ReadDone)
+        done = await self.gateway.ask(asked, ReadDone, by=self._by)
         return msgspec.msgpack.decode(done.value, type=answer)
 
     def read_cluster(self, query: Query) -> Any:
@@ -235,7 +240,7 @@ class Api:
     async def catch_up(self) -> None:
         """Until this master has applied all that was committed before."""
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            await self.gateway.catch_up(forwarded=False)
+            await self.gateway.forwarding.catch_up()
 
     async def write(self, command: ClientCommand, *, key: str = "") -> Done:
         """Commit a command, here or at the leader. Raises the `TitanError` that fits a refusal."""
@@ -251,7 +256,7 @@ class Api:
     async def change_secrets(self, message: PutSecret | RotateSecrets) -> Done:
         """Have the leader do it. Raises as `write`."""
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            done = await self.gateway.change_secrets(self.admitted(message), forwarded=False)
+            done = await self.gateway.ask(self.admitted(message), WriteDone)
         return await self._seen(done)
 
     async def _number(self, client: str) -> int:
@@ -280,12 +285,11 @@ class Api:
             trace=self._trace,
         )
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            done = await self.gateway.write(self._scoped(message), forwarded=False, by=self._by)
+            done = await self.gateway.ask(self._scoped(message), WriteDone, by=self._by)
         return await self._seen(done)
 
-    async def _seen(self, done: Message) -> Done:
+    async def _seen(self, done: WriteDone) -> Done:
         """Once this master can show it."""
-        assert isinstance(done, WriteDone)
         if (error := refusal(done)) is not None:
             raise error
         with contextlib.suppress(TimedOut):  # it has taken effect all the same

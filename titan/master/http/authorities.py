@@ -12,7 +12,7 @@ from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import ReadQuery
-from titan.wire.messages import ReplaceAuthority
+from titan.wire.messages import Ok, ReplaceAuthority
 
 
 class Rotation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -37,7 +37,7 @@ async def rotate(api: Api, call: Call) -> Page[AuthorityView]:
         replace = ReplaceAuthority(
             replaces=order.replaces or trust.issuer, keep_ms=order.keep_ms, who=api.who
         )
-        await api.gateway.replace_authority(replace, forwarded=False)
+        await api.gateway.ask(replace, Ok)
     if order.drop_old:
         await api.write(HurryRotation(), key=call.idempotency_key)
     return Page(api.read(ListAuthorities()))

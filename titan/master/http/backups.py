@@ -20,7 +20,7 @@ from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import ReadQuery
 from titan.security import recovery
 from titan.spec.backups import why_not, why_not_times
-from titan.wire.messages import KeyringStatus
+from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
 
 
 class NewBackups(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -81,7 +81,7 @@ class RecoveryKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def check_keyring(api: Api, call: Call) -> KeyringStatus:
     """Whether every secret can be decrypted, and whether backups include the key ring."""
-    return (await api.gateway.check_keyring(api.caller)).status
+    return (await api.gateway.ask(CheckKeyring(), KeyringChecked, by=api.caller)).status
 
 
 async def set_recovery_key(api: Api, call: Call) -> BackupsChange:

@@ -8,14 +8,12 @@ import msgspec
 
 from titan.api.masters import Masters, masters_of
 from titan.api.rules import Can
-from titan.errors import TitanError
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.runs import ReadQuery
 from titan.wire.messages import (
     AddMaster,
     LeaderNamed,
-    Message,
     Ok,
     RemoveMaster,
     SnapshotTaken,
@@ -56,36 +54,27 @@ async def get_cluster(api: Api, call: Call) -> Masters:
 
 async def add_master(api: Api, call: Call) -> Masters:
     """Let in a master that was started with --join."""
-    await _govern(api, AddMaster(address=call.body.address, who=api.who), Ok)
+    await api.gateway.ask(AddMaster(address=call.body.address, who=api.who), Ok)
     return await get_cluster(api, call)
 
 
 async def remove_master(api: Api, call: Call) -> Masters:
     """Remove a master for good."""
-    await _govern(api, RemoveMaster(address=call.path["address"], who=api.who), Ok)
+    await api.gateway.ask(RemoveMaster(address=call.path["address"], who=api.who), Ok)
     return await get_cluster(api, call)
 
 
 async def transfer(api: Api, call: Call) -> Named:
     """Hand the leadership over."""
     order = TransferLeadership(address=call.body.address, who=api.who)
-    done = await _govern(api, order, LeaderNamed)
-    assert isinstance(done, LeaderNamed)
+    done = await api.gateway.ask(order, LeaderNamed)
     return Named(done.address)
 
 
 async def snapshot(api: Api, call: Call) -> Snapshot:
     """Write a snapshot now."""
-    done = await _govern(api, TakeSnapshot(), SnapshotTaken)
-    assert isinstance(done, SnapshotTaken)
+    done = await api.gateway.ask(TakeSnapshot(), SnapshotTaken)
     return Snapshot(done.name, done.size)
-
-
-async def _govern(api: Api, message: Message, kind: type[Message]) -> Message:
-    done = await api.gateway.govern(message, forwarded=False)
-    if not isinstance(done, kind):
-        raise TitanError(f"unexpected response from the leader: {type(done).__name__}")
-    return done
 
 
 ENDPOINTS: Final = (

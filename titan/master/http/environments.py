@@ -31,8 +31,7 @@ async def remove_environment(api: Api, call: Call) -> EnvironmentList:
 
 
 async def _ask(api: Api, message: AskEnvironments) -> EnvironmentList:
-    answer = await api.gateway.environments(api.admitted(message), forwarded=False)
-    assert isinstance(answer, EnvironmentsSeen)
+    answer = await api.gateway.ask(api.admitted(message), EnvironmentsSeen)
     return msgspec.msgpack.decode(answer.found, type=EnvironmentList)
 
 

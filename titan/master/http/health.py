@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
 from aiohttp import web
 
@@ -13,11 +14,14 @@ from titan.fsm.state.model import State
 from titan.fsm.triggers import views as triggers
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.http.identities import Identities
+from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
 from titan.master.metrics import backups, services, transient, volumes
+from titan.master.metrics.attention import attention_text
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
 from titan.master.metrics.storage import storage_figures
+from titan.master.metrics.workers import proxy_totals, worker_figures
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
@@ -44,40 +48,23 @@ def events_by_outcome(state: State) -> dict[str, int]:
     return counts
 
 
+@dataclass(frozen=True, kw_only=True)
 class Operations:
     """What a supervisor and a monitoring system ask."""
 
-    def __init__(
-        self,
-        *,
-        raft: Raft,
-        replica: Replica,
-        proposer: Proposer,
-        lag: LagMeter,
-        storage: StorageMonitor,
-        blobs: BlobKeeper,
-        jobs: JobFigures,
-        traces: Traces,
-        certificate_ends_ms: Callable[[], int] = int,
-        of_workers: Callable[[], dict[str, int]] = dict,
-        attention: Callable[[], str] = str,
-        of_proxies: Callable[[], Iterable[str]] = tuple,
-    ) -> None:
-        self._attention = attention
-        self._of_proxies = of_proxies
-        self._of_workers = of_workers
-        self._certificate_ends_ms = certificate_ends_ms  # this master's own; 0 in an open cluster
-        self._jobs = jobs
-        self._traces = traces
-        self._raft = raft
-        self._replica = replica
-        self._proposer = proposer
-        self._lag = lag
-        self._storage = storage
-        self._blobs = blobs
+    raft: Raft
+    replica: Replica
+    proposer: Proposer
+    lag: LagMeter
+    storage: StorageMonitor
+    blobs: BlobKeeper
+    jobs: JobFigures
+    traces: Traces
+    leadership: CurrentLeadership
+    certificate_ends_ms: Callable[[], int]  # this master's own; 0 in an open cluster
 
     def routes(self, identities: Identities) -> list[tuple[str, Serve]]:
-        """The three of them, by path. Metrics tell of the cluster: a safe one wants to know who asks."""
+        """The three of them, by path. Metrics tell of the cluster: a secure one wants to know who asks."""
 
         async def metrics(request: web.Request) -> web.Response:
             by = identities.of(request)
@@ -94,13 +81,13 @@ class Operations:
         return web.Response(text="ok\n")
 
     async def _readyz(self, request: web.Request) -> web.Response:
-        status = self._raft.status
+        status = self.raft.status
         if status.leader and (status.is_ready or status.role == "follower"):
             return web.Response(text="ready\n")
         return web.Response(status=503, text="no leader\n")
 
     async def _metrics(self, by: Principal) -> web.Response:
-        status, state = self._raft.status, self._replica.state
+        status, state, term = self.raft.status, self.replica.state, self.leadership.current
         rows = {
             "titan_raft_term": status.term,
             "titan_raft_commit_index": status.commit_index,
@@ -109,7 +96,7 @@ class Operations:
             "titan_raft_peers_up": len(status.peers_up),
             "titan_raft_voters": len(status.voters),
             "titan_cluster_version": state.version,
-            "titan_certificate_ends_seconds": self._certificate_ends_ms() // 1000,
+            "titan_certificate_ends_seconds": self.certificate_ends_ms() // 1000,
             "titan_runs": len(state.runs),
             "titan_runs_unsettled": len(state.unsettled),
             "titan_attempts_live": len(state.attempts),
@@ -117,7 +104,7 @@ class Operations:
                 bool(one.ranks) for one in state.attempts.values()
             ),
             "titan_attempts_building": sum(bool(one.building) for one in state.attempts.values()),
-            **self._of_workers(),
+            **worker_figures(term),
             "titan_workers_online": sum(worker.online for worker in state.workers.values()),
             "titan_keys": len(state.kv),
             "titan_run_notes": sum(len(run.notes) for run in state.runs.values()),
@@ -131,19 +118,19 @@ class Operations:
                 if not one.is_paused
             ),
             "titan_channels_failing": channels.count_failing(state),
-            "titan_spans_dropped_total": self._traces.dropped,
-            "titan_commands_proposed_total": self._proposer.commands_total,
-            "titan_entries_proposed_total": self._proposer.entries_total,
+            "titan_spans_dropped_total": self.traces.dropped,
+            "titan_commands_proposed_total": self.proposer.commands_total,
+            "titan_entries_proposed_total": self.proposer.entries_total,
             "titan_blobs": len(state.blobs),
-            "titan_blob_bytes_sent_total": self._blobs.store.sent_bytes,
-            "titan_blob_bytes_received_total": self._blobs.uploads.received_bytes,
-            "titan_object_bytes_read_total": self._blobs.objects.read_bytes,
+            "titan_blob_bytes_sent_total": self.blobs.store.sent_bytes,
+            "titan_blob_bytes_received_total": self.blobs.uploads.received_bytes,
+            "titan_object_bytes_read_total": self.blobs.objects.read_bytes,
             "titan_object_stores_failing": sum(
                 bool(one.problem) for one in state.object_stores.values()
             ),
             "titan_object_garbage": len(state.object_garbage),
             "titan_log_tail_bytes": state.log_tail_bytes,
-            **self._lag.rows(),
+            **self.lag.rows(),
         }
         text = "".join(
             f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}\n{name} {value}\n"
@@ -157,9 +144,9 @@ class Operations:
             f'titan_trigger_events_total{{outcome="{outcome}"}} {count}\n'
             for outcome, count in events_by_outcome(state).items()
         )
-        text += "".join((*self._jobs.text(), *backups.text(state), *transient.text(state)))
-        text += "".join((*volumes.text(state), *services.text(state), self._attention()))
-        text += "".join(self._of_proxies())
-        text += "".join(storage_figures(self._storage))
+        text += "".join((*self.jobs.text(), *backups.text(state), *transient.text(state)))
+        text += "".join((*volumes.text(state), *services.text(state), attention_text(term)))
+        text += "".join(proxy_totals(term))
+        text += "".join(storage_figures(self.storage))
         text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
         return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})

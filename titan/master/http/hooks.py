@@ -138,9 +138,8 @@ async def _settle(api: Api, call: Call, request: Request) -> Taken | web.Respons
 
 
 async def _secret(api: Api, trigger: Trigger) -> str:
-    assert api.gateway.secrets is not None
     try:
-        return await api.gateway.secrets.value(
+        return await api.secrets.value(
             trigger.spec.secret,
             user=trigger.pipeline,
             pipeline=trigger.pipeline,

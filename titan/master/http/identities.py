@@ -80,13 +80,13 @@ class Identities:
     def __init__(self, state: Callable[[], State], *, seals: Seals | None) -> None:
         self._state = state
         self._seals = seals
-        self.is_safe = seals is not None
+        self.needs_sign_in = seals is not None
         self._tries = Tries()
         self._hashing = asyncio.Semaphore(SIGN_IN_HASHES_MAX)
 
     def of(self, request: web.Request) -> Principal:
         """The principal. Raises `NotSignedIn`."""
-        return self.of_text(self.text(request)) if self.is_safe else EVERYBODY
+        return self.of_text(self.text(request)) if self.needs_sign_in else EVERYBODY
 
     def counts(self, request: web.Request) -> bool:
         """Whether whoever was let in still is: streams outlive tokens."""

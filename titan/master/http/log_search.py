@@ -127,9 +127,7 @@ async def _search(api: Api, run: RunId, job: JobId, text: str) -> JobHits:
     finder = Finder(text)
     try:
         async with asyncio.timeout(_LOG_TIMEOUT_S):
-            await api.gateway.channel(
-                api.admitted(ReadLog(run=run, job=job)), finder, forwarded=False
-            )
+            await api.gateway.channel(api.admitted(ReadLog(run=run, job=job)), finder)
         await finder.close()
         problem = finder.problem
     except TitanError as error:

@@ -74,7 +74,7 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
         marks=query.marks,
     )
     response = Sending(api, call.request, HEADERS)
-    end = await api.gateway.channel(api.admitted(message), response, forwarded=False)
+    end = await api.gateway.channel(api.admitted(message), response)
     if not isinstance(end, LogEnd):
         raise TitanError("the log stream ended unexpectedly")
     return await response.close()
@@ -91,7 +91,7 @@ async def read_times(api: Api, call: Call) -> LogTimes:
         offset=_BEYOND,  # so that such a worker does not send the log instead
         times_from=query.offset,
     )
-    end = await api.gateway.channel(api.admitted(message), Sink(), forwarded=False)
+    end = await api.gateway.channel(api.admitted(message), Sink())
     samples = read_samples(end.times) if isinstance(end, LogEnd) else []
     return LogTimes([one.at_ms for one in samples], [one.size for one in samples])
 

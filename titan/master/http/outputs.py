@@ -166,7 +166,7 @@ def attachment(name: str) -> dict[str, str]:
 async def _sent(api: Api, call: Call, message: GetBlob, *, name: str) -> web.StreamResponse:
     response = Sending(api, call.request, attachment(name))
     async with asyncio.timeout(_BLOB_TIMEOUT_S):
-        await api.gateway.channel(message, response, forwarded=False)
+        await api.gateway.channel(message, response)
     return await response.close()
 
 

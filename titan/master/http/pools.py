@@ -92,8 +92,7 @@ async def launch(api: Api, call: Call) -> Launched:
 async def why(api: Api, call: Call) -> Why:
     """The leader's planner is asked, so this is as fresh as a consistent read."""
     question = ExplainJob(job=call.path["job"], run=RunId(call.path["run"]))
-    answer = await api.gateway.explain(api.admitted(question), forwarded=False)
-    assert isinstance(answer, JobExplained)
+    answer = await api.gateway.ask(api.admitted(question), JobExplained)
     return msgspec.msgpack.decode(answer.why, type=Why)
 
 

@@ -118,7 +118,7 @@ def _me(api: Api, who: Principal) -> Me:
         namespace=api.namespace,
         operates_cluster=OPERATE in who.rights,
         groups=who.groups,
-        is_safe=api.identities.is_safe,
+        is_safe=api.identities.needs_sign_in,
         may=who.narrowed,
     )
 

@@ -15,10 +15,10 @@ from aiohttp import web
 from titan.api.rules import Can
 from titan.api.sign_in import GetSignIn, Grant, Provider, SignInView
 from titan.errors import AccessDenied, NotSignedIn, TitanError
-from titan.master.gateway import need_sign_ins
 from titan.master.http.api import Api, Done
 from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.signing_in import keep_session
+from titan.master.logins import need_sign_ins
 from titan.wire.messages import PutSignIn
 from titan.wire.refusals import refusal
 
@@ -69,7 +69,7 @@ async def begin(api: Api, call: Call) -> web.Response:
     redirect = f"{request.scheme}://{request.host}{below}{CALLBACK}"
     to = _own_page(call.query.to or f"{below}/")
     try:
-        page, note = await need_sign_ins(api.gateway.sign_ins).begin(redirect=redirect, to=to)
+        page, note = await need_sign_ins(api.sign_ins).begin(redirect=redirect, to=to)
     except TitanError as error:
         return _in_vain(error, to=to)
     response = web.Response(status=302, headers={"Location": page})
@@ -82,7 +82,7 @@ async def come_back(api: Api, request: web.Request) -> web.Response:
     """The provider has sent the browser back. What it adds to our address beside the code varies."""
     to = "/"
     try:
-        sign_ins = need_sign_ins(api.gateway.sign_ins)
+        sign_ins = need_sign_ins(api.sign_ins)
         note = request.cookies.get(NOTE, "")
         if not note:
             raise NotSignedIn("the sign-in has expired or was not started in this browser")
@@ -145,7 +145,7 @@ async def remove_provider(api: Api, call: Call) -> Done:
 
 async def _put(api: Api, provider: bytes, *, secret: str | None) -> Done:
     message = PutSignIn(provider=provider, secret=secret, who=api.who)
-    done = await need_sign_ins(api.gateway.sign_ins).put(message)
+    done = await need_sign_ins(api.sign_ins).put(message)
     if (error := refusal(done)) is not None:
         raise error
     return Done(done.index, done.value)

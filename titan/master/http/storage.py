@@ -26,7 +26,7 @@ from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.runs import ReadQuery
 from titan.master.http.schedules import Effect
-from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket
+from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket, ReadDone
 
 
 class StorageBudgetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -85,7 +85,7 @@ class Pruned(msgspec.Struct, frozen=True):
 
 async def list_storage(api: Api, call: Call) -> Page[StorageView]:
     """As last measured: pages poll this."""
-    found = await api.gateway.storage(api.admitted(GetStorage()), forwarded=False)
+    found = await api.gateway.ask(api.admitted(GetStorage()), ReadDone)
     return Page(msgspec.msgpack.decode(found.value, type=list[StorageView]))
 
 
@@ -119,8 +119,7 @@ async def use_storage(api: Api, call: Call) -> Effect:
     )
     if bucket is not None:
         probe = api.admitted(ProbeBucket(bucket=bucket, adopt=body.adopt))
-        found = await api.gateway.ask_of_objects(probe, forwarded=False, by=api.caller)
-        assert isinstance(found, BucketProbed)
+        found = await api.gateway.ask(probe, BucketProbed)
         command = msgspec.structs.replace(command, store=found.store, verifies=found.verifies)
     done = await api.write(command, key=call.idempotency_key)
     return Effect(done.index, bool(done.value))

@@ -14,6 +14,7 @@ from titan.api.submission import split
 from titan.errors import Conflict
 from titan.ids import Digest, RunId
 from titan.limits import CHUNK_BYTES
+from titan.master.gateway import Caller
 from titan.master.http.api import Api
 from titan.project.bundle import Bundle
 from titan.project.bundle_upload import store_parts
@@ -72,8 +73,7 @@ class _PartsTarget:
         """Those that must be sent."""
         asked, api = BlobMissing(digests=digests), self._api
         async with asyncio.timeout(_BLOB_TIMEOUT_S):
-            reply = await api.gateway.ask_of_blobs(asked, forwarded=False, by=api.caller)
-        return cast("BlobList", reply).digests
+            return (await api.gateway.ask(asked, BlobList, by=api.caller)).digests
 
     async def put(self, digest: Digest, data: bytes) -> None:
         """Store a blob."""
@@ -91,7 +91,7 @@ async def store(api: Api, bundle: Bundle) -> Digest:
         return bundle.digest
     message = PutBlob(digest=bundle.digest, size=bundle.size)
     async with asyncio.timeout(_BLOB_TIMEOUT_S):
-        await api.gateway.channel(message, _Pieces(bundle), forwarded=False, by=api.caller)
+        await api.gateway.channel(message, _Pieces(bundle), Caller(api.caller))
     return bundle.digest
 
 
@@ -100,7 +100,7 @@ async def load(api: Api, digest: Digest, *, bytes_max: int, length: int = 0) -> 
     collector = _Collector(bytes_max=bytes_max)
     async with asyncio.timeout(_BLOB_TIMEOUT_S):
         message = GetBlob(digest=digest, length=length)
-        await api.gateway.channel(message, collector, forwarded=False)
+        await api.gateway.channel(message, collector)
     return bytes(collector.data)
 
 

@@ -26,7 +26,7 @@ class TeamOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def list_teams(api: Api, call: Call) -> Page[TeamView]:
     """The leader is asked: only it knows what waits."""
-    return Page(list((await api.gateway.fleet(api.admitted(AskFleet()), forwarded=False)).teams))
+    return Page(list((await api.reads.fleet(api.admitted(AskFleet()))).teams))
 
 
 async def set_team(api: Api, call: Call) -> Effect:

@@ -73,7 +73,7 @@ async def fleet(api: Api, call: Call) -> FleetStatus:
     """The leader is asked, so there is no answer while nobody leads."""
     query: FleetQuery = call.query
     ask = AskFleet(whole=query.whole or bool(query.run), run=RunId(query.run))
-    return await api.gateway.fleet(api.admitted(ask), forwarded=False)
+    return await api.reads.fleet(api.admitted(ask))
 
 
 async def pulse(api: Api, call: Call) -> PulseView:

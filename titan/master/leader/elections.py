@@ -8,18 +8,16 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from titan.api.base import Command
-from titan.api.fleet import FleetStatus
+from titan.api.commands import encode_command
 from titan.consensus.api import Raft, RaftStatus
 from titan.errors import NotLeader, TitanError
-from titan.ids import JobId, RunId
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Proposer
+from titan.master.leader.proposer import Proposer, Settled
 from titan.master.leader.services import LeaderService
 from titan.master.leader.worker_sessions import TokenOf, TraceOf
 from titan.master.providers.registry import Providers
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
-from titan.sched.explain_types import Why
 
 log = logging.getLogger(__name__)
 
@@ -130,13 +128,12 @@ class CurrentLeadership:
         if self.current is not None:
             self.current.foresee(command)
 
-    def why(self, run: RunId, job: JobId) -> Why:
-        """Why a job waits, as the planner of the current leadership sees it."""
-        return self.need().why(run, job)
-
-    def fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
-        """How the workers fare and what waits, as the current leadership sees it."""
-        return self.need().look_at_fleet(whole=whole, run=run, namespace=namespace)
+    async def propose(self, command: Command, who: str) -> Settled:
+        """Commit a command as the leader. `who`: for the audit log, unless it is the leader's own."""
+        term = self.need()
+        if not who:
+            return await term.propose(command)
+        return await self._proposer.submit_encoded(encode_command(command), who=who)
 
     def need(self) -> Leadership:
         """The current leadership; raises `NotLeader` when there is none."""

@@ -19,7 +19,7 @@ from titan.api.commands import ENTRY_FORMAT, VERSION, Proposal, refuse_unreadabl
 from titan.consensus.api import Raft
 from titan.errors import DiskFull, LimitExceeded, NotLeader, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.ids import AttemptId, RunId
+from titan.ids import RunId
 from titan.limits import (
     ENTRY_BYTES_MAX,
     ENTRY_COMMANDS_MAX,
@@ -129,10 +129,10 @@ class Proposer:
         self,
         command: bytes,
         *,
-        client: str,
-        request: int,
-        floor: int,
-        attempt: AttemptId,
+        client: str = "",
+        request: int = 0,
+        floor: int = 0,
+        attempt: int = 0,
         who: str = "",
         token: str = "",
         trace: str = "",

@@ -1,6 +1,6 @@
 """Leader services: periodic work that starts and stops with a term of leadership.
 
-`Master._leader_services` lists them. Each term gets new instances, so a service never checks whether it
+`titan/master/wiring.py` lists them. Each term gets new instances, so a service never checks whether it
 leads and carries nothing over. Services share the event loop with Raft: whatever may block, including
 the import of a large library, goes through `in_thread` or `in_process` of `titan.master.outbound`.
 """

@@ -13,7 +13,6 @@ from typing import Final
 from titan.api.cluster import NoteOrder
 from titan.api.commands import encode_command
 from titan.errors import TitanError
-from titan.ids import AttemptId
 from titan.limits import WHO_CHARS_MAX
 from titan.master.leader.proposer import Answer, Proposer
 from titan.master.state.replica import Replica
@@ -37,12 +36,7 @@ class AuditNotes:
             return None  # an older master could not read it
         try:
             answer = self._proposer.submit_encoded(
-                encode_command(order),
-                client="",
-                request=0,
-                floor=0,
-                attempt=AttemptId(0),
-                who=who[:WHO_CHARS_MAX] or UNDECLARED,
+                encode_command(order), who=who[:WHO_CHARS_MAX] or UNDECLARED
             )
         except TitanError as error:
             _is_lost(order, error)

@@ -20,7 +20,6 @@ from titan.errors import (
     Conflict,
     ConnectionLost,
     NotLeader,
-    ProtocolError,
     TimedOut,
     TitanError,
     Unavailable,
@@ -31,9 +30,9 @@ from titan.master.membership.peers import Peers
 from titan.wire.channel import Stream
 from titan.wire.messages import (
     AddMaster,
+    GetSnapshot,
     LeaderNamed,
     MasterInfo,
-    Message,
     Ok,
     RemoveMaster,
     SnapshotTaken,
@@ -69,19 +68,6 @@ class Members:
         self._notes = notes
         self._address = address
         self._cluster_id = cluster_id
-
-    async def serve(self, message: Message) -> Message:
-        """One request that `Gateway.govern` lets in."""
-        match message:
-            case AddMaster():
-                return await self.add(message)
-            case RemoveMaster():
-                return await self.remove(message)
-            case TransferLeadership():
-                return await self.transfer(message)
-            case TakeSnapshot():
-                return await self.take_snapshot()
-        raise ProtocolError(f"unexpected call {type(message).__name__}")
 
     async def add(self, message: AddMaster) -> Ok:
         """Let a master that was started with --join learn; it counts once it has caught up."""
@@ -170,12 +156,12 @@ class Members:
             address=await self._raft.transfer(message.address or None, timeout_s=TRANSFER_TIMEOUT_S)
         )
 
-    async def take_snapshot(self) -> SnapshotTaken:
+    async def take_snapshot(self, _message: TakeSnapshot) -> SnapshotTaken:
         """Take a snapshot here, now."""
         path: Path = await self._raft.backup(timeout_s=SNAPSHOT_TIMEOUT_S)
         return SnapshotTaken(name=path.name, size=path.stat().st_size)
 
-    async def send_snapshot(self, channel: Stream) -> SnapshotTaken:
+    async def send_snapshot(self, _message: GetSnapshot, channel: Stream) -> SnapshotTaken:
         """Take a snapshot and send the file."""
         path: Path = await self._raft.backup(timeout_s=SNAPSHOT_TIMEOUT_S)
         size = 0

@@ -1,0 +1,118 @@
+"""Incoming connections: who is let in, and which handler serves each role."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from titan.errors import AccessDenied, Unavailable
+from titan.fsm.kernel.events import AnyEvent, StateReplaced, TrustChanged
+from titan.master.blobs.access import BlobAccess
+from titan.master.blobs.keeper import BlobKeeper
+from titan.master.gateway import Caller, ClientHandler, Gateway
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.membership.local import LocalMember
+from titan.master.state.replica import Replica
+from titan.master.worker_access import WorkerGuard
+from titan.master.worker_relay import WorkerRelay
+from titan.security.permissions import EVERYBODY, Principal
+from titan.wire.connection import Connection
+from titan.wire.endpoint import Listener, listen
+from titan.wire.handler import Handler
+from titan.wire.messages import (
+    ROLE_CLIENT,
+    ROLE_JOINER,
+    ROLE_MASTER,
+    ROLE_PEER,
+    ROLE_WORKER,
+    Hello,
+    MasterInfo,
+    Welcome,
+)
+
+if TYPE_CHECKING:
+    from titan.master.security import Security
+
+
+@dataclass(eq=False)
+class Connections:
+    """Callers are told to wait until `is_open`. `security` is None in an open cluster."""
+
+    replica: Replica
+    member: LocalMember
+    security: Security | None
+    gateway: Gateway
+    leadership: CurrentLeadership
+    blobs: BlobKeeper
+    files: BlobAccess
+    is_open: bool = False
+
+    async def listen(self, address: str) -> Listener:
+        """Open the port. Raises `OSError`."""
+        if (security := self.security) is None:
+            return await listen(address, self._on_hello)
+        listener = await listen(address, self._on_hello, tls=security.credentials.server)
+
+        def review(_index: int, events: Sequence[AnyEvent]) -> None:
+            """Whoever is shut out loses open connections too."""
+            security.jobs.after(events)
+            if any(isinstance(event, (TrustChanged, StateReplaced)) for event in events):
+                asyncio.get_running_loop().call_soon(security.review, listener.connections)
+
+        self.replica.listen(review)
+        return listener
+
+    def _on_hello(self, connection: Connection, hello: Hello) -> tuple[Welcome, Handler]:
+        if not self.is_open:
+            raise Unavailable("this master is still starting")
+        ours = self.member.identity.cluster_id
+        if hello.cluster_id and ours and hello.cluster_id != ours:
+            raise AccessDenied(
+                f"this master belongs to the cluster {ours}, the caller to {hello.cluster_id}",
+                hint="check the addresses and the caller's data directory",
+            )
+        welcome = Welcome(
+            has_namespaces=True,
+            cluster_version=self.replica.state.version,
+            cluster_id=ours,
+            id=self.member.identity.member_id,
+            leader=self.member.raft.status.leader,
+            masters=tuple(MasterInfo(id="", address=address) for address in self.member.masters()),
+            address=self.member.identity.address,
+        )
+        if self.security is not None:
+            if hello.role == ROLE_JOINER and connection.is_encrypted:
+                return welcome, self.security.joiner()
+            principal = self.security.admit(connection, hello)
+            if principal.is_person:
+                authorities = self.security.authorities
+                welcome = msgspec.structs.replace(
+                    welcome, authorities=authorities, namespace=principal.home
+                )
+            handler = self._handler_for(connection, hello, principal)
+            if principal.worker and hello.role == ROLE_WORKER:
+                handler = WorkerGuard(handler, principal, self.files)
+            return welcome, handler
+        return welcome, self._handler_for(connection, hello, EVERYBODY)
+
+    def _handler_for(self, connection: Connection, hello: Hello, principal: Principal) -> Handler:
+        if hello.role == ROLE_CLIENT:
+            return ClientHandler(self.gateway, Caller(principal))
+        if hello.role == ROLE_MASTER:
+            address = hello.address if connection.is_encrypted else None
+            return ClientHandler(self.gateway, Caller(forwarded=True, tls_address=address))
+        if hello.role == ROLE_WORKER:
+            status = self.member.raft.status
+            if hello.unreachable and hello.unreachable == status.leader in status.peers_up:
+                return WorkerRelay(
+                    status.leader, hello=hello, blobs=self.blobs, tls=self.member.tls
+                )
+            return WorkerSession(self.leadership.need().sessions, self.blobs)
+        if hello.role == ROLE_PEER:
+            return self.member.transport.accept(connection, hello)
+        raise AccessDenied(f"unknown role {hello.role!r}")

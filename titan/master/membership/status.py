@@ -1,0 +1,92 @@
+"""What a master says of itself and of the others: `titan cluster status` and `titan doctor`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from titan.api import commands
+from titan.master.config import MasterConfig
+from titan.master.gateway import Caller, Reply
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.membership.local import LocalMember
+from titan.master.membership.members import Members
+from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
+from titan.master.traces.exporter import Traces
+from titan.wire.messages import (
+    ClusterInfo,
+    GetCluster,
+    MasterInfo,
+    OwnTrouble,
+)
+from titan.wire.own_troubles import OwnTroubles, Validity
+
+if TYPE_CHECKING:
+    from titan.security.credentials import Credentials
+
+
+@dataclass(eq=False)
+class MasterStatus:
+    """`is_real`: false in a simulation, which has no machine to look at."""
+
+    config: MasterConfig
+    replica: Replica
+    member: LocalMember
+    members: Members
+    leadership: CurrentLeadership
+    storage: StorageMonitor
+    traces: Traces
+    credentials: Credentials | None
+    now_ms: Callable[[], int]
+    is_real: bool
+
+    def __post_init__(self) -> None:
+        self.http_address = self.config.http  # with the real port once it is bound
+        self._troubles = OwnTroubles(self.config.data_dir, certificates=self._certificates)
+
+    def serve(self, _message: GetCluster, caller: Caller) -> Reply:
+        """Another master hears of this one alone, a client of all."""
+        return self._own_info() if caller.forwarded else self._cluster()
+
+    async def _cluster(self) -> ClusterInfo:
+        status = self.member.raft.status
+        others = await self.member.peers.infos()
+        return ClusterInfo(
+            cluster_id=self.replica.state.cluster_id,
+            leader=status.leader,
+            masters=self.members.described([self._own_info(), *others]),
+        )
+
+    def version(self) -> int:
+        """The version that this master lets the cluster go to."""
+        return self.replica.state.version if self.config.holds_version else commands.VERSION
+
+    def _own_info(self) -> MasterInfo:
+        status = self.member.raft.status
+        return MasterInfo(
+            id=self.member.identity.member_id,
+            address=self.config.listen,
+            http=self.http_address,
+            role=str(status.role),
+            troubles=self.troubles(),
+            term=status.term,
+            applied_index=status.applied_index,
+            version=self.version(),
+            now_ms=self.now_ms(),
+            cluster_version=self.replica.state.version,
+            holds_version=self.config.holds_version,
+            memory_bytes=self.storage.memory_bytes,
+            untraced=self.traces.problem,
+            service_errors=self.leadership.service_errors(),
+        )
+
+    def troubles(self) -> tuple[OwnTrouble, ...]:
+        """A full disk, or certificates that expire soon."""
+        return self._troubles.look() if self.is_real else ()
+
+    def _certificates(self) -> Iterator[tuple[str, Validity]]:
+        if self.credentials is not None and self.credentials.exist:
+            whose = f"of master {self.config.listen}"
+            yield from self.credentials.validities(whose)

@@ -1,0 +1,216 @@
+"""The read path: queries, and the questions that only the leader can answer.
+
+A reply stays within a frame, and rows are never dropped silently. A page is cut only for a client that said
+it continues cut pages: others take a short page for the last. Any other reply that does not fit is refused
+with `ReplyTooLarge`, and can be fetched in chunks instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from titan.api.attention import GetAttention
+from titan.api.base import Query
+from titan.api.files import GetArtifact
+from titan.api.fleet import FleetStatus
+from titan.api.jobs import GetJob
+from titan.api.namespaces import ListNamespaces
+from titan.api.queries import decode_query
+from titan.api.security import ListOwned
+from titan.consensus.api import Raft
+from titan.errors import (
+    NotLeader,
+    ProtocolError,
+    ReplyTooLarge,
+    TimedOut,
+    UserError,
+)
+from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.views import read, read_part
+from titan.limits import (
+    CHUNK_BYTES,
+    LARGE_REPLIES_MAX,
+    LARGE_REPLY_TIMEOUT_S,
+    OVERVIEW_BEATS,
+    REPLY_BYTES_MAX,
+)
+from titan.master import namespaces, worker_access
+from titan.master.blobs.access import BlobAccess
+from titan.master.gateway import Caller, Feature
+from titan.master.leader.dispatch import described
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.leader.proposer import Proposer
+from titan.master.leader_forwarding import READ_TIMEOUT_S, LeaderForwarding
+from titan.master.metrics.throughput import Pulse
+from titan.master.state.replica import Replica
+from titan.master.storage.monitor import StorageMonitor
+from titan.master.watch.runs import RunWatches
+from titan.security.permissions import (
+    EVERYBODY,
+    need,
+)
+from titan.spec.version_gates import Since
+from titan.wire.channel import Stream
+from titan.wire.messages import (
+    AskFleet,
+    DescribeJob,
+    ExplainJob,
+    FleetSeen,
+    GetStorage,
+    JobExplained,
+    Message,
+    Read,
+    ReadDone,
+    WatchRun,
+)
+
+_encode = msgspec.msgpack.Encoder().encode
+_FLEET_QUERY: Final = Feature(Since.FLEET_QUERY, "supports worker status queries")
+
+
+@dataclass(eq=False)
+class Reads:
+    """Serves the requests that change nothing."""
+
+    raft: Raft
+    replica: Replica
+    proposer: Proposer
+    forwarding: LeaderForwarding
+    leadership: CurrentLeadership
+    files: BlobAccess
+    storage: StorageMonitor
+    watches: RunWatches
+    pulse: Pulse
+
+    def __post_init__(self) -> None:
+        self._large_replies = asyncio.Semaphore(LARGE_REPLIES_MAX)  # each stays in memory meanwhile
+
+    async def read(self, message: Read, caller: Caller) -> Message:
+        """Answer a question, linearizably unless it says `stale`."""
+        try:
+            query = decode_query(message.query)
+        except msgspec.DecodeError as error:
+            raise UserError(f"unknown or invalid query: {error}") from None
+        by, forwarded = caller.by, caller.forwarded
+        if by.worker:
+            state = worker_access.visible_state(self.replica.state, query, by)
+            return ReadDone(index=state.index, value=_encode(read(state, query)))
+        if isinstance(query, ListNamespaces):  # the answer depends on who asks
+            await self.forwarding.catch_up(forwarded=forwarded)
+            state = self.replica.state
+            return ReadDone(index=state.index, value=_encode(namespaces.open_to(state, by)))
+        if not forwarded:
+            if isinstance(query, GetAttention):  # the leader believes this list
+                viewable = namespaces.viewable(self.replica.state, by, wanted=query.namespaces)
+                query = GetAttention(namespaces=viewable)
+                message = msgspec.structs.replace(message, query=_encode(query))
+            message, by = namespaces.admit(self.replica.state, message, by, about=query)
+        if by is not EVERYBODY:
+            tag = str(type(query).__struct_config__.tag)
+            need(by, query.permission.right, what=f"query {tag}")
+        if message.stale:
+            return self._answer(query, message, age_ms=self.raft.status.heard_ms_ago)
+        done = await self.forwarding.at_leader(
+            message, partial(self._read_here, query), forwarded=forwarded
+        )
+        if isinstance(query, GetArtifact):
+            self.files.note_artifact(done, by)
+        return done
+
+    async def read_chunked(self, message: Read, channel: Stream, caller: Caller) -> Message:
+        """Send a reply of any size in pieces, from this master's state once that is up to date."""
+        if caller.forwarded:
+            raise ProtocolError("unexpected channel Read")
+        await self.forwarding.catch_up()
+        try:
+            async with asyncio.timeout(LARGE_REPLY_TIMEOUT_S), self._large_replies:
+                done = await self.read(msgspec.structs.replace(message, stale=True), caller)
+                assert isinstance(done, ReadDone)
+                for at in range(0, len(done.value), CHUNK_BYTES):
+                    await channel.send(done.value[at : at + CHUNK_BYTES])
+        except TimeoutError:
+            raise TimedOut("sending a large reply took too long") from None
+        return msgspec.structs.replace(done, value=b"")
+
+    async def _read_here(self, query: Query, message: Read) -> Message:
+        await self.raft.read_index(timeout_s=READ_TIMEOUT_S)
+        if isinstance(query, GetAttention):
+            found = self.leadership.need().look_at_attention(query.namespaces)
+            return ReadDone(index=self.replica.state.index, value=_encode(found))
+        return self._answer(query, message, age_ms=0)
+
+    def _answer(self, query: Query, message: Read, *, age_ms: int) -> ReadDone:
+        state = self.replica.state
+        if not isinstance(query, ListOwned):  # for admins, across namespaces
+            state = seen_from(state, message.namespace)
+        if query.cursor is None:
+            value, is_cut = _encode(read(state, query)), False
+        else:
+            _, value, is_cut = read_part(state, query, bytes_max=REPLY_BYTES_MAX)
+        if (is_cut and not message.may_cut) or (
+            len(value) > REPLY_BYTES_MAX and not message.chunked
+        ):
+            raise ReplyTooLarge(
+                "the reply is too large for one message",
+                hint="upgrade this client and all masters, or ask for less at a time",
+            )
+        return ReadDone(index=state.index, value=value, age_ms=age_ms, is_cut=is_cut)
+
+    async def watch_run(self, message: WatchRun, channel: Stream, caller: Caller) -> Message:
+        """Follow a run. A client that waits for a short job shares the Raft round of its result."""
+        if self.proposer.leads and self.watches.has_to_wait(message):
+            try:
+                await self.raft.read_index(timeout_s=READ_TIMEOUT_S, is_lazy=True)
+            except NotLeader:
+                await self.forwarding.catch_up(forwarded=caller.forwarded)
+        else:
+            await self.forwarding.catch_up(forwarded=caller.forwarded)
+        return await self.watches.run(message, channel)
+
+    async def describe(self, message: DescribeJob) -> Message:
+        """What a worker is told of a job, without secrets."""
+        return described(self.replica.state, message)
+
+    # --- what only the leader knows -----------------------------------------------------------
+
+    async def explain(self, message: ExplainJob) -> Message:
+        """Why a job waits, as the planner sees it."""
+        await self.raft.read_index(timeout_s=READ_TIMEOUT_S)
+        state = seen_from(self.replica.state, message.namespace)
+        view = read(state, GetJob(job=message.job, run=message.run))
+        why = self.leadership.need().why(view.run, view.id)
+        return JobExplained(index=state.index, why=_encode(why))
+
+    async def fleet(self, message: AskFleet) -> FleetStatus:
+        """How the workers fare and what waits. The leader's own answer is not encoded."""
+        _FLEET_QUERY.require(self.replica.state.version)
+        if self.proposer.leads:
+            return self._fleet(message)
+        answer = await self.forwarding.at_leader(message, self.tell_fleet)
+        assert isinstance(answer, FleetSeen)
+        return msgspec.msgpack.decode(answer.fleet, type=FleetStatus)
+
+    async def tell_fleet(self, message: AskFleet) -> FleetSeen:
+        """Answer another master; raises `NotLeader` when this one does not lead."""
+        return FleetSeen(fleet=_encode(self._fleet(message)))
+
+    def _fleet(self, asked: AskFleet) -> FleetStatus:
+        term = self.leadership.need()
+        found = term.look_at_fleet(whole=asked.whole, run=asked.run, namespace=asked.namespace)
+        if found.overview is None:
+            return found
+        beats = tuple(self.pulse.beats)[-OVERVIEW_BEATS:]
+        overview = msgspec.structs.replace(found.overview, beats=beats)
+        return msgspec.structs.replace(found, overview=overview)
+
+    def usage(self, message: GetStorage, caller: Caller) -> Awaitable[Message]:
+        """Storage usage and budgets as the leader enforces them. An older leader cannot be asked."""
+        if message.stale or self.replica.state.version < Since.STORAGE_BUDGETS:
+            return self.storage.report(message)
+        return self.forwarding.at_leader(message, self.storage.report, forwarded=caller.forwarded)

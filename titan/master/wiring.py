@@ -1,0 +1,307 @@
+"""The parts of one master and how they are connected. It opens nothing and decides nothing.
+
+`app.py` opens and closes the parts. Open clusters never import the modules for TLS.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from titan.fsm.state.model import State
+from titan.master.blobs.access import BlobAccess
+from titan.master.blobs.keeper import BlobKeeper
+from titan.master.blobs.ledger import BlobLedger
+from titan.master.blobs.store import BlobStore
+from titan.master.config import MasterConfig
+from titan.master.connections import Connections
+from titan.master.discovery.publisher import RoutePublisher
+from titan.master.http.api import Api
+from titan.master.http.health import Operations
+from titan.master.http.identities import Identities
+from titan.master.http.server import Http
+from titan.master.http.trusted_proxies import TrustedProxies
+from titan.master.key_escrow import KeyEscrow
+from titan.master.key_exchange import KeyExchange
+from titan.master.leader.bundle_archives import BundleArchives
+from titan.master.leader.bundle_scans import BundleScanner
+from titan.master.leader.clock import LeaderClock
+from titan.master.leader.clock_check import ClockCheck
+from titan.master.leader.deadlock_monitor import DeadlockMonitor
+from titan.master.leader.due_backups import BackupScheduler
+from titan.master.leader.due_schedules import CronScheduler
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.leader.event_triggers import EventTriggers
+from titan.master.leader.file_triggers import FileTriggers
+from titan.master.leader.leadership import Leadership
+from titan.master.leader.proposer import Proposer
+from titan.master.leader.replicas import ReplicaController
+from titan.master.leader.services import LeaderService
+from titan.master.leader.transient import ResultCollector
+from titan.master.leader.version_upgrade import VersionUpgrade
+from titan.master.leader_forwarding import LeaderForwarding
+from titan.master.logs.packs import LogPacker
+from titan.master.membership.audit_notes import AuditNotes
+from titan.master.membership.identity import load_identity
+from titan.master.membership.local import LocalMember
+from titan.master.membership.members import Members
+from titan.master.membership.status import MasterStatus
+from titan.master.metrics.jobs import JobFigures
+from titan.master.metrics.throughput import Pulse
+from titan.master.notices.alert_monitor import AlertMonitor
+from titan.master.notices.outbox import Notifier, carriers
+from titan.master.objects.storage import ObjectStorage
+from titan.master.objects.upkeep import BlobMover, DamageChecker, ObjectCollector
+from titan.master.providers.registry import Providers
+from titan.master.public_url import PublicUrl
+from titan.master.reads import Reads
+from titan.master.request_routes import gateway_of
+from titan.master.runtime import Runtime
+from titan.master.secrets import Secrets
+from titan.master.state.replica import Replica
+from titan.master.storage.enforcer import StorageEnforcer
+from titan.master.storage.monitor import StorageMonitor
+from titan.master.storage.retention import RetentionEnforcer
+from titan.master.traces.exporter import TraceExporter, Traces
+from titan.master.watch.runs import RunWatches
+from titan.master.writes import Writes
+from titan.providers import ProviderContext
+from titan.security.keyring import Keyring
+
+if TYPE_CHECKING:
+    from titan.master.security import Security
+
+
+class Master:
+    """Each part is made after those that it uses. `runtime`: of a simulation."""
+
+    def __init__(self, config: MasterConfig, runtime: Runtime | None = None) -> None:
+        is_real = runtime is None
+        self.runtime = runtime = runtime or Runtime()
+        identity = load_identity(config.data_dir, address=config.listen)
+        identity.join = config.join or identity.join
+        self.config = config = msgspec.structs.replace(config, join=identity.join)
+        self.replica = replica = Replica()
+        security = None
+        if config.uses_tls:
+            from titan.master.security import Security
+
+            security = Security(config, member_id=identity.member_id, state=self.state)
+        self.security = security
+        tls = security.credentials.client if security else None
+        self.member = member = LocalMember(
+            config, identity, replica=replica, runtime=runtime, tls=tls
+        )
+        self.raft = raft = member.raft
+        self.clock = clock = LeaderClock(
+            wall_ms=runtime.now_ms,
+            monotonic_s=runtime.clock,
+            committed_ms=lambda: replica.state.now_ms,
+        )
+        self.proposer = proposer = Proposer(
+            raft,
+            now_ms=clock.now_ms,
+            corrected_ms=clock.corrected_ms,
+            unsettled=lambda: replica.state.unsettled,
+            version=lambda: replica.state.version,
+        )
+
+        self._keyring = security.keyring if security else Keyring(config.data_dir)
+        self.keys = KeyExchange(
+            self._keyring,
+            member.peers,
+            address=config.listen,
+            voters=lambda: raft.status.voters,
+            version=lambda: replica.state.version,
+            now_ms=runtime.now_ms,
+        )
+        self.secrets = Secrets(self.keys, self._keyring, proposer, state=self.state)
+        self.providers = Providers(
+            ProviderContext(data_dir=config.data_dir),
+            masters=member.masters,
+            token_of=security.launch_token if security else lambda _launch: "",
+            secrets=self.secrets,
+            loaded=runtime.providers,
+        )
+        pages = str(PublicUrl.parse(config.public_url))
+        self.traces = Traces(replica, now_ms=clock.now_ms, pages=pages)
+        self._carriers = runtime.carriers or carriers()
+        self.leadership = leadership = CurrentLeadership(
+            raft,
+            replica,
+            proposer,
+            address=config.listen,
+            masters=config.founders,
+            now_ms=clock.now_ms,
+            providers=self.providers,
+            token_of=security.jobs.token_of if security else None,
+            trace_of=self.traces.header_of,
+            secrets=self.secrets,
+            services=self._leader_services,
+        )
+        self.forwarding = forwarding = LeaderForwarding(
+            raft=raft, replica=replica, proposer=proposer, peers=member.peers
+        )
+        raft.on_status(lambda status: leadership.masters_changed(status.voters))
+
+        self.ledger = BlobLedger(replica, leadership)
+        store = BlobStore(config.data_dir / "blobs")
+        self.storage = storage = StorageMonitor(
+            replica, memory_bytes=runtime.memory_bytes, free_disk_bytes=store.free_bytes
+        )
+        self.blobs = BlobKeeper(
+            store,
+            replica,
+            member.peers,
+            address=config.listen,
+            publish=partial(forwarding.at_leader, here=self.ledger.stored),
+            storage=storage,
+            objects=ObjectStorage(
+                self.state,
+                secret=self.secrets.of_bucket,
+                record=partial(forwarding.at_leader, here=self.ledger.record),
+                now_ms=clock.now_ms,
+            ),
+            is_current=member.is_current,
+        )
+        self.files = files = BlobAccess(replica, catch_up=forwarding.catch_up)
+
+        pulse = Pulse(now_ms=clock.now_ms)
+        self._job_figures = JobFigures(replica, now_ms=clock.now_ms, leads=self.leads, pulse=pulse)
+        self.writes = Writes(
+            replica, proposer, forwarding, storage, files, self.providers, leadership.foresee
+        )
+        watches = RunWatches(replica, heard_ms_ago=lambda: raft.status.heard_ms_ago)
+        self.reads = Reads(
+            raft, replica, proposer, forwarding, leadership, files, storage, watches, pulse
+        )
+        notes = AuditNotes(replica, proposer)
+        members = Members(
+            raft, member.peers, notes=notes, address=config.listen, cluster_id=member.cluster_id
+        )
+        self.status = MasterStatus(
+            config,
+            replica,
+            member,
+            members,
+            leadership,
+            storage,
+            self.traces,
+            credentials=security.credentials if security else None,
+            now_ms=runtime.now_ms,
+            is_real=is_real,
+        )
+        if security is not None:
+            self._connect(security)
+        gateway = gateway_of(self, notes)
+        self.connections = Connections(
+            replica, member, security, gateway, leadership, self.blobs, files
+        )
+
+    def state(self) -> State:
+        """The current state; a snapshot replaces the object."""
+        return self.replica.state
+
+    def leads(self) -> bool:
+        """Whether this master accepts proposals."""
+        return self.proposer.leads
+
+    def _connect(self, security: Security) -> None:
+        from titan.master.security import Cluster
+        from titan.master.sign_in.service import SignIns
+
+        security.cluster = Cluster(
+            routes=self.forwarding,
+            leads=self.leads,
+            keys=self.keys,
+            has_left=self.member.transport.was_removed,
+            catch_up=self.forwarding.catch_up,
+            write=self.writes.as_master,
+            propose=self.leadership.propose,
+        )
+        security.sign_ins = SignIns(
+            state=self.state,
+            keys=self.keys,
+            keyring=security.keyring,
+            write=self.writes.applied_here,
+            certify=security.certify,
+        )
+
+    def _leader_services(self, term: Leadership) -> list[LeaderService]:
+        """The services that run during one term."""
+        raft, peers, config, now_ms = self.raft, self.member.peers, self.config, self.clock.now_ms
+        pages = str(PublicUrl.parse(config.public_url))
+        term.sessions.archives = BundleArchives(self.blobs)
+        services = [
+            KeyEscrow(term, self._keyring, self.keys),
+            VersionUpgrade(term, raft, peers, self.status.version),
+            ClockCheck(term, raft, peers, self.runtime.now_ms),
+            CronScheduler(term, self.clock.time_of_day_ms),
+            EventTriggers(term),
+            FileTriggers(term, self.secrets),
+            Notifier(term, self.secrets, now_ms, self._carriers, pages),
+            AlertMonitor(
+                term, raft, peers, config.listen, self.status.troubles, self.storage.warnings
+            ),
+            DeadlockMonitor(term, now_ms),
+            ReplicaController(term, now_ms),
+            StorageEnforcer(term, peers, self.storage),
+            RetentionEnforcer(term, now_ms),
+            LogPacker(term, self.blobs),
+            ObjectCollector(term, self.blobs.objects, now_ms),
+            DamageChecker(term, self.blobs.objects),
+            BlobMover(term, self.blobs.objects, self.blobs),
+            BundleScanner(term, self.blobs),
+            ResultCollector(term),
+            RoutePublisher(term),
+            TraceExporter(term, self.traces),
+        ]
+        if self.status.is_real:
+            services.append(
+                BackupScheduler(term, raft, self.secrets, self.blobs, now_ms, config.data_dir)
+            )
+        if config.join_secret:
+            from titan.master.kubernetes.join_secret import JoinSecretPublisher
+
+            services.append(JoinSecretPublisher(term, config.join_secret, now_ms))
+        if security := self.security:
+            from titan.master.authorities import CaRotation
+
+            ids = self.member.member_ids
+            services.append(
+                CaRotation(term, security.keyring, self.keys, ids, lambda: security.authorities)
+            )
+        return services
+
+    def make_http(self) -> Http:
+        """The HTTP server, once the state is loaded."""
+        config = self.config
+        security = None if config.is_lenient else self.security
+        return Http(
+            tls=security.credentials.pages if security else None,
+            address=config.http,
+            bind=config.bind,
+            public=PublicUrl.parse(config.public_url),
+            proxies=TrustedProxies(config.trusted_proxies),
+            api=Api(
+                gateway=self.connections.gateway,
+                reads=self.reads,
+                secrets=self.secrets,
+                sign_ins=self.security.sign_ins if self.security else None,
+                identities=security.identities if security else Identities(self.state, seals=None),
+            ),
+            operations=Operations(
+                certificate_ends_ms=lambda: security.credentials.ends_ms if security else 0,
+                raft=self.raft,
+                replica=self.replica,
+                proposer=self.proposer,
+                lag=self.member.lag,
+                storage=self.storage,
+                blobs=self.blobs,
+                jobs=self._job_figures,
+                leadership=self.leadership,
+                traces=self.traces,
+            ),
+        )
