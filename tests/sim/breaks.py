@@ -7,6 +7,7 @@ must find violations; `test_breaks.py` holds it to that.
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
@@ -14,6 +15,7 @@ import msgspec
 import titan.consensus.segment
 import titan.consensus.snapshots
 import titan.exec.app
+import titan.exec.functions.process
 import titan.exec.volumes.archive
 import titan.fsm.coordination.kv
 import titan.fsm.coordination.locks
@@ -21,7 +23,7 @@ import titan.fsm.effects
 import titan.fsm.propagation.pending
 import titan.fsm.sharing.claims
 import titan.master.leader.elections
-from tests.sim import open_runs
+from tests.sim import calls, open_runs
 from tests.sim.disk import HostDisk
 from titan.api.commands import decode_client_command
 from titan.api.coordination import AcquireLock, KvPut
@@ -277,6 +279,30 @@ def eager_sweeps() -> None:
     ObjectCollector._is_orphan = lambda _self, _store, key: "titan-" not in key
 
 
+def stale_results() -> None:
+    """Workers that take the result of the call before for that of this one."""
+    honest, earlier = titan.exec.functions.process.report_decoder, [b""]
+
+    def decode(body: bytes) -> Any:
+        report = honest.decode(body)
+        if isinstance(report, int) or report.exit_code or report.is_large:
+            return report
+        earlier.append(report.output)
+        return msgspec.structs.replace(report, output=earlier.pop(0) or report.output)
+
+    calls.FIRST_SEED = 0
+    titan.exec.functions.process.report_decoder = SimpleNamespace(decode=decode)
+
+
+def swapped_inputs() -> None:
+    """Workers that hand a call the results of its parents in the wrong order."""
+    honest = titan.exec.functions.process.frame
+    calls.FIRST_SEED = 0
+    titan.exec.functions.process.frame = lambda order: honest(
+        order if order.large_inputs else msgspec.structs.replace(order, inputs=order.inputs[::-1])
+    )
+
+
 BREAKS: Final[dict[str, Callable[[], None]]] = {
     one.__name__.replace("_", "-"): one
     for one in (
@@ -304,6 +330,8 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         empty_volumes,
         stale_routes,
         eager_sweeps,
+        stale_results,
+        swapped_inputs,
     )
 }
 

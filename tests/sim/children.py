@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import errno
 import random
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+import socket
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
+from tests.sim.function_processes import SimFunctionProcess, call_file
 from tests.sim.loop import Life, SimLoop
 from titan.exec.handover import records
 from titan.exec.handover.inheritance import Inheritance, OldWarden, catch_up
@@ -30,7 +32,7 @@ STUBBORN: Final = 0.1  # of the processes do not care for TERM
 
 @dataclass(slots=True)
 class Execution:
-    """One process of one attempt, as it saw itself."""
+    """One process or call of one attempt, as it saw itself."""
 
     run: str
     job: str
@@ -46,6 +48,9 @@ class Execution:
     rendezvous: tuple[bytes | None, ...] = ()
     ended_s: float | None = None
     exit_code: int | None = None
+    call: str = ""  # whether a function's process is "shared" or its "own"; "" for other jobs
+    value: Any = field(default=None, repr=False)  # what the function returned or raised
+    blob: str = ""  # the digest of a result that is too large for the state
 
 
 class Executions:
@@ -55,11 +60,14 @@ class Executions:
         self.rng = rng
         self.note = note
         self.all: list[Execution] = []
+        self.idle_exits: set[int] = set()  # of shared processes; a call may have been on its way
         self.is_quick = False  # after the heal: what is slow then is the cluster
         self.on_began: Callable[[Execution], None] = lambda _execution: None
         self.on_working: list[Callable[[Execution, Path], None]] = []
 
-    def began(self, env: Mapping[bytes, bytes], *, life: Life, now_s: float) -> Execution:
+    def began(
+        self, env: Mapping[bytes, bytes], *, life: Life, now_s: float, call: str = ""
+    ) -> Execution:
         attempt = int(env[b"TITAN_ATTEMPT"])
         execution = Execution(
             run=env[b"TITAN_RUN_ID"].decode(),
@@ -69,6 +77,7 @@ class Executions:
             life=repr(life),
             host=life.host,
             started_s=now_s,
+            call=call,
             secret=env.get(b"PW", b"").decode(),
             is_bad=env.get(b"VERSION") == b"bad",
             rank=int(env.get(b"NODE_RANK", 0)),
@@ -95,17 +104,20 @@ class SimWarden:
     loop: SimLoop
     executions: Executions
     detached: ClassVar[dict[str, list[SimWarden]]] = {}  # by host
+    all: ClassVar[list[SimWarden]] = []
 
     def __init__(self, reports: WardenListener) -> None:
         life = self.loop.current
         assert life is not None
         self._reports, self._life = reports, life
-        self._running: dict[AttemptId, tuple[Execution, Path, bool]] = {}
+        self._running: dict[AttemptId, tuple[Execution, Path] | SimFunctionProcess] = {}
+        self._stubborn: set[AttemptId] = set()
         self._standby = StandbyQueue()
         self._custody = Custody()
         self._signalled: set[AttemptId] = set()
         self._is_handed_over = False
         self.pid = 1
+        self.all.append(self)
 
     def spawn(
         self,
@@ -116,12 +128,14 @@ class SimWarden:
         env: Mapping[bytes, bytes],
         log: Path,
         how: Mapping[str, Any] | None = None,
-        door: object = None,
+        door: socket.socket | None = None,
     ) -> None:
-        assert door is None, "functions are not simulated"
         order = SpawnOrder(attempt, list(argv), bytes(cwd), dict(env), bytes(log), how={})
         is_standby = how is not None and how.get("is_standby")
-        self.loop.later(SPAWN_S, self._standby.add if is_standby else self._start, order)
+        if is_standby:
+            self.loop.later(SPAWN_S, self._standby.add, order)
+        else:
+            self.loop.later(SPAWN_S, self._start, order, door and door.dup())
 
     def release(self, attempt: AttemptId, *, passes_slot: bool) -> None:
         self.loop.later(
@@ -135,59 +149,109 @@ class SimWarden:
         self.loop.later(SPAWN_S, self._standby.stop_passing)
         self.loop.later(SPAWN_S, self.loop.post, self._life, self._reports.on_passing_stopped)
 
-    def _start(self, order: SpawnOrder | None) -> None:
+    def _start(self, order: SpawnOrder | None, door: socket.socket | None = None) -> None:
         if order is None or not self._life.is_alive or self._is_handed_over:
             return
-        attempt, env, log = AttemptId(order.key), order.env, Path(order.log.decode())
+        attempt, log = AttemptId(order.key), Path(order.log.decode())
         rng = self.executions.rng
         refused = errno.EAGAIN if rng.random() < 0.01 else 0
         if refused or not log.parent.is_dir():
             number = refused or errno.ENOENT
             self.loop.post(self._life, self._reports.on_start_failed, attempt, number, "")
+            if door is not None:
+                door.close()
             return
+        if door is None and call_file(order) is None:
+            self._start_program(order, log)
+            return
+        self._running[attempt] = SimFunctionProcess(
+            order,
+            door,
+            worker=self._life,
+            on_exit=lambda code: self.loop.later(0.0, self._exit, attempt, code),
+        )
+        if rng.random() < STUBBORN:
+            self._stubborn.add(attempt)
+        self.loop.post(self._life, self._reports.on_started, attempt, 1000 + abs(attempt))
+
+    def _start_program(self, order: SpawnOrder, log: Path) -> None:
+        attempt, env = AttemptId(order.key), order.env
         execution = self.executions.began(env, life=self._life, now_s=self.loop.now)
         log.write_bytes(execution.output)
         for work in self.executions.on_working:
             work(execution, Path(order.cwd.decode()))
-        output = Path(env[b"TITAN_OUTPUT"].decode())
-        self._running[attempt] = execution, output, rng.random() < STUBBORN
+        self._running[attempt] = execution, Path(env[b"TITAN_OUTPUT"].decode())
+        if self.executions.rng.random() < STUBBORN:
+            self._stubborn.add(attempt)
         duration_s, code = self.executions.draw_end()
         self.loop.post(self._life, self._reports.on_started, attempt, 1000 + attempt)
         if b"TITAN_PORT" not in env or execution.rendezvous[0] or code:  # a service may crash
             self.loop.later(duration_s, self._exit, attempt, code)
 
+    @property
+    def _is_detached(self) -> bool:
+        return self in self.detached.get(self._life.host, ())
+
     def _exit(self, attempt: AttemptId, code: int) -> None:
-        is_detached = self in self.detached.get(self._life.host, ())
-        if attempt not in self._running or not (self._life.is_alive or is_detached):
+        if attempt not in self._running or not (self._life.is_alive or self._is_detached):
             return
-        execution, output, _ = self._running.pop(attempt)
-        code = code or int(not output.parent.is_dir())  # it notices that it cannot write its output
-        execution.ended_s, execution.exit_code = self.loop.now, code
+        process, log_bytes = self._running.pop(attempt), 0
+        if isinstance(process, SimFunctionProcess):
+            process.end(code)
+            started_s, log_bytes = process.started_s, process.log_bytes
+        else:
+            execution, output = process
+            code = code or int(not output.parent.is_dir())  # it cannot write its output
+            execution.ended_s, execution.exit_code = self.loop.now, code
+            if code == 0:
+                output.write_bytes(execution.output)
+            started_s = execution.started_s
         self.executions.note(f"attempt {attempt} exits {code}")
-        if code == 0:
-            output.write_bytes(execution.output)
-        duration_us = int((self.loop.now - execution.started_s) * 1e6)
-        ending = ((code, duration_us, 0, 0, 0), now_ms(), attempt in self._signalled)
+        duration_us = int((self.loop.now - started_s) * 1e6)
+        ending = ((code, duration_us, log_bytes, 0, 0), now_ms(), attempt in self._signalled)
         self._custody.exited(attempt, ending)
-        if is_detached:
+        if self._is_detached:
             return
         successor = self._standby.job_ended(attempt, has_succeeded=not code)
         if successor is not None:
             self.loop.post(self._life, self._reports.on_slot_passed, attempt)
-        self.loop.post(self._life, self._report, attempt, code, duration_us)
+        self.loop.post(self._life, self._report, attempt, code, duration_us, log_bytes)
         self._start(successor)
 
-    def _report(self, attempt: AttemptId, code: int, duration_us: int) -> None:
-        if self in self.detached.get(self._life.host, ()):
+    def _report(self, attempt: AttemptId, code: int, duration_us: int, log_bytes: int) -> None:
+        if self._is_detached:
             return
         self._reports.on_exited(
-            attempt, exit_code=code, duration_us=duration_us, log_bytes=0, cpu_us=0, memory_kb=0
+            attempt,
+            exit_code=code,
+            duration_us=duration_us,
+            log_bytes=log_bytes,
+            cpu_us=0,
+            memory_kb=0,
         )
+
+    def _drop(self, *, but: Collection[int] = ()) -> None:
+        """Its processes end, and nobody hears of it."""
+        for key in [key for key in self._running if key not in but]:
+            if isinstance(process := self._running.pop(key), SimFunctionProcess):
+                process.end(None)
+
+    @classmethod
+    def bury(cls) -> None:
+        """A worker has died, and with it the processes that it has not handed over."""
+        for warden in cls.all:
+            if not (warden._life.is_alive or warden._is_detached):
+                warden._drop()
+
+    @classmethod
+    def function_processes(cls, host: str) -> list[SimFunctionProcess]:
+        """Those that live on a machine."""
+        own = (one for each in cls.all if each._life.host == host for one in each._running.values())
+        return [one for one in own if isinstance(one, SimFunctionProcess)]
 
     def terminate(self, attempt: AttemptId) -> None:
         self._signalled.add(attempt)
-        running = self._running.get(attempt)
-        if running is not None and not running[2]:
+        if attempt in self._running and attempt not in self._stubborn:
             self.loop.later(0.01, self._exit, attempt, TERMINATED)
 
     def kill(self, attempt: AttemptId) -> None:
@@ -209,25 +273,28 @@ class SimWarden:
     def detach(self) -> None:
         self._is_handed_over = True
         self._standby = StandbyQueue()
-        self._running = {
-            key: one for key, one in self._running.items() if key in self._custody.kept
-        }
+        self._drop(but=[kept.key for kept in self._custody.kept.values()])
         self.detached.setdefault(self._life.host, []).append(self)
 
     @classmethod
     def inherit(cls, _folder: Path) -> Inheritance:
         """Replaces `titan.exec.handover.inheritance.inherit`."""
         wardens = cls.detached.pop(cls.loop.current.host, [])
-        return Inheritance([OldWarden(1, one, bytearray(), one._records(), []) for one in wardens])
+        found = Inheritance([OldWarden(1, one, bytearray(), one._records(), []) for one in wardens])
+        for record in found.records:
+            if record.order.spec.call is not None:
+                what = "upload of a result" if record.result else "call"
+                SimFunctionProcess.world.happened(f"{what} handed over")
+        return found
 
     def _records(self) -> list[records.Record]:
         return [
             catch_up(
                 records.decode(kept.record),
-                was_signalled=key in self._signalled if key in self._running else None,
+                was_signalled=kept.key in self._signalled if kept.key in self._running else None,
                 ending=kept.ending,
             )
-            for key, kept in self._custody.kept.items()
+            for kept in self._custody.kept.values()
         ]
 
     @staticmethod
@@ -235,8 +302,8 @@ class SimWarden:
         """Replaces `InheritedWarden`."""
         warden = old.link
         warden._reports, warden._life = reports, warden.loop.current
-        warden.keys = list(warden._custody.kept)
+        warden.keys = [one.process.key for one in old.records if one.process is not None]
         return warden
 
     async def close(self) -> None:
-        self._running.clear()
+        self._drop()

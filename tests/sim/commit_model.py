@@ -14,6 +14,7 @@ from titan.api.coordination import KvPut
 from titan.api.effects import CommitEffects, SetOutput
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.runs import AddJobs
+from titan.api.waits import LendSlot
 from titan.fsm.state.model import State
 
 KEYS: Final = "commit/"  # the beginning of the keys that commits write
@@ -26,6 +27,8 @@ class CommitModel:
     def __init__(self, *, violate: Callable[[str], None], happened: Callable[[str], None]) -> None:
         self.done: dict[str, int] = {}  # key → the index of the commit that wrote it
         self.outputs: dict[int, bytes] = {}  # that attempts committed; the last one counts
+        self.succeeded: set[int] = set()  # attempts whose success was accepted
+        self.lenders: set[int] = set()  # attempts that have lent their slot
         self._newest: dict[tuple[str, str], int] = {}  # attempt of each job
         self._job_of: dict[int, tuple[str, str]] = {}
         self._ranks: dict[int, range] = {}  # attempt → those that were assigned with it
@@ -41,9 +44,12 @@ class CommitModel:
                 self._job_of |= dict.fromkeys(ranks, (command.run, command.job))
                 self._ranks |= dict.fromkeys(ranks, ranks)
             case FinishAttempt(exit_code=0, cause=""):
+                self.succeeded.add(command.attempt)
                 self._over[command.attempt] = index
             case FinishAttempt() | ReleaseAttempt():
                 self._over |= dict.fromkeys(self._ranks[command.attempt], index)
+            case LendSlot():
+                self.lenders.add(attempt)
             case CommitEffects():
                 self._committed(command, attempt=attempt, index=index, state=state)
 

@@ -6,9 +6,11 @@ import asyncio
 import os
 import random
 import shutil
+import time
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
+from tests.sim.children import SimWarden
 from tests.sim.disk import HostDisk
 from tests.sim.loop import Life, ProcessGone
 from titan.consensus.library import Core
@@ -20,7 +22,6 @@ from titan.master.app import run_master
 from titan.master.config import MasterConfig
 from titan.master.runtime import Runtime
 from titan.master.wiring import Master
-from titan.sdk.async_client import AsyncClient
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -266,10 +267,19 @@ class WorkerHost(Host):
                 lost_after_ms=self.lost_after_ms,
                 time_limit_ms=self.time_limit_ms if self._has_limit else None,
                 advertise=self.name,
+                wall_clock_ns=time.time_ns,  # the default is bound to the real clock
                 peer_port=None if self.name.endswith("2") else PORT,
             )
         )
         return self.worker.run()
+
+    def hand_over(self) -> bool:
+        """Begin a restart that leaves the jobs running. Returns whether it could."""
+        if self.life is None or self.worker is None or self.is_restarting:
+            return False
+        self.is_restarting = True
+        self.world.loop.spawn(self.life, self.worker.hand_over(), name=f"restart of {self.name}")
+        return True
 
     def become_double_of(self, other: WorkerHost) -> None:
         """Copy the identity of another worker, as people do who copy a data directory."""
@@ -286,6 +296,7 @@ class WorkerHost(Host):
     def died(self, *, power: bool, is_clean: bool) -> None:
         worker, self.worker = self.worker, None
         self.is_restarting = False
+        SimWarden.bury()
         if not is_clean:
             for name in ("_outbox", "_data"):  # the kernel closes files and gives up locks
                 opened = getattr(worker, name, None)
@@ -300,8 +311,7 @@ class ClientHost(Host):
     """A machine with one client on it."""
 
     async def main(self) -> None:
-        client = AsyncClient(self.world.addresses, deadline_s=self.world.settings.deadline_s)
-        await self.world.workload.live(self, client)
+        await self.world.workload.live(self, self.world.client())
 
     def may_end(self, error: BaseException | None) -> bool:
         return error is None

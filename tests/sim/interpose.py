@@ -30,9 +30,11 @@ import titan.exec.services.ports
 import titan.exec.services.prober
 import titan.exec.services.usage
 import titan.master.app
+import titan.master.leader.last_inputs
 import titan.master.watch.watcher
+import titan.sdk.graph.projects
 from tests.sim.children import Executions, SimWarden
-from tests.sim.loop import SimLoop
+from tests.sim.loop import LIFE, SimLoop
 from tests.sim.rollouts import probe
 from tests.sim.routes import SimProxy
 from titan import limits
@@ -64,6 +66,16 @@ class _Threads:
         pass
 
 
+class _Environ(type(os.environ)):  # type: ignore[misc]
+    """Each function process has variables of its own: by them the SDK knows which attempt it is."""
+
+    def __getitem__(self, name: str) -> str:
+        life = LIFE.get()
+        if life is not None and name in life.environ:
+            return life.environ[name]
+        return super().__getitem__(name)
+
+
 def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     """Replace time, chance, threads and the warden for the rest of this process's life."""
     entropy = random.Random(f"entropy {seed}")
@@ -77,6 +89,8 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     os.environ.update(LOGNAME="sim", USER="sim", HOME="/", LANG="C.UTF-8")
     for name in [name for name in os.environ if name.startswith("TITAN_")]:
         del os.environ[name]
+    os.environ.__class__ = _Environ
+    titan.sdk.graph.projects.is_installed = lambda _path: True  # or this repository is uploaded
 
     _Threads.loop = SimWarden.loop = loop
     SimWarden.executions = executions
@@ -99,6 +113,8 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     titan.exec.host.resources.heartbeat = _without_machine(titan.exec.host.resources.heartbeat)
     for kind in (Connection, titan.master.watch.watcher.Watcher):
         kind.__hash__ = _by_number(itertools.count(1))  # type: ignore[method-assign, assignment]
+    Path.stat = _without_real_time(Path.stat)  # type: ignore[method-assign]
+    titan.master.leader.last_inputs.LAST_INPUT_BYTES_MIN = limits.OUTPUT_BYTES_MAX
     for name, value in SMALL.items():
         setattr(limits, name, value)
 
@@ -111,6 +127,24 @@ def _without_machine(heartbeat: Callable[..., Heartbeat]) -> Callable[..., Heart
         return replace(seen, load_milli=0, memory_free_mb=0, disk_free_mb=0)
 
     return beat
+
+
+class _LogStatus:
+    """Workers tell when a log ended by its change time, which the kernel takes from the real clock."""
+
+    def __init__(self, real: os.stat_result) -> None:
+        self._real, self.st_ctime_ns = real, time.time_ns()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._real, name)
+
+
+def _without_real_time(stat: Callable[..., os.stat_result]) -> Callable[..., Any]:
+    def status(path: Path, **how: Any) -> Any:
+        real = stat(path, **how)
+        return _LogStatus(real) if "logs" in path.parts else real
+
+    return status
 
 
 def _by_number(numbers: Any) -> Callable[[Any], int]:

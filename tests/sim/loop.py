@@ -12,6 +12,7 @@ import contextvars
 import heapq
 import itertools
 import random
+import select
 import sys
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
@@ -39,6 +40,9 @@ class Life:
         self.is_paused = False
         self.wall_offset_s = 0.0
         self.busy_until = 0.0
+        self.environ: dict[
+            str, str
+        ] = {}  # what it sees in `os.environ` beside the simulation's own
         self.held_calls: deque[asyncio.Handle] = deque()
         self.held_timers: deque[asyncio.Handle] = deque()
         self.context = contextvars.copy_context()
@@ -108,6 +112,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._ready: deque[asyncio.Handle] = deque()
         self._timers: list[tuple[float, int, asyncio.Handle]] = []
         self._numbers = itertools.count(1)
+        self._watched: dict[tuple[int, int], asyncio.Handle] = {}  # by descriptor and event
         self._graveyard: list[
             asyncio.Task[Any]
         ] = []  # the dead must not be unwound by the collector
@@ -145,7 +150,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     def _run_ready(self) -> None:
         ready, left = self._ready, CALLBACKS_MAX
-        while ready:
+        while ready or (self._watched and self._poll()):
             left -= 1
             if left < 0:
                 raise RuntimeError(f"{CALLBACKS_MAX} callbacks at one instant: {ready[0]!r}")
@@ -165,6 +170,23 @@ class SimLoop(asyncio.AbstractEventLoop):
                 handle._run()
                 self.current = None
 
+    def _poll(self) -> bool:
+        """Queue the callbacks of ready descriptors, in the order of their registration: numbers vary.
+
+        Only socket pairs within this process are watched. They deliver at once, so no chance comes in.
+        """
+        poll, wanted = select.poll(), dict.fromkeys((fd for fd, _ in self._watched), 0)
+        for fd, event in self._watched:
+            wanted[fd] |= event
+            poll.register(fd, wanted[fd])
+        if happened := dict(poll.poll(0)):
+            for (fd, event), handle in self._watched.items():
+                life = handle._context[LIFE]
+                is_held = life.is_paused or life.busy_until > self.now
+                if happened.get(fd, 0) & (event | select.POLLHUP) and not is_held:
+                    self._ready.append(handle)
+        return bool(self._ready)
+
     # --- lives -----------------------------------------------------------------------------
 
     def spawn(self, life: Life, work: Coroutine[Any, Any, Any], *, name: str) -> None:
@@ -178,6 +200,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._graveyard += sorted(tasks, key=lambda task: task.number)
         life.held_calls.clear()
         life.held_timers.clear()
+        for key in [key for key, one in self._watched.items() if one._context[LIFE] is life]:
+            del self._watched[key]
 
     def busy(self, life: Life, seconds: float) -> None:
         """The life blocks in a call for so long, from the moment that its clock shows."""
@@ -246,6 +270,24 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         pass  # dropped when its time comes
+
+    def add_reader(self, fd: int, callback: Any, *args: Any) -> None:
+        self._watched[fd, select.POLLIN] = asyncio.Handle(callback, args, self)
+
+    def add_writer(self, fd: int, callback: Any, *args: Any) -> None:
+        self._watched[fd, select.POLLOUT] = asyncio.Handle(callback, args, self)
+
+    def remove_reader(self, fd: int) -> bool:
+        return self._unwatch(fd, select.POLLIN)
+
+    def remove_writer(self, fd: int) -> bool:
+        return self._unwatch(fd, select.POLLOUT)
+
+    def _unwatch(self, fd: int, event: int) -> bool:
+        handle = self._watched.pop((fd, event), None)
+        if handle is not None:
+            handle.cancel()
+        return handle is not None
 
     def create_future(self) -> asyncio.Future[Any]:
         return SimFuture(loop=self)

@@ -1,8 +1,8 @@
 """I17: each future of an open run gets its own job's result, no reader mixes two attempts of a stream,
 and every open run finishes, also if its client disappears.
 
-The SDK's own sender and reader do the work. Jobs stand in for function calls: the output of each is the
-list of its items, which it also emits. Those of odd jobs name their attempt, so a retry changes them.
+The SDK's own sender and reader do the work. Half of the calls are those of `calls.py`. The others are
+generators; the items of odd ones name their attempt, so a retry changes them.
 """
 
 from __future__ import annotations
@@ -11,23 +11,24 @@ import asyncio
 import contextlib
 import json
 import random
-from collections.abc import Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from tests.sim.children import Execution
+from tests.sim import calls
+from tests.sim.function_processes import Broken
 from tests.sim.loop import Life
 from titan.api.calls import EmitItems, ItemBatch
 from titan.errors import Conflict, TitanError
 from titan.fsm.state.model import State
-from titan.ids import AttemptId, JobId
-from titan.sdk.async_client import AsyncClient
-from titan.sdk.graph.pipeline import Pipeline
+from titan.ids import AttemptId
+from titan.sdk import task
+from titan.sdk.graph.pipeline import numbered_call
+from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs import sender
-from titan.spec.model import JobSpec
+from titan.sdk.task.context import identity
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -38,9 +39,13 @@ _SENDERS_MAX: Final = 3
 _ITEMS: Final = 4
 
 
-def is_streamed(execution: Execution) -> bool:
-    """Whether the process is of one of these jobs."""
-    return execution.job.startswith(_PREFIX)
+@task(job_id=_PREFIX.removesuffix("-"), retries=3, retry_backoff_ms=20)
+async def count(items: int) -> AsyncIterator[Any]:
+    me = identity()
+    for number in range(items):
+        yield [me.job, 0 if _is_repeatable(me.job) else me.attempt, number]
+        await asyncio.sleep(calls.Calls.current.rng.choice((0.0, 0.02, 0.1)))
+    await calls.work()
 
 
 def _is_repeatable(job: str) -> bool:
@@ -51,7 +56,7 @@ class OpenRuns:
     def __init__(self, world: World) -> None:
         self._world = world
         self._rng = random.Random(f"open runs {world.seed}")
-        self._senders = self._lives = 0
+        self._senders = 0
         self._futures: dict[str, Future[Any]] = {}
         self._streamed: dict[str, list[Any]] = {}  # what readers have got, to the end
         sender.OPEN_RUN_LEASE_S = 3.0  # so that outages outlast it
@@ -62,40 +67,28 @@ class OpenRuns:
             return
         if self._rng.random() < 0.05:
             self._senders += 1
-            self._spawn(host, self._send(host))
+            self._world.workload.spawn(host, self._send(host))
 
-    def began(self, execution: Execution) -> None:
-        """The process gets its output, and emits it item by item."""
-        version = 0 if _is_repeatable(execution.job) else execution.attempt
-        items = [[execution.job, version, number] for number in range(_ITEMS)]
-        execution.output = json.dumps(items).encode()
-        self._spawn(execution.host, self._emit(AttemptId(execution.attempt), items))
-
-    def _spawn(self, host: str, work: Coroutine[Any, Any, None]) -> None:
-        self._lives += 1
-        life, at_work = Life(host, 2_000_000 + self._lives), self._world.workload.at_work
-
-        async def live() -> None:
-            await work
-            del at_work[life]
-
-        at_work[life] = None
-        self._world.loop.spawn(life, live(), name=f"open run {life}")
-
-    def _client(self) -> AsyncClient:
-        return AsyncClient(self._world.addresses, deadline_s=self._world.settings.deadline_s)
+    def emitter(self, host: str, attempt: int) -> Callable[[bytes | None], None]:
+        """Takes the items of a generator, then None. What it sends may arrive after the attempt's end."""
+        items: asyncio.Queue[bytes | None] = asyncio.Queue()
+        life = Life(host, 4_000_000 + attempt)
+        self._world.loop.spawn(life, self._emit(AttemptId(attempt), items), name=f"items {life}")
+        return items.put_nowait
 
     async def _send(self, host: str) -> None:
         rng = self._rng
-        sending = sender.Sender(self._client(), "open", labels={}, calls_max=rng.choice((None, 2)))
+        sending = sender.Sender(
+            self._world.client(), "open", labels={}, calls_max=rng.choice((None, 2))
+        )
         serving = asyncio.create_task(sending.serve())
         for _ in range(rng.choice((2, 4, 8))):
             call = self._call()
             sending.queue.append(call)
             sending.wake.set()
             await asyncio.sleep(rng.choice((0.0, 0.05, 0.3)))
-            if sending.run_ids:
-                self._spawn(host, self._read(sending.run_ids[-1], call.node.id))
+            if sending.run_ids and call.node.id.startswith(_PREFIX):
+                self._world.workload.spawn(host, self._read(sending.run_ids[-1], call.node.id))
         if rng.random() < 0.25:
             self._world.happened("open run abandoned")
             serving.cancel()
@@ -105,23 +98,28 @@ class OpenRuns:
             await serving
 
     def _call(self) -> sender.Queued:
-        job = JobId(f"{_PREFIX}{len(self._futures)}")
-        graph = Pipeline("open")
-        graph._specs.append(JobSpec(id=job, argv=(b"/bin/true",), retries=3, retry_backoff_ms=20))
-        future = self._futures[job] = Future()
-        return sender.Queued(graph, SimpleNamespace(id=job), None, future)  # type: ignore[arg-type]
+        is_streamed = self._rng.random() < 0.5
+        function, args = (
+            (count, (_ITEMS,)) if is_streamed else self._world.workload.calls.draw_call({})
+        )
+        if not is_streamed:
+            function = function.options(job_id="item")  # no other run has jobs of this name
+        graph, node = numbered_call(
+            function, args, {}, number=len(self._futures) + 1, snapshots=Snapshots(), uses=()
+        )
+        future = self._futures[node.id] = Future()
+        return sender.Queued(graph, node, None, future)
 
-    async def _emit(self, attempt: AttemptId, items: list[Any]) -> None:
-        async with self._client() as client:
+    async def _emit(self, attempt: AttemptId, items: asyncio.Queue[bytes | None]) -> None:
+        async with self._world.client() as client:
             with contextlib.suppress(TitanError):  # as in the SDK, any error ends the sending
-                for item in items:
-                    batch = ItemBatch(msgspec.msgpack.encode([json.dumps(item).encode()]))
+                while (item := await items.get()) is not None:
+                    batch = ItemBatch(msgspec.msgpack.encode([item]))
                     await client._write(EmitItems(batch=batch), attempt=attempt)
                     self._world.happened("item emitted")
-                    await asyncio.sleep(self._rng.choice((0.0, 0.02, 0.2)))
 
     async def _read(self, run: str, job: str) -> None:
-        async with self._client() as client:
+        async with self._world.client() as client:
             try:
                 self._streamed[job] = [item async for item in client.stream(run, job)]
                 self._world.happened("stream read")
@@ -138,14 +136,16 @@ class OpenRuns:
 
     def judge(self, state: State) -> Iterator[str]:
         """What is wrong at the end."""
-        jobs = [job for run in state.runs.values() for job in run.jobs.values()]
         for name, future in self._futures.items():
-            outputs = [json.loads(job.output or b"null") for job in jobs if job.id == name]
-            if len(outputs) > 1 or not future.done():
-                yield f"I17 {name} has {len(outputs)} jobs, and its future is {future._state}"
-            elif future.exception() is None:
+            runs = [run for run in state.runs.values() if name in run.jobs]
+            if len(runs) > 1 or not future.done():
+                yield f"I17 {name} has {len(runs)} jobs, and its future is {future._state}"
+            elif (error := future.exception()) is None:
                 self._world.happened("future resolved")
-                if [future.result()] != outputs:
-                    yield f"I17 the future of {name} has {future.result()}, not {outputs}"
-            if name in self._streamed and [self._streamed[name]] != outputs:
-                yield f"I17 a reader of {name} got {self._streamed[name]}, not {outputs}"
+                self._world.workload.calls.received(runs[0].id, name, future.result(), by="future")
+            elif isinstance(error, Broken):
+                self._world.workload.calls.failed(runs[0].id, name, error)
+            if name in self._streamed:
+                outputs = [json.loads(run.jobs[name].output or b"null") for run in runs]
+                if [self._streamed[name]] != outputs:
+                    yield f"I17 a reader of {name} got {self._streamed[name]}, not {outputs}"

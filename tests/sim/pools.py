@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import Collection, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
@@ -62,6 +63,7 @@ class PoolHost(WorkerHost):
             peer_port=None,
             launch=self.order.launch,
             ephemeral=True,
+            wall_clock_ns=time.time_ns,
         )
         self.worker = Worker(config)
         return self.worker.run()

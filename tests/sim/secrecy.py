@@ -10,7 +10,6 @@ import random
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from tests.sim.open_runs import is_streamed
 from tests.sim.rollouts import is_service
 from titan.errors import TitanError
 from titan.sdk.async_client import AsyncClient
@@ -58,8 +57,8 @@ class Secrecy:
     def judge(self) -> Iterator[str]:
         """What is wrong at the end."""
         for execution in self._world.executions.all:
-            if is_streamed(execution):
-                continue
+            if execution.call and execution.run not in self._world.workload.submissions:
+                continue  # of an open run
             if is_service(execution) or execution.run in (
                 *self._world.workload.tenants.runs,
                 *self._world.workload.transient.runs,

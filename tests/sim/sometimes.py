@@ -41,6 +41,14 @@ HAPPENED: Final = (
     "future resolved", "open run abandoned", "item emitted", "stream read", "stream changed",
     "launch queued", "launch joined", "launch refused", "orphan ended",
     "transient result recomputed", "bucket down", "blob in a bucket", "object deleted",
+    "call in a new process", "call in a warm process", "isolated call", "log of a call read",
+    "large argument passed", "large result stored", "large result passed",
+    "result written over an input",
+    "result reached a call", "result reached a parent", "result reached a client",
+    "result reached a future", "exception reached its caller", "call lent its slot",
+    "shared process died in a call", "shared process killed in a call",
+    "call timed out", "running call cancelled",
+    "call handed over", "upload of a result handed over",
 )  # fmt: skip  # what is rarer is counted, and reported, but comes in some hundreds of seeds only by luck
 
 

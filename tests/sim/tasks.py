@@ -19,7 +19,6 @@ import msgspec
 from tests.sim.children import Execution
 from tests.sim.commit_model import COUNTER, KEYS
 from tests.sim.loop import Life
-from tests.sim.open_runs import is_streamed
 from tests.sim.rollouts import is_service
 from titan.api.runs import AddJobs
 from titan.api.waits import SuspendAttempt, Wait
@@ -64,9 +63,8 @@ class Tasks:
     def _began(self, execution: Execution) -> None:
         if is_service(execution):
             return  # its run is not one of the submissions
-        if is_streamed(execution):
-            self._world.workload.open_runs.began(execution)
-            return
+        if execution.call:
+            return  # its function is what it does
         rng = self._rng
         if execution.run in self._world.workload.tenants.runs:
             return  # the model of commits counts the keys of the default namespace

@@ -43,10 +43,11 @@ def test_forty_seeds_hold_every_invariant() -> None:
 
 @pytest.mark.timeout(400)
 def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
-    once = reports("--first", "3", "--seeds", "3", "--seconds", "4")
+    once = reports("--first", "42", "--seeds", "3", "--seconds", "4")
     # Another start, other seeds before it, and another size of environment: other addresses in memory.
-    again = reports("--first", "2", "--seeds", "4", "--seconds", "4", PADDING="x" * 3000)
+    again = reports("--first", "41", "--seeds", "4", "--seconds", "4", PADDING="x" * 3000)
     assert len(once) == 3
+    assert all(report["happened"]["call in a warm process"] for report in once)
     assert again[1:] == once
     assert len({report["digest"] for report in again}) == 4
 
@@ -68,6 +69,7 @@ def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
         ("partial-commits", "I3"),
         ("unfenced-commits", "I4"),
         ("foreign-dispatch", "I5"),
+        ("stale-results", "I3"),
         ("no-sync", ""),  # which invariant goes first depends on what the power cut took
     ],
 )

@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING
 from chaos.checkers.linear import check_keys
 from chaos.checkers.locks import check_locks
 from chaos.checkers.order import check_order
-from tests.sim.children import Execution
+from tests.sim.children import Execution, Executions, SimWarden
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.files.blob_refs import with_parts
 from titan.fsm.invariants import validate
 from titan.fsm.jobs.ranks import record_of
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId
@@ -151,6 +152,7 @@ def judge(world: World) -> None:
         *workload.tenants.judge(state),
         *workload.transient.judge(state),
         *workload.open_runs.judge(state),
+        *workload.calls.judge(state),
         *workload.rollouts.judge(state),
         *workload.volumes.judge(),
         *workload.storage.judge(state),
@@ -199,7 +201,9 @@ def _work(world: World, state: State) -> Iterator[str]:
         yield from _dispatch(world, execution)
     for run in state.runs.values():
         for job in run.jobs.values():
-            yield from _results(run, job, by_attempt, world.witness.commits.outputs)
+            yield from _results(
+                run, job, by_attempt, world.witness.commits.outputs, world.executions
+            )
             yield from _isolation(run, job, by_job.get((run.id, job.id), []))
             yield from world.workload.ranks.judge(run, job, by_attempt)
             yield from _order(run, job, by_job)
@@ -214,7 +218,11 @@ def _dispatch(world: World, execution: Execution) -> Iterator[str]:
 
 
 def _results(
-    run: Run, job: Job, by_attempt: dict[int, list[Execution]], committed: dict[int, bytes]
+    run: Run,
+    job: Job,
+    by_attempt: dict[int, list[Execution]],
+    committed: dict[int, bytes],
+    executions: Executions,
 ) -> Iterator[str]:
     """I3: what was accepted is what one process really did; nothing is accepted twice.
 
@@ -234,6 +242,8 @@ def _results(
         if record is None or record.cause:
             continue
         ran = by_attempt.get(record.attempt, [])
+        if not ran and record.exit_code in executions.idle_exits and decode_spec(job).call:
+            continue  # a shared process ended before it read the call
         if (
             not ran
             or ran[0].exit_code != record.exit_code
@@ -290,3 +300,11 @@ def leftovers(world: World) -> Iterator[str]:
         found = {name: count for name, count in left.items() if count}
         if found:
             yield f"I10 {host.name} still has {found}"
+    for worker in world.workers:
+        processes = SimWarden.function_processes(worker.name)
+        if busy := [one.execution for one in processes if one.execution is not None]:
+            yield f"I10 {worker.name} still makes the calls {busy}"
+        # An idle process has a file to print to. Results, and files of ended processes, must be gone.
+        files = {path for path in worker.folder.glob("**/calls/*") if path.is_file()}
+        if left := files - {one.log for one in processes}:
+            yield f"I10 {worker.name} still has {sorted(one.name for one in left)} of calls"

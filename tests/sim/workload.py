@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos.history import History, Op
+from tests.sim.calls import Calls
 from tests.sim.happenings import Happenings
 from tests.sim.locking import Locking
+from tests.sim.loop import Life
 from tests.sim.messages import Messages
 from tests.sim.open_runs import OpenRuns
 from tests.sim.people import People
@@ -40,7 +42,6 @@ from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:
     from tests.sim.hosts import Host
-    from tests.sim.loop import Life
     from tests.sim.world import World
 
 VALUES: Final = ("a", "b", "c")
@@ -75,6 +76,8 @@ class Workload:
         self.at_work: dict[Life | None, None] = {}
         self.finished_ok = self.finished_unknown = 0
         self._seen: dict[str, str | None] = {}
+        self._programs = 0
+        self.calls = Calls(world)
         self.locking = Locking(self, rng)
         self.tenants = Tenants(world)
         self.transient = TransientRuns(world)
@@ -96,6 +99,18 @@ class Workload:
         return [repr(life) for life in self.at_work if life is not None and life.is_alive]
 
     # --- lives -----------------------------------------------------------------------------
+
+    def spawn(self, host: str, work: Coroutine[Any, Any, None]) -> None:
+        """A program that no fault kills. The cluster is not at rest before it has ended."""
+        self._programs += 1
+        life = Life(host, 2_000_000 + self._programs)
+
+        async def live() -> None:
+            await work
+            del self.at_work[life]
+
+        self.at_work[life] = None
+        self.world.loop.spawn(life, live(), name=f"program {life}")
 
     async def live(self, host: Host, client: AsyncClient) -> None:
         """One client until the end of the workload."""
@@ -245,12 +260,18 @@ class Workload:
         if len(self.submissions) >= RUNS_MAX:
             return
         run = new_run_id()
-        jobs = self._draw_jobs("j", count=self.rng.choice((1, 1, 2, 3, 5, 8)))
+        graph = self.calls.draw() if self.calls.is_next() else None
+        if graph is None:
+            jobs = self._draw_jobs("j", count=self.rng.choice((1, 1, 2, 3, 5, 8)))
+        else:
+            jobs = self.calls.specs(graph)
         submission = self.submissions[run] = Submission(run, {job.id: job for job in jobs})
         command = SubmitRun(run=run, name="sim", jobs=jobs, **self.sharing.for_run())
         self.world.note(f"{name} submits {run} of {len(jobs)} jobs")
         for again in range(2 if self.rng.random() < 0.2 else 1):
             try:
+                if graph is not None:
+                    await client._store_blobs(graph.blobs())
                 await client._write(command)
             except Conflict as error:
                 if error.reason != "run_exists":
@@ -264,6 +285,8 @@ class Workload:
             if again:
                 self.world.happened("submission repeated")
             self._ended(f"{name} submit {run} ok, time {again + 1}", ok=True)
+        if graph is not None and submission.is_acked:
+            self.spawn(name, self.calls.follow(run, graph))
 
     def _draw_jobs(self, prefix: str, *, count: int, parents: tuple[str, ...] = ()) -> Any:
         rng = self.rng

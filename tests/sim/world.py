@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import tempfile
 import traceback
 from collections import Counter
 from collections.abc import Callable, Collection
@@ -20,6 +21,7 @@ import titan.master.wiring
 from tests.sim.children import Executions
 from tests.sim.explanations import check_explanations
 from tests.sim.faults.plan import Faults
+from tests.sim.function_processes import SimFunctionProcess
 from tests.sim.hosts import PORT, ClientHost, Host, MasterHost, WorkerHost
 from tests.sim.interpose import interpose
 from tests.sim.ledger import Ledger, watched_member, watched_replica
@@ -99,7 +101,8 @@ class World:
         self.disk_rng = random.Random(f"disks {seed}")
         self.executions = Executions(random.Random(f"jobs {seed}"), self.note)
         interpose(self.loop, seed=seed, executions=self.executions)
-        SimProxy.world = self
+        SimProxy.world = SimFunctionProcess.world = self
+        tempfile.tempdir = str(folder)  # the dead do not clean up
         self.ledger = Ledger(violate=self.violate, note=self._note_bytes)
         self.witness = Witness(violate=self.violate, happened=self.happened)
         self.tasks = Tasks(self, random.Random(f"tasks {seed}"))
@@ -165,6 +168,10 @@ class World:
         life = self.loop.current
         assert life is not None
         return life
+
+    def client(self) -> AsyncClient:
+        """A new client for the current life."""
+        return AsyncClient(self.addresses, deadline_s=self.settings.deadline_s)
 
     def master_of(self, life: Life) -> MasterHost:
         return next(master for master in self.all_masters if master.name == life.host)

@@ -58,11 +58,7 @@ class Machines(Hurting):
     def restart_worker(self) -> str | None:
         """It hands its jobs over to its next process."""
         host = self.rng.choice(self.world.workers)
-        if host.life is None or host.worker is None or host.is_restarting:
-            return None
-        host.is_restarting = True
-        self.world.loop.spawn(host.life, host.worker.hand_over(), name=f"restart of {host.name}")
-        return host.name
+        return host.name if host.hand_over() else None
 
     def double_worker(self) -> str | None:
         """A second machine runs with the identity of a worker."""
