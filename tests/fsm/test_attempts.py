@@ -13,7 +13,7 @@ from titan.api.coordination import KvPut
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.workers import ExpireWorker, SetWorkerMode
-from titan.fsm.jobs.retry_policy import backoff_ms, decode_spec
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptRevoked, JobReady, TimerSet
 from titan.fsm.kernel.outcomes import Rejected
 from titan.ids import AttemptId, JobId, RunId, WorkerId
@@ -258,17 +258,6 @@ def test_retries_back_off_and_double_up_to_the_cap(machine: MachineDriver) -> No
         assert machine.wait(delay_ms - 1) == 0
         assert machine.wait(1) == 1
         assert machine.told(JobReady) == [JobReady(run, JobId("a"))]
-
-
-def test_backoff_doubles_and_is_capped_for_every_attempt() -> None:
-    assert [backoff_ms(n, base_ms=10, cap_ms=75) for n in (1, 2, 3, 4, 1000)] == [
-        10,
-        20,
-        40,
-        75,
-        75,
-    ]
-    assert backoff_ms(5, base_ms=0, cap_ms=75) == 0
 
 
 def test_only_the_last_attempts_are_remembered(machine: MachineDriver) -> None:

@@ -23,6 +23,7 @@ from tests.cluster.receiver import Receiver, receiving
 from tests.fsm.driver import MachineDriver
 from titan.api.backups import NoteBackup, PlanBackups
 from titan.api.channels import ListChannels, NoteTrouble, NoticeView, SetChannel
+from titan.backoff import Backoff
 from titan.extras import install_hint
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
@@ -391,7 +392,7 @@ async def test_a_message_that_keeps_failing_is_shown_and_overtaken(monkeypatch) 
     for about in ("POISON", "m2"):
         machine.do(NoteTrouble(kind="master-down", about=about))
     for pause_s in (0, 0, 100):
-        monkeypatch.setattr(outbox, "_PAUSE_FIRST_S", pause_s)
+        monkeypatch.setattr(outbox, "_BACKOFF_S", Backoff(pause_s, cap=300))
         assert await told.look() == []
     assert await told.look() == ["A master is down"]
     assert read(machine.state, ListChannels())[0].problem == "500"

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from titan import limits
+from titan.backoff import Backoff
 from titan.consensus.config import RaftConfig
 from titan.consensus.identity import Bindings
 from titan.consensus.membership import REMOVED_REASON, Roster
@@ -23,8 +24,7 @@ from titan.wire.endpoint import dial
 from titan.wire.handler import Handler, Refusing
 from titan.wire.messages import ROLE_PEER, Hello, Welcome
 
-_BACKOFF_MIN_S: Final = 0.02
-_BACKOFF_MAX_S: Final = 1.0
+_BACKOFF_S: Final = Backoff(0.02, cap=1.0, factor=1.6)
 _DIAL_TIMEOUT_S: Final = 2.0
 
 _log = logging.getLogger(__name__)
@@ -267,8 +267,7 @@ class PeerTransport:
     # --- dialling --------------------------------------------------------------------------
 
     async def _keep_dialled(self, peer: str) -> None:
-        backoff_s = _BACKOFF_MIN_S
-        last_reason = ""
+        failures, last_reason = 0, ""
         while True:
             try:
                 connection = await self._dial(peer)
@@ -278,10 +277,10 @@ class PeerTransport:
                 if str(error) != last_reason:
                     _tell(peer, error)
                 last_reason = str(error)
-                await self._pause(peer, backoff_s)
-                backoff_s = min(_BACKOFF_MAX_S, backoff_s * 1.6)
+                await self._pause(peer, _BACKOFF_S.jittered(failures, draw=random.random()))
+                failures += 1
                 continue
-            backoff_s, last_reason = _BACKOFF_MIN_S, ""
+            failures, last_reason = 0, ""
             await self._serve(peer, connection)
 
     def _was_removed(self, peer: str) -> None:
@@ -309,7 +308,7 @@ class PeerTransport:
         """Wait, unless the peer shows up by itself meanwhile."""
         self._wake[peer].clear()
         try:
-            async with asyncio.timeout(backoff_s * random.uniform(0.5, 1.0)):
+            async with asyncio.timeout(backoff_s):
                 await self._wake[peer].wait()
         except TimeoutError:
             pass

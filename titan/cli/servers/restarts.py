@@ -8,8 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-_WAIT_FIRST_S: Final = 1.0
-_WAIT_LAST_S: Final = 30.0
+from titan.backoff import Backoff
+
+_BACKOFF_S: Final = Backoff(1.0, cap=30.0)
 _STEADY_S: Final = 60.0  # who lived so long begins with the shortest wait again
 
 
@@ -29,12 +30,12 @@ class Process(Protocol):
 @dataclass(slots=True)
 class _Life:
     began_s: float
-    wait_s: float = 0.0
+    restarts: int = 0  # since it last ran steadily
     due_s: float | None = None  # while it waits to be started again
 
 
 class Restarts:
-    """See the module. All members run when it is made."""
+    """Restarts members that died, with backoff. All members run when it is made."""
 
     def __init__(self, *, now_s: float) -> None:
         self._now_s = now_s
@@ -51,18 +52,18 @@ class Restarts:
             self._left.add(member.name)
             return "exited"
         if life.due_s is None:
-            is_steady = now_s - life.began_s >= _STEADY_S
-            life.wait_s = _WAIT_FIRST_S if is_steady else min(life.wait_s * 2, _WAIT_LAST_S)
-            life.wait_s = life.wait_s or _WAIT_FIRST_S
-            life.due_s = now_s + life.wait_s
+            if now_s - life.began_s >= _STEADY_S:
+                life.restarts = 0
+            wait_s = _BACKOFF_S.delay(life.restarts)
+            life.due_s, life.restarts = now_s + wait_s, life.restarts + 1
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
-            return f"died ({how}); restarting in {life.wait_s:.0f} s"
+            return f"died ({how}); restarting in {wait_s:.0f} s"
         if now_s >= life.due_s:
             try:
                 member.start()
             except OSError as error:  # no memory or no room: what took them may be what ended it
-                life.due_s = now_s + _WAIT_LAST_S
-                return f"failed to start ({error.strerror}); retrying in {_WAIT_LAST_S:.0f} s"
+                life.due_s = now_s + _BACKOFF_S.cap
+                return f"failed to start ({error.strerror}); retrying in {_BACKOFF_S.cap:.0f} s"
             life.began_s, life.due_s = now_s, None
         return ""
 

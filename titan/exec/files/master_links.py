@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 
 from titan.api.base import Command
 from titan.api.commands import encode_command
+from titan.backoff import Backoff
 from titan.errors import (
     Conflict,
     DiskFull,
@@ -52,8 +53,7 @@ T = TypeVar("T")
 
 _DIAL_TIMEOUT_S: Final = 2.0
 _QUESTION_TIMEOUT_S: Final = 5.0
-_BACKOFF_S: Final = 0.05
-_BACKOFF_CAP_S: Final = 1.0
+_BACKOFF_S: Final = Backoff(0.05, cap=1.0)
 _TAKES_S: Final = 60.0  # besides what its size takes
 
 
@@ -230,7 +230,7 @@ class MasterLinks:
     ) -> T:
         """Try one master after the other until it works or the time is over."""
         until_s = time.monotonic() + time_s
-        pause_s, full = _BACKOFF_S, 0
+        retries = full = 0
         while True:
             address = ""
             try:
@@ -241,12 +241,12 @@ class MasterLinks:
                     full += 1
                 if full >= max(1, len(self._masters())):
                     raise
-                if not error.retryable or time.monotonic() + pause_s > until_s:
+                if not error.retryable or time.monotonic() + _BACKOFF_S.delay(retries) > until_s:
                     raise
                 if address:
                     self._rest(address)
-            await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
-            pause_s = min(2 * pause_s, _BACKOFF_CAP_S)
+            await asyncio.sleep(_BACKOFF_S.jittered(retries, draw=random.random()))
+            retries += 1
 
     # --- masters ------------------------------------------------------------------------------
 

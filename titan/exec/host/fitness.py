@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from titan.backoff import Backoff
 from titan.errors import Unavailable
 from titan.limits import (
     DISK_FREE_MIN_BYTES,
@@ -47,8 +48,8 @@ class Fitness:
             return self._rests_until_ms - now_ms  # what was on its way here already
         if now_ms - self._rests_until_ms > UNFIT_REST_LAST_MS:
             self._failures = 0
-        rest_ms = min(UNFIT_REST_FIRST_MS << self._failures, UNFIT_REST_LAST_MS)
-        self._failures = min(self._failures + 1, 16)
+        rest_ms = Backoff(UNFIT_REST_FIRST_MS, cap=UNFIT_REST_LAST_MS).delay(self._failures)
+        self._failures += 1
         self._rests_until_ms, self._why = now_ms + rest_ms, why
         return rest_ms
 

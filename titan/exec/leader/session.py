@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 import msgspec
 
+from titan.backoff import Backoff
 from titan.errors import (
     AccessDenied,
     Conflict,
@@ -38,8 +39,7 @@ log = logging.getLogger(__name__)
 
 _DIAL_TIMEOUT_S: Final = 2.0
 _REGISTER_TIMEOUT_S: Final = 3.0  # a leader without a quorum never answers
-_BACKOFF_FIRST_S: Final = 0.02
-_BACKOFF_LAST_S: Final = 1.0
+_BACKOFF_S: Final = Backoff(0.02, cap=1.0)
 _EAGER_TRIES: Final = 40  # of a new worker, before it backs off: its masters may be starting too
 _REDIRECTS_MAX: Final = 3  # followed at once; more of them are masters that disagree
 _CONFLICTS_MAX: Final = 20  # over ten seconds: a dead connection counts as live for about five
@@ -161,7 +161,7 @@ class LeaderSession:
                 known = (address, str(error)) in told
                 told.add((address, str(error)))
                 _tell(address, error, is_known=known)
-            await asyncio.sleep(_backoff_s(max(failures, 0)))
+            await asyncio.sleep(_BACKOFF_S.jittered(max(failures, 0), draw=random.random()))
             failures += 1
 
     def _choose(self) -> str:
@@ -275,9 +275,3 @@ def _tell(address: str, error: TitanError, *, is_known: bool) -> None:
         log.warning("no session with %s: %s; %s", address, error, error.hint)
     else:
         log.info("no session with %s: %s", address, error)
-
-
-def _backoff_s(failures: int) -> float:
-    """20 ms, doubled per failure, at most 1 s; jittered so that workers do not come back in step."""
-    full_s: float = min(_BACKOFF_FIRST_S * 2 ** min(failures, 10), _BACKOFF_LAST_S)
-    return full_s * random.uniform(0.5, 1.0)

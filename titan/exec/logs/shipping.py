@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.api.files import KeepLogs
+from titan.backoff import Backoff
 from titan.errors import Conflict, TitanError
 from titan.exec.files.master_links import MasterLinks
 from titan.files.fileset import sha256_of
@@ -31,8 +32,7 @@ from titan.wire.log_pack import PackWriter
 log = logging.getLogger(__name__)
 
 _PENDING: Final = ".unsent"
-_RETRY_S: Final = 1.0
-_RETRY_CAP_S: Final = 60.0
+_BACKOFF_S: Final = Backoff(1.0, cap=60.0)
 
 
 class Finished(NamedTuple):
@@ -110,8 +110,7 @@ class LogShipper:
         return batch
 
     async def _send_batch(self, batch: list[Finished]) -> None:
-        pause_s = _RETRY_S
-        for _ in range(LOG_SHIP_TRIES_MAX):
+        for retries in range(LOG_SHIP_TRIES_MAX):
             try:
                 await self._send(batch)
             except Conflict as error:
@@ -119,8 +118,7 @@ class LogShipper:
                 return
             except (TitanError, OSError) as error:
                 log.info("upload of %d logs is delayed: %s", len(batch), error)
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, _RETRY_CAP_S)
+                await asyncio.sleep(_BACKOFF_S.delay(retries))
             else:
                 _unmark(batch)
                 return

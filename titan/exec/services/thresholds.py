@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.backoff import Backoff
 from titan.spec.service import HealthSpec, RestartSpec
 
 STARTING: Final = "starting"
 HEALTHY: Final = "healthy"
 UNHEALTHY: Final = "unhealthy"
-_EAGER_FIRST_MS: Final = 25  # a new service is asked often, so that its dependants need not wait
-_EAGER_LAST_MS: Final = 500
+_EAGER_MS: Final = Backoff(25, cap=500)  # a new service is asked often: its dependants wait
 
 
 class HealthThresholds:
@@ -51,8 +51,7 @@ class HealthThresholds:
         is_new = not self.health and now_ms - self._started_ms < self._spec.start_period_ms
         if not is_new:
             return self._spec.interval_ms
-        eager_ms = min(_EAGER_FIRST_MS << min(self._asked, 10), _EAGER_LAST_MS)
-        return min(eager_ms, self._spec.interval_ms)
+        return min(_EAGER_MS.delay(self._asked), self._spec.interval_ms)
 
     def is_hopeless(self, *, now_ms: int) -> bool:
         """Whether it has been unhealthy for so long that it should be started again."""

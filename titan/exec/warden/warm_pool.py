@@ -18,12 +18,13 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
+from titan.backoff import Backoff
+
 SERVERS_MAX = 3  # about 10 MB each; the one that was idle longest goes
 BLANKS = 6  # kept ready: forks are cheaper by the half dozen
 _BLANKS_LOW = 2  # so few bring the next request
 _ASK_MAX = 16  # descriptors in one message
-_BACKOFF_FIRST_S = 0.2
-_BACKOFF_LAST_S = 60.0
+_BACKOFF_S = Backoff(0.2, cap=60.0)
 _STEADY_S = 60.0  # a server that lived so long is not one that cannot live
 _PATH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "warm_server.py")  # noqa: PTH118, PTH120, PTH100
 _CONTROL_FD = 3
@@ -234,8 +235,8 @@ class WarmPool:
         self._let_go(server)
 
     def _back_off(self, now_s: float) -> None:
-        self._not_before_s = now_s + min(_BACKOFF_FIRST_S * 2**self._failures, _BACKOFF_LAST_S)
-        self._failures = min(self._failures + 1, 16)
+        self._not_before_s = now_s + _BACKOFF_S.delay(self._failures)
+        self._failures += 1
 
     def _let_go(self, server: Server) -> None:
         self._leaving |= {server.pid, *(blank.pid for blank in server.blanks)}

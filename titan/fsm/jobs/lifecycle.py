@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from titan.api.states import JobState
+from titan.backoff import Backoff
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import checkpoints
@@ -21,7 +22,6 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import (
     Policy,
     asks_first,
-    backoff_ms,
     may_be_timed,
     policy_of,
 )
@@ -127,10 +127,8 @@ def retry_later(turn: Turn, run: Run, job: Job, *, policy: Policy) -> None:
     """RUNNING → PENDING after a failure that a retry may mend."""
     job.retries_used += 1
     _move(turn, run, job, to=JobState.PENDING)
-    delay_ms = backoff_ms(
-        job.retries_used, base_ms=policy.retry_backoff_ms, cap_ms=policy.retry_backoff_cap_ms
-    )
-    _resume(turn, run, job, policy=policy, delay_ms=delay_ms)
+    backoff = Backoff(policy.retry_backoff_ms, cap=policy.retry_backoff_cap_ms)
+    _resume(turn, run, job, policy=policy, delay_ms=backoff.delay(job.retries_used - 1))
 
 
 def give_back(turn: Turn, run: Run, job: Job, *, delay_ms: int = 0) -> None:

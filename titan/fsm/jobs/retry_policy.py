@@ -103,14 +103,3 @@ def new_service(job: Job, *, of: str = "") -> Service:
         scale=policy.replicas,
         ends_with_run=policy.lifetime == "run",
     )
-
-
-def backoff_ms(attempt: int, *, base_ms: int, cap_ms: int) -> int:
-    """Delay before the `attempt`-th retry (1 is the first), in milliseconds.
-
-    Doubles from `base_ms` and never exceeds `cap_ms`. No jitter: this runs inside apply, where
-    every replica must get the same number. Callers outside the state machine add their own.
-    """
-    assert attempt >= 1
-    doublings = min(attempt - 1, 64)  # beyond that every base has met the cap
-    return min(base_ms << doublings, cap_ms)

@@ -9,8 +9,9 @@ fenced, and the planner may move the service. The back-off grows only while ends
 from __future__ import annotations
 
 from titan.api.states import JobState
+from titan.backoff import Backoff
 from titan.fsm.jobs import lifecycle
-from titan.fsm.jobs.retry_policy import backoff_ms, service_policy_of
+from titan.fsm.jobs.retry_policy import service_policy_of
 from titan.fsm.kernel.events import WorkerChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
@@ -83,10 +84,8 @@ def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ra
     service.restarts += 1
     job.reason = reason
     restart = service_policy_of(job).restart or DEFAULT_RESTART
-    delay_ms = backoff_ms(
-        service.quick_failures, base_ms=restart.backoff_ms, cap_ms=restart.backoff_cap_ms
-    )
-    lifecycle.give_back(turn, run, job, delay_ms=delay_ms)
+    backoff = Backoff(restart.backoff_ms, cap=restart.backoff_cap_ms)
+    lifecycle.give_back(turn, run, job, delay_ms=backoff.delay(service.quick_failures - 1))
 
 
 def _why_give_up(state: State, run: Run, job: Job, service: Service, *, cause: str) -> str | None:

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from titan.api.backups import NoteBackup
+from titan.backoff import Backoff
 from titan.consensus.api import Raft
 from titan.errors import TitanError, Unavailable, UserError
 from titan.fsm.state.backups import BackupPlan
@@ -93,7 +94,7 @@ class BackupScheduler(LeaderService):
             log.info("backup %s to %s: %d new files", answer.name, plan.to, answer.new_files)
         if problem:
             log.warning("backup to %s failed: %s", plan.to, problem)
-            pause_ms = min(BACKUP_RETRY_MS_FIRST << min(plan.failures, 16), BACKUP_RETRY_MS_LAST)
+            pause_ms = Backoff(BACKUP_RETRY_MS_FIRST, cap=BACKUP_RETRY_MS_LAST).delay(plan.failures)
             again_ms = self.now_ms() + pause_ms
             note = msgspec.structs.replace(note, next_ms=again_ms, problem=problem)
         await self.commit(note)

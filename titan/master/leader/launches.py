@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from titan.api.base import Command
 from titan.api.workers import ExpireWorker, ReportProvider, SettleLaunch
-from titan.fsm.jobs.retry_policy import backoff_ms
+from titan.backoff import Backoff
 from titan.fsm.state.model import State
 from titan.fsm.state.records import ASKED, AWAITED, ENDING, JOINED, STARTED, Launch, Pool
 from titan.ids import is_job_id
@@ -154,7 +154,7 @@ class Launcher:
             self._settle(launch.id, "ended")
             return
         log.warning("ending launch %s failed and will be retried: %s", launch.id, why)
-        wait_ms = backoff_ms(count, base_ms=LAUNCH_BACKOFF_MS, cap_ms=LAUNCH_BACKOFF_CAP_MS)
+        wait_ms = Backoff(LAUNCH_BACKOFF_MS, cap=LAUNCH_BACKOFF_CAP_MS).delay(count - 1)
         self._end_failures[launch.id] = (count, self._now_ms() + wait_ms)
         if self._state().version >= Since.POOL_PROVIDERS and why != launch.message:
             self._settle(launch.id, "stuck", why=why)

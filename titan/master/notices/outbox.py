@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from titan.api.channels import DeferNotices, SettleNotice
+from titan.backoff import Backoff
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.channels import Notice
@@ -42,8 +43,7 @@ from titan.spec.version_gates import Since
 
 log = logging.getLogger(__name__)
 
-_PAUSE_FIRST_S: Final = 1.0
-_PAUSE_LAST_S: Final = 300.0
+_BACKOFF_S: Final = Backoff(1.0, cap=300.0)
 _Batch: TypeAlias = tuple[Notice, ...]  # one message, which goes by the number of the first
 
 
@@ -169,7 +169,7 @@ class Notifier(LeaderService):
     def _back_off(self, notice: Notice, error: DeliveryError) -> None:
         known = self._retries.pop(notice.number, None)
         failures = known.failures + 1 if known else 1
-        pause_s = min(_PAUSE_FIRST_S * 2 ** min(failures - 1, 20), _PAUSE_LAST_S)
+        pause_s = _BACKOFF_S.delay(failures - 1)
         pause_s = max(pause_s, min(error.after_s, NOTICE_KEEP_TRYING_MS / 1000))
         # If a message fails after overtaking another, the receiver is down: restore their order.
         earlier = [

@@ -28,6 +28,7 @@ from typing import Final
 
 import msgspec
 
+from titan.backoff import Backoff
 from titan.limits import WEBHOOK_DEADLINE_S
 from titan.master.outbound import DeliveryError, post
 from titan.providers import (
@@ -43,8 +44,7 @@ from titan.spec import portable
 
 log = logging.getLogger(__name__)
 
-_BACKOFF_FIRST_S: Final = 0.2
-_BACKOFF_LAST_S: Final = 5.0
+_BACKOFF_S: Final = Backoff(0.2, cap=5.0)
 
 
 def signature(secret: str, timestamp: str, body: bytes) -> str:
@@ -122,8 +122,8 @@ class WebhookProvider(Provider):
                             raise ProviderFailed(why) from None
                         last, wait_s = str(error), error.after_s
                     log.info("%s of launch %s: %s", action, order.launch, last)
-                    pause_s = min(_BACKOFF_FIRST_S * 2 ** min(failures, 10), _BACKOFF_LAST_S)
-                    await asyncio.sleep(max(wait_s, pause_s * random.uniform(0.5, 1.0)))
+                    pause_s = _BACKOFF_S.jittered(failures, draw=random.random())
+                    await asyncio.sleep(max(wait_s, pause_s))
         except TimeoutError:
             raise ProviderFailed(
                 f"the webhook of pool {order.pool.name} did not accept {action} within "

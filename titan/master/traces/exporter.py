@@ -16,6 +16,7 @@ from typing import Final
 
 from titan import __version__
 from titan.api.cluster import NoteSpansSent
+from titan.backoff import Backoff
 from titan.errors import UserError
 from titan.fsm.kernel.events import AnyEvent, SpansSent, StateReplaced
 from titan.fsm.state.model import Attempt
@@ -102,7 +103,7 @@ class Traces:
             if not self.problem:
                 log.warning("traces wait: %s", error)
             self.problem = str(error)
-            return max(error.after_s, min(2 * max(pause_s, PERIOD_S), PAUSE_LAST_S))
+            return max(error.after_s, Backoff(max(pause_s, PERIOD_S), cap=PAUSE_LAST_S).delay(1))
         return 0.0 if len(self._waiting) >= SPANS_SENT_AT_ONCE else PERIOD_S
 
     async def _send(self, led: Leadership) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from titan.fsm.jobs.retry_policy import backoff_ms
+from titan.backoff import Backoff
 from titan.fsm.state.records import Pool
 from titan.ids import WorkerId
 from titan.limits import (
@@ -256,7 +256,7 @@ def _launch(
 def _backs_off_until_ms(pool: Pool) -> int:
     if not pool.failures:
         return 0
-    wait_ms = backoff_ms(pool.failures, base_ms=LAUNCH_BACKOFF_MS, cap_ms=LAUNCH_BACKOFF_CAP_MS)
+    wait_ms = Backoff(LAUNCH_BACKOFF_MS, cap=LAUNCH_BACKOFF_CAP_MS).delay(pool.failures - 1)
     return pool.failed_ms + wait_ms
 
 

@@ -16,6 +16,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from titan.api.waits import CountReturns, LendSlot, RecallSlot, SuspendAttempt, Wait
+from titan.backoff import Backoff
 from titan.errors import Conflict, TitanError, UnknownOutcome
 from titan.ids import AttemptId
 from titan.limits import (
@@ -90,7 +91,7 @@ class Lender:
 
     async def _lend(self) -> None:
         """Never gives up: a slot that stays taken may be the one that ends the wait."""
-        pause_s = LEND_AGAIN_S
+        retries = 0
         while self._waits:
             if not await _is_idle_for(min(one.grace_s for one in self._waits)):
                 continue
@@ -100,8 +101,8 @@ class Lender:
                     continue
             except TitanError as error:
                 _log.debug("the task keeps its slot while waiting: %s", error)
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LEND_AGAIN_LAST_S)
+            await asyncio.sleep(Backoff(LEND_AGAIN_S, cap=LEND_AGAIN_LAST_S).delay(retries))
+            retries += 1
 
     async def _may_lend(self) -> bool:
         """Asked first: a write that masters cannot read yet would be repeated until its deadline."""

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
+from titan.backoff import Backoff
 from titan.errors import (
     AccessDenied,
     Conflict,
@@ -108,9 +109,9 @@ class _Patience:
 
     async def pause(self) -> bool:
         """Wait before the next try; False when the deadline leaves no room for one."""
-        ceiling_ms = min(CLIENT_BACKOFF_CAP_MS, CLIENT_BACKOFF_MS * 2 ** min(self._failures, 10))
+        backoff_ms = Backoff(CLIENT_BACKOFF_MS, cap=CLIENT_BACKOFF_CAP_MS)
+        pause_s = backoff_ms.jittered(self._failures, draw=random.random()) / 1000
         self._failures += 1
-        pause_s = ceiling_ms / 1000 * random.uniform(0.5, 1.0)
         if pause_s >= self.left_s:
             return False
         await asyncio.sleep(pause_s)

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
+from titan.backoff import Backoff
 from titan.limits import SSH_CONNECTIONS_MAX, SSH_HOST_BACKOFF_CAP_S
 from titan.master.providers.ssh.host import Host, Survey
 from titan.master.providers.ssh.options import SshOptions
@@ -54,7 +55,9 @@ class _Seat:
 
     def fail(self, error: ProviderFailed) -> None:
         self.error, self.failures = str(error), self.failures + 1
-        self.retry_s = time.monotonic() + min(2 ** min(self.failures, 16), SSH_HOST_BACKOFF_CAP_S)
+        self.retry_s = time.monotonic() + Backoff(1, cap=SSH_HOST_BACKOFF_CAP_S).delay(
+            self.failures
+        )
 
 
 class SshProvider(Provider):
