@@ -6,14 +6,10 @@ What `problem_of` refuses is refused when an old log is replayed, too: new rules
 
 from __future__ import annotations
 
-from typing import Final
-
 from titan.limits import JOB_LIMIT_MAX, REQUIREMENT_CHARS_MAX, REQUIREMENTS_MAX
 from titan.spec import environments, multi_node, volumes
 from titan.spec.messages import msg
-from titan.spec.model import ISOLATIONS, JobSpec
-
-LIMITS: Final = ("open_files", "output_mb", "processes")
+from titan.spec.model import ISOLATIONS, LIMITS, JobSpec
 
 
 def capability_for(spec: JobSpec) -> tuple[str, ...]:

@@ -34,6 +34,7 @@ V1_JOB_TYPES: Final = {
 TRIGGERS: Final = ("all_success", "all_done", "any_success", "any_failed", "none_failed")
 SERIALIZERS: Final = ("", "pickle")  # of calls
 ISOLATIONS: Final = ("process", "sandbox", "container")
+LIMITS: Final = ("open_files", "output_mb", "processes")  # the keys of a job's `limits`
 ON_LIMIT: Final = ("queue", "skip", "cancel_oldest", "cancel_newest")  # of `Concurrency`
 DEFAULT_CAPABILITY: Final = "GENERAL"
 DEFAULT_TIMEOUT_MS: Final = 86_400_000

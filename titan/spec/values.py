@@ -19,8 +19,8 @@ from titan.limits import DURATION_MS_MAX, JOB_LIMIT_MAX, NAME_CHARS_MAX, PARENTS
 from titan.spec import foreign_words, globs, portable, scalars
 from titan.spec.durations import seconds_in
 from titan.spec.gpu_shares import MEMORY, MILLI, WHOLE
-from titan.spec.isolation import LIMITS
 from titan.spec.messages import msg
+from titan.spec.model import LIMITS
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 

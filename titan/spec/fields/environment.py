@@ -6,8 +6,7 @@ from typing import Final
 
 from titan.spec import environment_values, secrets, values, volumes
 from titan.spec.fields.field import EXPRESSION, LIST_OR_ONE, Field, choice
-from titan.spec.isolation import LIMITS
-from titan.spec.model import ISOLATIONS
+from titan.spec.model import ISOLATIONS, LIMITS
 
 _OPTIONAL_PATTERN: Final = {
     "type": "object",
