@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from titan.calls.buffers import Buffers
 from titan.errors import AccessDenied, NotFound
 from titan.exec.config import WorkerConfig
 from titan.exec.files.attempts import AttemptFiles
@@ -27,6 +26,7 @@ from titan.ids import Digest
 from titan.limits import FAST_DIGEST_BYTES_MIN, HASH_PIECE_BYTES
 from titan.security import certificates
 from titan.security.credentials import Credentials
+from titan.spec.call_buffers import Buffers
 from titan.spec.manifest import Manifest
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt

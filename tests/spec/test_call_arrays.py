@@ -15,12 +15,12 @@ import numpy.typing as npt
 import pytest
 
 from titan.calls import pickles
-from titan.calls.buffers import ALIGNMENT, Buffers
 from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
 from titan.exec.functions import mapping
 from titan.exec.functions.mapping import ValueFiles
 from titan.sdk import task
 from titan.sdk.graph.values import Snapshots
+from titan.spec.call_buffers import ALIGNMENT, Buffers
 from titan.spec.call_values import CannotTravel
 
 LARGE = np.arange(60_000, dtype="f8")

@@ -13,9 +13,9 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from titan.calls.buffers import Serialized
 from titan.calls.values import encode_argument, encode_call
 from titan.limits import CALL_BLOB_BYTES_MIN, CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
+from titan.spec.call_buffers import Serialized
 from titan.spec.call_values import Large
 
 K = TypeVar("K")

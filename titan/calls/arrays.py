@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from titan.calls import pandas_tables
-from titan.calls.buffers import Buffers, has_prefix
+from titan.spec.call_buffers import Buffers, has_prefix
 
 _NPY_1: Final = b"\x93NUMPY\x01\x00"
 _NPY_HEADER_AT: Final = len(_NPY_1) + 2

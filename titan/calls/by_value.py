@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final
 
-from titan.calls.buffers import Readable
+from titan.spec.call_buffers import Readable
 from titan.spec.call_marks import INVOKE_PREFIX
 
 SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported

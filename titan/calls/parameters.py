@@ -9,10 +9,10 @@ import typing
 from collections.abc import Callable
 from typing import Any, Final
 
-from titan.calls.buffers import Buffers, Readable, Serialized
 from titan.calls.conversion import as_type, check_arrival
 from titan.calls.values import decode_argument
 from titan.spec.call_annotations import Unknown
+from titan.spec.call_buffers import Buffers, Readable, Serialized
 
 IMPORTING: Final = (
     "TITAN_IMPORTING"  # set while a function's module is imported: nothing is submitted

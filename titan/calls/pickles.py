@@ -18,8 +18,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from titan.calls.buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.calls.values import MARK, PICKLED, decode_result
+from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, Ref
 
 _PLACE: Final = struct.Struct("<QQQ?")  # of a buffer: its opcode, start and end; is it read-only

@@ -24,8 +24,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from titan.calls import arrays
-from titan.calls.buffers import ALIGNMENT, Buffers, Readable, Serialized, has_prefix, writable
 from titan.limits import OUTPUT_BYTES_MAX
+from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, Serialized, has_prefix, writable
 from titan.spec.call_values import CannotTravel, Large, Ref
 
 MARK: Final = b"\xc1"  # begins what is not JSON: neither msgpack nor UTF-8 has this byte first

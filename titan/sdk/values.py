@@ -8,13 +8,13 @@ import io
 from collections.abc import Mapping
 from typing import TypeVar
 
-from titan.calls.buffers import Buffers
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX, CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX
 from titan.sdk.blobs import BlobsApi
 from titan.sdk.graph.task import check_size
 from titan.sdk.graph.values import Snapshots, ValueRef
+from titan.spec.call_buffers import Buffers
 from titan.wire.messages import BlobList, BlobMissing
 
 T = TypeVar("T")

@@ -19,7 +19,6 @@ from typing import Any
 
 import msgspec
 
-from titan.calls.buffers import Readable, Serialized, has_prefix
 from titan.calls.by_value import SCRIPT_MODULE, OtherPython, check_python, load_function
 from titan.calls.conversion import as_type, check_arrival, is_plain
 from titan.calls.parameters import IMPORTING, Parameters, as_received, hints_of
@@ -29,6 +28,7 @@ from titan.exec.functions.driving import drain, run_coroutine
 from titan.exec.functions.mapping import ValueFiles
 from titan.exec.functions.protocol import CallOrder
 from titan.limits import OUTPUT_BLOB_BYTES_MAX
+from titan.spec.call_buffers import Readable, Serialized, has_prefix
 from titan.spec.call_marks import BY_VALUE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
 

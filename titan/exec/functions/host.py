@@ -19,7 +19,6 @@ import time
 import traceback
 from typing import Final, NoReturn
 
-from titan.calls.buffers import Serialized
 from titan.calls.exceptions import dump_error
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
@@ -42,6 +41,7 @@ from titan.exec.functions.protocol import (
 )
 from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEXT_BYTES_MAX, MIB
 from titan.project import import_roots
+from titan.spec.call_buffers import Serialized
 from titan.spec.call_marks import BY_VALUE
 
 _READ_BYTES: Final = 1 << 16

@@ -15,7 +15,6 @@ import shutil
 from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final
 
-from titan.calls.buffers import Buffers, Serialized
 from titan.exec.functions.codec import CallFailed
 from titan.files.fast_digests import Hasher, new_hasher
 from titan.limits import (
@@ -24,6 +23,7 @@ from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
     OUTPUT_BYTES_MAX,
 )
+from titan.spec.call_buffers import Buffers, Serialized
 
 _MAP: Final = mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0)
 

@@ -21,10 +21,10 @@ from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
 
 if TYPE_CHECKING:
-    from titan.calls.buffers import Serialized
     from titan.ids import Digest
     from titan.sdk.budgets import Budget
     from titan.sdk.sync_client import RunHandle, TitanClient
+    from titan.spec.call_buffers import Serialized
     from titan.spec.call_values import Large, Ref
     from titan.spec.model import BlobRef, CallSetup, JobSpec
 

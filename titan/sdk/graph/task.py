@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from typing import Unpack
 
     from titan.calls.arguments import Arguments
-    from titan.calls.buffers import Readable
     from titan.calls.parameters import Parameters
     from titan.ids import Digest
+    from titan.spec.call_buffers import Readable
     from titan.spec.model import Call, JobSpec
 
 P = ParamSpec("P")
@@ -310,9 +310,9 @@ class Task(Generic[P, R]):
         return hints_of(self.__wrapped__).get("return", Any)
 
     def _typed(self, data: Readable, *, is_item: bool) -> Any:
-        from titan.calls.buffers import has_prefix
         from titan.calls.conversion import as_type
         from titan.calls.values import PICKLED, decode_result
+        from titan.spec.call_buffers import has_prefix
 
         if self.is_pickled and has_prefix(data, PICKLED):
             from titan.calls.pickles import load_result

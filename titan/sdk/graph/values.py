@@ -7,8 +7,8 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Generic, NoReturn, TypeVar
 
 if TYPE_CHECKING:
-    from titan.calls.buffers import Serialized
     from titan.ids import Digest
+    from titan.spec.call_buffers import Serialized
 
 T_co = TypeVar("T_co", covariant=True)
 _SAMPLE_BYTES = 256
@@ -49,8 +49,8 @@ class Snapshots:
 
     def take(self, data: Serialized) -> tuple[Digest, bytes]:
         """Returns the digest of the content and an immutable copy."""
-        from titan.calls.buffers import Buffers
         from titan.ids import Digest
+        from titan.spec.call_buffers import Buffers
 
         content = Buffers(data)
         largest = max(content.pieces, key=len)

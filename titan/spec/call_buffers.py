@@ -1,4 +1,8 @@
-"""Serialized values that refer to the memory of large arrays instead of copying it."""
+"""Serialized values that refer to the memory of large arrays instead of copying it.
+
+`Buffers` must stay in this module: a job that runs across an upgrade passes instances between the modules
+of two releases (`moved.py`).
+"""
 
 from __future__ import annotations
 
