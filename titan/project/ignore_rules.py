@@ -8,8 +8,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from pathspec import GitIgnoreSpec
-
 from titan.files.text_files import decode, split_lines
 
 IGNORE_FILES: Final = (".gitignore", ".titanignore")  # the later wins
@@ -25,6 +23,8 @@ class Patterns:
     """The lines of ignore files. A path is tested only against those whose literal text it contains."""
 
     def __init__(self, lines: Iterable[str]) -> None:
+        from pathspec import GitIgnoreSpec  # slow to import, and most processes pack no project
+
         found = [(line, one) for line in lines for one in _pattern(line) if one.include is not None]
         self._literals = [
             (max(_NOT_LITERAL.split(_UNCERTAIN.sub("", line)), key=len), at)
@@ -100,6 +100,8 @@ def spec_of(lines: Iterable[str]) -> Patterns:
 
 
 def _pattern(line: str) -> list[Any]:
+    from pathspec import GitIgnoreSpec
+
     try:
         return list(GitIgnoreSpec.from_lines([line]).patterns)
     except ValueError:  # as for a lone "!"

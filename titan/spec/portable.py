@@ -136,7 +136,11 @@ class Pattern:
     """A regular expression with word or digit classes. Groups contain the `masked` text."""
 
     def __init__(self, source: str) -> None:
-        self._compiled = re.compile(source)
+        self._source = source
+
+    @functools.cached_property
+    def _compiled(self) -> re.Pattern[str]:
+        return re.compile(self._source)
 
     def search(self, text: str) -> re.Match[str] | None:
         """See `re.Pattern.search`."""

@@ -14,13 +14,13 @@ from titan.spec.json_text import decode_json
 from titan.spec.quoting.interpreters import UNKNOWN
 from titan.spec.quoting.slots import (
     MARK,
-    NON_ASCII,
     NUMBER,
     WORD,
     Guard,
     Slot,
     Word,
     backslashed,
+    punctuation,
     restrict,
 )
 
@@ -41,10 +41,10 @@ _OTHER_TOKEN: Final = re.compile(
     re.ASCII | re.DOTALL,
 )
 _INTERPOLATION: Final = {"node": "${", "ruby": "#{", "perl": "@{", "php": "{$"}
-_SPECIAL: Final = re.compile(rf"[^\w .{NON_ASCII}-]", re.ASCII)
+_SPECIAL: Final = re.compile(f"[{punctuation(allowed=' .-')}]")
 _IMPORT: Final = re.compile(r"\b(?:import|from) +[\w.]*\Z", re.ASCII)
 _TEXT: Final = Guard(
-    re.compile(rf"[\w .:{NON_ASCII}-]*", re.ASCII).fullmatch,
+    re.compile(f"[^{punctuation(allowed=' .:-')}]*").fullmatch,
     "it is part of a program and cannot be quoted there, so it has to be plain words",
 )
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import enum
 import re
+import string
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -16,8 +17,16 @@ from typing import Final, NamedTuple
 from titan.spec.scalars import wanted_number
 
 MARK: Final = "\0"  # stands for a value while a command is parsed
-NON_ASCII: Final = "\x80-\U0010ffff"  # for character classes
 _PLAIN: Final = re.compile(r"[\w./:@+][\w./:@+-]*", re.ASCII)  # needs no quotes in a shell
+
+
+def punctuation(*, allowed: str) -> str:
+    """For a character class: all of ASCII except letters, digits, `_` and `allowed`.
+
+    The class of all other characters would take `re` milliseconds to compile in every process.
+    """
+    plain = f"{string.ascii_letters}{string.digits}_{allowed}"
+    return re.escape("".join(char for char in map(chr, range(128)) if char not in plain))
 
 
 class CannotQuote(ValueError):
@@ -46,7 +55,7 @@ NO_SUBSTITUTION: Final = Guard(
     "bash may evaluate it as a variable name, so it has to be free of substitutions",
 )
 WORD: Final = Guard(
-    re.compile(rf"-[0-9.]+|(?!-)[\w./:@+,={NON_ASCII}-]*", re.ASCII).fullmatch,
+    re.compile(rf"-[0-9.]+|(?!-)[^{punctuation(allowed='./:@+,=-')}]*").fullmatch,
     "it may become part of a script and cannot be quoted there, so it has to be a plain word",
 )
 
