@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -11,7 +12,9 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from playwright.async_api import Browser
 
-PATH: Final = Path(os.environ.get("CHROMIUM", "/usr/bin/chromium"))
+# The shell is the same engine without the browser's own windows, which cost two seconds a test.
+_SHELL: Final = shutil.which("chromium-headless-shell")
+PATH: Final = Path(os.environ.get("CHROMIUM") or _SHELL or "/usr/bin/chromium")
 FLAGS: Final = (
     "--no-sandbox",
     "--disable-gpu",
@@ -30,7 +33,7 @@ def why_not() -> str:
         import playwright.async_api  # noqa: F401
     except ImportError:
         return "playwright is not installed: pip install -e '.[browser]'"
-    return "" if PATH.exists() else f"there is no {PATH}: apt-get install chromium"
+    return "" if PATH.exists() else f"there is no {PATH}: apt-get install chromium-headless-shell"
 
 
 @asynccontextmanager

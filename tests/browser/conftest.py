@@ -46,7 +46,10 @@ async def page(cluster: Cluster) -> AsyncIterator[Page]:
     ports = [member.http.rpartition(":")[2] for member in cluster.masters]
     ours = tuple(f"http://{host}:{port}/" for port in ports for host in ("127.0.0.1", "localhost"))
     async with chromium() as browser:
-        context = await browser.new_context(viewport={"width": 1280, "height": 800})
+        context = await browser.new_context(
+            viewport={"width": 1280, "height": 800},
+            reduced_motion="reduce",  # a running job blinks, and every frame is drawn in software
+        )
         made = await context.new_page()
         made.set_default_timeout(WAIT_MS)
         made.on("pageerror", lambda error: problems.append(f"error: {error}"))
