@@ -8,8 +8,10 @@ No example has a deadline, since a busy machine is no defect.
 from __future__ import annotations
 
 import fcntl
+import gc
 import os
 import shutil
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from titan.cli import local
 pytest_plugins = ["tests.cluster.fixtures"]
 
 os.environ.pop("PYTHON", None)  # it chooses make's interpreter, and also that of `titan checkout`
+os.environ.pop("PIP_QUIET", None)  # tests read what pip prints in a job's log
 
 settings.register_profile(
     "test", derandomize=True, database=None, max_examples=40, deadline=None, print_blob=True
@@ -41,6 +44,25 @@ def stat_indexes(tmp_path_factory, monkeypatch):
     cache = tmp_path_factory.mktemp("cache")
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache))
     return cache / "titan" / "projects-1"
+
+
+def pytest_sessionstart():
+    """Puts the Python behind a pyenv shim first on the PATH. Every worker runs it, and a shim is slow."""
+    shim = shutil.which("python3")
+    if shim and Path(shim).parent.name == "shims":
+        real = subprocess.check_output([shim, "-c", "import sys; print(sys.executable)"], text=True)
+        os.environ["PATH"] = f"{Path(real.strip()).parent}:{os.environ['PATH']}"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Modules and test items stay until the end, so the garbage collector need not look at them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)
