@@ -7,9 +7,10 @@ INSTALL = $(BIN)/pip install --quiet --disable-pip-version-check -c constraints.
 TITAN := $(VENV)/.runtime
 STAMP := $(VENV)/.installed
 PYTEST_ARGS ?=
-# One test process per CPU. A file stays in one process, so that its tests can share a cluster.
-JOBS ?= $(shell nproc)
-PYTEST = $(BIN)/python -m pytest -n $(JOBS) --maxprocesses 8 --dist loadfile
+# Two test processes per CPU, since tests wait for other processes about half of the time. A file stays
+# in one process, so that its tests can share fixtures. Pytest caches the test modules only as bytecode.
+JOBS ?= $(shell echo $$((2 * $$(nproc))))
+PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -n $(JOBS) --maxprocesses 8 --dist loadfile
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000
@@ -65,6 +66,7 @@ demo: compiled
 test: $(STAMP) compiled
 	$(PYTEST) $(PYTEST_ARGS)
 
+test-fast: JOBS = $(shell nproc)
 test-fast: $(STAMP) compiled
 	$(PYTEST) -m 'not slow' --ignore tests/fsm/test_properties.py \
 		tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)

@@ -37,6 +37,10 @@ settings.register_profile(
 )
 settings.load_profile("fuzz" if "TITAN_EXAMPLES" in os.environ else "test")
 
+# A parallel run starts these first, so that it does not end with one process working alone.
+LONGEST = ("tests/sim/test_sim.py", "tests/examples/", "tests/browser/", "tests/chaos/")
+ALONE = "tests/load/"  # these assert that the leader stays, so each has the machine to itself
+
 
 @pytest.fixture
 def stat_indexes(tmp_path_factory, monkeypatch):
@@ -73,19 +77,38 @@ def pytest_configure(config):
         share = (end - first) // worker["workercount"]
         first += share * int(worker["workerid"].removeprefix("gw"))
         local.QUIET_PORTS = first, first + share
-    elif getattr(config.option, "numprocesses", 0) and not config.option.basetemp:
-        # Each process adds a directory level, and Podman and Unix sockets need short paths.
-        config.option.basetemp = folder = tempfile.mkdtemp(prefix="t")
-        config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
+    elif getattr(config.option, "numprocesses", 0):
+        config.option.loadscopereorder = False  # xdist would start the files with the most tests
+        if not config.option.basetemp:
+            # Each process adds a directory level, and Podman and Unix sockets need short paths.
+            config.option.basetemp = folder = tempfile.mkdtemp(prefix="t")
+            config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
+
+
+def pytest_collection_modifyitems(config, items):
+    """Orders the files of a parallel run from long to short. Those that run alone come last, when
+    the other processes have little left to wait for."""
+
+    def rank(item):
+        for place, prefix in enumerate(LONGEST):
+            if item.nodeid.startswith(prefix):
+                return place
+        if item.nodeid.startswith(ALONE):
+            return len(LONGEST) + 2
+        starts_processes = item.nodeid.startswith(("tests/cluster/", "tests/exec/"))
+        return len(LONGEST) + (not starts_processes)
+
+    if hasattr(config, "workerinput"):
+        items.sort(key=rank)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item):
-    """Load tests assert that the leader stays, so in a parallel run each has the machine to itself."""
+    """Gives the tests in `ALONE` the whole machine in a parallel run."""
     if not hasattr(item.config, "workerinput"):
         return (yield)
     folder = Path(item.config.option.basetemp).parent
-    is_alone = item.path.parent.name == "load"
+    is_alone = item.nodeid.startswith(ALONE)
     with open(folder / "machine.lock", "a") as machine:
         with open(folder / "queue.lock", "a") as queue:  # nobody overtakes a test that waits
             fcntl.flock(queue, fcntl.LOCK_EX)
