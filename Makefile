@@ -19,18 +19,22 @@ SIM_ARGS ?= --see-all
 ONLY ?=
 REPEAT ?= 5
 BENCH_ARGS ?=
+# What `make test-integrations` installs beside Titan's extras.
+FRAMEWORKS := scikit-learn 'dask[array]'
 
-.PHONY: help compiled demo test test-fast test-integrations fuzz sim mutants check format web wheel lowest deb screenshots bench clean
+.PHONY: help compiled demo test test-fast test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
-	@echo "make test    all tests (PYTEST_ARGS='-k word' to choose)"
+	@echo "make test    all tests that need no special server (PYTEST_ARGS='-k word' to choose)"
 	@echo "make test-fast  the pure packages, without their long property tests"
-	@echo "make test-integrations  tests against real servers and frameworks; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
+	@echo "make test-integrations  tests against real servers, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
 	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"
 	@echo "make check   lint, formatting, types and the layers"
+	@echo "make check-web  the dashboard's types and unit tests, and that titan/dashboard is built from web/ (needs Node)"
+	@echo "make check-constraints  constraints.txt pins exactly what all extras need"
 	@echo "make format  put the code in the form that 'make check' asks for"
 	@echo "make web     check and build the dashboard from web/ into titan/dashboard (needs Node)"
 	@echo "make docs    build the documentation site into build/site (make docs-serve to browse it)"
@@ -52,7 +56,7 @@ $(TITAN): pyproject.toml constraints.txt
 	@touch $@
 
 $(STAMP): $(TITAN)
-	@echo "Installing what the tests and checks need: some 110 packages, 700 MB, up to 10 minutes …"
+	@echo "Installing what the tests and checks need: some 170 packages, 1.5 GB, up to 10 minutes …"
 	@$(INSTALL) -e '.[dev]'
 	@touch $@
 
@@ -81,9 +85,8 @@ test-integrations: $(STAMP) compiled
 	@echo "  Provider plug-ins: tmux"
 	@echo "  Volumes: root, podman, runc, busybox and bwrap"
 	@echo "  Executor: CPython 3.11's tests (Debian: libpython3.11-testsuite)"
-	@$(INSTALL) -e '.[joblib,kubernetes,langgraph,pydantic-ai]' langgraph-checkpoint-conformance 'pydantic-ai-slim[openai]' scikit-learn 'dask[array]'
-	@$(INSTALL) pandas polars pyarrow
-	$(BIN)/python -m pytest tests/integrations tests/spec/test_call_arrays.py tests/sdk/test_arrivals.py $(PYTEST_ARGS)
+	@$(INSTALL) -e '.[kubernetes]' $(FRAMEWORKS)
+	$(BIN)/python -m pytest tests/integrations $(PYTEST_ARGS)
 
 fuzz: $(STAMP)
 	TITAN_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 7200 \
@@ -104,16 +107,36 @@ check: $(STAMP)
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
+# Lines with `+` are missing from constraints.txt, and those with `-` are unused.
+check-constraints: $(TITAN)
+	@mkdir -p build
+	printf '%s\n' $(FRAMEWORKS) | $(BIN)/uv pip compile --quiet --no-header --no-annotate --all-extras \
+		--python $(BIN)/python --python-version 3.11 -c constraints.txt pyproject.toml - > build/constraints.txt
+	sed 's/ *#.*//' constraints.txt | diff -u - build/constraints.txt
+
 format: $(STAMP)
 	$(BIN)/python -m tools.generate_sync
 	$(BIN)/python -m tools.generate_permissions
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-# The dashboard's built files are committed, so that nobody needs Node to install Titan.
-web: $(STAMP)
+NODE_MODULES := web/node_modules/.package-lock.json
+$(NODE_MODULES): web/package-lock.json
+	cd web && npm ci --no-audit --no-fund
+
+.PHONY: web-sources
+web-sources: $(TITAN) $(NODE_MODULES)
 	$(BIN)/python -m titan.master.http.openapi > web/openapi.json
-	cd web && npm ci --no-audit --no-fund && npm run --silent types && npm run --silent check && npm run --silent build
+	cd web && npm run --silent types && npm run --silent check
+
+# The dashboard's built files are committed, so that nobody needs Node to install Titan.
+web: web-sources
+	cd web && npm run --silent build
+
+check-web: web-sources
+	cd web && npx vite build --outDir ../build/dashboard --logLevel error
+	@diff -rq build/dashboard titan/dashboard || \
+		{ echo "error: titan/dashboard is not built from these sources; run 'make web'" >&2; exit 1; }
 
 DOCS := $(VENV)/.docs
 MKDOCS = PATH="$(abspath $(BIN)):$$PATH" NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs

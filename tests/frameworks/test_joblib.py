@@ -10,20 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from titan.testing.cluster import SharedCluster, TitanCluster
+from titan.testing.cluster import TitanCluster
 
 
-@pytest.mark.timeout(900)
-def test_joblibs_own_tests_pass(tmp_path: Path) -> None:
+@pytest.mark.timeout(300)
+def test_joblibs_own_tests_pass(titan_cluster: TitanCluster, tmp_path: Path) -> None:
     arguments = ["-p", "joblib_plugin", "--pyargs", "joblib.test.test_parallel", "-k", "titan"]
-    shared = SharedCluster()
-    try:
-        with shared.isolated():
-            environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parent)}
-            command = [sys.executable, "-m", "pytest", "-q", "-rfs", "--tb=short", *arguments]
-            assert subprocess.call(command, cwd=tmp_path, env=environment) == 0
-    finally:
-        shared.stop()
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parent)}
+    command = [sys.executable, "-m", "pytest", "-q", "-rfs", "--tb=short", *arguments]
+    assert subprocess.call(command, cwd=tmp_path, env=environment) == 0
 
 
 def test_a_loop_outlives_another_that_shares_its_back_end(titan_cluster: TitanCluster) -> None:

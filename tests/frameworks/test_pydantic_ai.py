@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.integrations.agents import job, log_after_failures
+from tests.frameworks.agents import job, log_after_failures
 
 AGENT = """
 import asyncio, os

@@ -16,7 +16,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
 from tests.cluster.cluster import wait_until
-from tests.integrations.agents import job, log_after_failures, three_masters
+from tests.frameworks.agents import job, log_after_failures, three_masters
 from titan.integrations.langgraph import TitanSaver
 from titan.sdk import TitanClient
 

@@ -10,7 +10,7 @@ from typing import Any
 import dagster as dg
 import pytest
 
-from tests.integrations.agents import held, job, kill_leader_and_worker, three_masters
+from tests.frameworks.agents import held, job, kill_leader_and_worker, three_masters
 from titan.integrations.dagster import PipesTitanClient
 from titan.sdk import TitanJob
 
