@@ -25,6 +25,7 @@ from titan.consensus.proposals import Waiter
 from titan.consensus.replica import Link, Replica
 from titan.consensus.transport import Receiver
 from titan.errors import Fatal, ProtocolError, TimedOut, Unavailable
+from titan.polling import Poll
 from titan.wire.promise import Promise
 
 _log = logging.getLogger(__name__)
@@ -207,13 +208,10 @@ class RaftNode:
         applied = self._replica.core.applied_index
         self._replica.core.request_compaction()
         self._wake()
-        try:
-            async with asyncio.timeout(timeout_s):
-                # One that is being written may have begun before what the caller was answered.
-                while not self._replica.installer.covers(applied):
-                    await asyncio.sleep(_SNAPSHOT_POLL_S)
-        except TimeoutError:
-            raise TimedOut(f"no snapshot was finished in {timeout_s} s") from None
+        # One that is being written may have begun before what the caller was answered.
+        poll = Poll(_SNAPSHOT_POLL_S, timeout_s=timeout_s)
+        if not await poll.until(lambda: self._replica.installer.covers(applied)):
+            raise TimedOut(f"no snapshot was finished in {timeout_s} s")
         newest = self._replica.installer.newest()
         if newest is None:
             raise Unavailable("there is nothing to take a snapshot of yet")

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from titan.limits import PROVIDER_OUTPUT_BYTES_MAX
+from titan.polling import Poll
 from titan.providers.base import ProviderFailed, WorkerOrder
 from titan.providers.options import worker_arguments
 
@@ -86,15 +87,13 @@ async def run_program(
         except OSError as error:
             why = f"cannot run {command[0]} on the master: {error.strerror}"
             raise ProviderFailed(why) from None
+        poll = Poll(_POLL_S, timeout_s=timeout_s)
         try:
-            async with asyncio.timeout(timeout_s):
-                while (
-                    process.poll() is None
-                    and max(_size(out), _size(err)) <= PROVIDER_OUTPUT_BYTES_MAX
-                ):
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            raise ProviderFailed(f"{name} did not finish within {timeout_s:g} s") from None
+            while (
+                process.poll() is None and max(_size(out), _size(err)) <= PROVIDER_OUTPUT_BYTES_MAX
+            ):
+                if not await poll.again():
+                    raise ProviderFailed(f"{name} did not finish within {timeout_s:g} s")
         finally:
             if process.returncode is None:
                 with contextlib.suppress(ProcessLookupError):

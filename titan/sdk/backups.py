@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import Mapping
 
 from titan.api.backups import (
@@ -14,6 +12,7 @@ from titan.api.backups import (
     SetRecoveryKey,
 )
 from titan.errors import TimedOut, UserError
+from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.backups import why_not, why_not_times
 from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
@@ -73,8 +72,7 @@ class BackupsApi(ClientCore):
         """
         await self._need_version(SetRecoveryKey.since, what="a recovery key")
         await self._write(SetRecoveryKey(public_key=public_key))
-        until_s = time.monotonic() + self._transport.deadline_s
+        poll = Poll(_POLL_S, timeout_s=self._transport.deadline_s)
         while public_key and not (await self.check_keyring()).is_in_backups:
-            if time.monotonic() > until_s:
+            if not await poll.again():
                 raise TimedOut("the recovery key is set, but the leader has not used it yet")
-            await asyncio.sleep(_POLL_S)

@@ -16,6 +16,7 @@ from titan.api.channels import (
     TryChannel,
 )
 from titan.errors import NotFound, TimedOut, UserError
+from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.channels import why_not_address
 from titan.spec.pace import why_not_timezone
@@ -78,21 +79,18 @@ class ChannelsApi(ClientCore):
         `NotFound` or `TimedOut`.
         """
         number = await self._write(TryChannel(name=name))
+        poll = Poll(_LOOK_PERIOD_S, timeout_s=None)
         try:
-            async with asyncio.timeout(timeout_s):
-                while True:
-                    found = await self._read(ListNotices(number=number), list[NoticeView])
-                    if not found:
-                        raise NotFound(
-                            f"the test notification to {name} was displaced by newer notifications"
-                        )
+            async with asyncio.timeout(timeout_s):  # unlike `Poll`, it also ends a read that hangs
+                while found := await self._read(ListNotices(number=number), list[NoticeView]):
                     if found[0].settled_ms:
                         return found[0]
-                    await asyncio.sleep(_LOOK_PERIOD_S)
+                    await poll.again()
         except TimeoutError:
             raise TimedOut(
                 f"the test notification to {name} was not sent within {timeout_s:g} s"
             ) from None
+        raise NotFound(f"the test notification to {name} was displaced by newer notifications")
 
     async def list_notices(self, channel: str = "", *, limit: int = 100) -> list[NoticeView]:
         """Returns sent and pending notifications, newest first."""

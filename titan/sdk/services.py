@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +26,7 @@ from titan.api.services import (
 from titan.api.volumes import ListVolumes, VolumeView
 from titan.errors import DeployFailed, NotFound
 from titan.ids import Digest, JobId, RunId, new_run_id, strip_v1_prefix
+from titan.polling import Poll
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import Parameter, RunsApi
@@ -241,9 +241,9 @@ class ServicesApi(RunsApi):
 
     async def _until_completed(self, run: RunId, name: JobId, *, timeout: float) -> None:
         """No rollout waits for a job whose dependent services are unchanged."""
-        deadline_s = time.monotonic() + timeout
+        poll = Poll(_POLL_S, timeout_s=timeout)
         while (job := await self.get_job(name, run)).state != "COMPLETED":
-            if job.state in _OVER or time.monotonic() > deadline_s:
+            if job.state in _OVER or not await poll.again():
                 when = "" if job.state in _OVER else f" after {timeout:g} seconds"
                 why = f": {job.reason}" if job.reason else ""
                 raise DeployFailed(
@@ -251,29 +251,27 @@ class ServicesApi(RunsApi):
                     "an unchanged service depends on it; nothing was rolled back",
                     hint=f"titan logs {name} --run {run}",
                 )
-            await asyncio.sleep(_POLL_S)
 
     async def _until_scaled(self, name: JobId, count: int, *, timeout: float) -> None:
         """Each further replica has `timeout`, as in a rollout."""
-        most, deadline_s = -1, 0.0
+        most = -1
         while (status := await self.service_status(name)).ready < count:
             if status.ready > most:
-                most, deadline_s = status.ready, time.monotonic() + timeout
-            if time.monotonic() > deadline_s:
+                most, poll = status.ready, Poll(_POLL_S, timeout_s=timeout)
+            if not await poll.again():
                 why = next((f": {one.reason}" for one in status.replicas if one.reason), "")
                 raise DeployFailed(
                     f"service '{name}' has {status.ready} of {count} replicas ready{why}\n"
                     "it keeps trying; nothing was rolled back",
                     hint=f"titan services list {name}",
                 )
-            await asyncio.sleep(_POLL_S)
 
     async def _until_rolled_out(self, run: RunId) -> None:
-        while True:
-            found = await self._read(ListServiceRevisions(run=run), list[ServiceRevision])
+        poll = Poll(_POLL_S, timeout_s=None)  # the rollout has its own deadlines
+        while found := await self._read(ListServiceRevisions(run=run), list[ServiceRevision]):
             if not any(one.status in ("rolling", "rolling_back") for one in found):
                 break
-            await asyncio.sleep(_POLL_S)
+            await poll.again()
         if found and (first := found[0]).reason:
             names = ", ".join(one.name for one in found)
             raise DeployFailed(

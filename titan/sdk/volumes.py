@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from typing import Final
 
 from titan.api.volumes import (
@@ -15,6 +13,7 @@ from titan.api.volumes import (
     VolumeView,
 )
 from titan.errors import Conflict, TimedOut
+from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 
 _POLL_S: Final = 0.2
@@ -36,7 +35,7 @@ class VolumesApi(ClientCore):
         Raises `NotFound`, `Conflict`, or `TimedOut` after `timeout` seconds while the snapshot continues.
         """
         number = await self._write(SnapshotVolume(name=name, stop=stop))
-        began_s = time.monotonic()
+        poll = Poll(_POLL_S, timeout_s=timeout)
         while found := await self._read(ListVolumes(name=name), list[VolumeView]):
             volume = found[0]
             for snapshot in volume.snapshots:
@@ -49,9 +48,8 @@ class VolumesApi(ClientCore):
                     f"worker {volume.worker_name} went offline during the snapshot of '{name}'",
                     hint="the snapshot continues when the worker returns",
                 )
-            if timeout is not None and time.monotonic() - began_s > timeout:
+            if not await poll.again():
                 raise TimedOut(f"the snapshot of volume '{name}' is not finished yet")
-            await asyncio.sleep(_POLL_S)
         raise Conflict(f"volume '{name}' was deleted during its snapshot")
 
     async def restore_volume(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:

@@ -31,6 +31,7 @@ from titan.cli.servers.restarts import Restarts
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
 from titan.files import data_folders
+from titan.polling import Poll
 
 READY_TIMEOUT_S: Final = 30.0
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
@@ -173,17 +174,16 @@ def _known_ports(home: Path) -> list[tuple[int, int]]:
 async def wait_ready(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
     """Until a leader serves and every worker has joined, or `stop`. Raises `Fatal` when a member dies."""
     timeout_s = patience_s(cluster.data)
-    deadline = time.monotonic() + timeout_s
+    poll = Poll(0.05, timeout_s=timeout_s)
     while not stop.is_set():
         refuse_dead(cluster)
         if await ask.is_ready(cluster.addresses, workers=len(cluster.workers)):
             return
-        if time.monotonic() > deadline:
+        if not await poll.again():
             raise Fatal(
                 f"the cluster was not ready after {timeout_s:.0f} s",
                 hint=f"see the logs in {cluster.data}",
             )
-        await pause(stop, timeout_s=0.05)
 
 
 def patience_s(data: Path) -> float:

@@ -28,6 +28,7 @@ from titan.exec.warden.helpers import HelperPrograms
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
 from titan.limits import EXEC_DETACHED_S, EXEC_SESSIONS_MAX
+from titan.polling import Poll
 from titan.wire.channel import Stream
 from titan.wire.exec_stream import Exit, Kind
 from titan.wire.messages import Ok, RunAttempt
@@ -91,11 +92,8 @@ class Sessions:
         for name, value in request.env.items():
             if not name or "=" in name or "\0" in name + value:
                 raise UserError(f"the environment variable {name!r} cannot be set")
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_ORDER_WAIT_S):
-                while request.is_live and not attempts.is_pending(request.attempt):
-                    await asyncio.sleep(_POLL_S)
-        if not attempts.is_pending(request.attempt):
+        poll = Poll(_POLL_S, timeout_s=_ORDER_WAIT_S if request.is_live else 0)
+        if not await poll.until(lambda: attempts.is_pending(request.attempt)):
             raise Conflict(f"job '{request.job}' has ended", reason="already_over")
 
     def _open(self, request: Exec, attempts: Attempts) -> Session:
@@ -118,12 +116,9 @@ class Sessions:
 
     async def wait_for_client(self, attempt: AttemptId) -> None:
         """Wait until an interactive job has a session. Raises `CannotStart`."""
-        try:
-            async with asyncio.timeout(EXEC_DETACHED_S):
-                while attempt not in self._attached:
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            raise CannotStart("it is interactive, and no client attached to it") from None
+        poll = Poll(_POLL_S, timeout_s=EXEC_DETACHED_S)
+        if not await poll.until(lambda: attempt in self._attached):
+            raise CannotStart("it is interactive, and no client attached to it")
 
     def launch(
         self, order: RunAttempt, workspace: Workspace, *, env: dict[bytes, bytes], log_to: Path

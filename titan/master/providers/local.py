@@ -24,6 +24,7 @@ import psutil
 
 from titan.atomic_files import replace_file
 from titan.limits import LAUNCHED_AT_ONCE_MAX, LAUNCHED_KEPT_MAX
+from titan.polling import Poll
 from titan.providers import (
     LaunchStatus,
     Phase,
@@ -171,10 +172,7 @@ class LocalProvider(Provider):
                 break
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.send_signal(number)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(END_GRACE_S):
-                    while self._is_alive(folder):
-                        await asyncio.sleep(_POLL_S)
+            await Poll(_POLL_S, timeout_s=END_GRACE_S).until(lambda: not self._is_alive(folder))
 
     def _is_alive(self, folder: Folder) -> bool:
         self.reap()

@@ -46,6 +46,7 @@ from titan.limits import (
     CLIENT_FAIL_FAST_S,
     SESSION_IDLE_MS,
 )
+from titan.polling import Poll
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
 from titan.wire.connection import Connection
@@ -300,7 +301,7 @@ class Transport:
 
         Waits briefly if the leader is about to raise it, as in the first moments of a new cluster.
         """
-        until_s = time.monotonic() + min(_RAISE_WAIT_S, self.deadline_s)
+        poll = Poll(_RAISE_POLL_S, timeout_s=min(_RAISE_WAIT_S, self.deadline_s))
         while True:
             info = await self.call(GetCluster())
             assert isinstance(info, ClusterInfo)
@@ -309,9 +310,8 @@ class Transport:
                 one.role != "down" and not one.holds_version and one.version > version
                 for one in info.masters
             )
-            if not is_imminent or time.monotonic() >= until_s:
+            if not is_imminent or not await poll.again():
                 return version
-            await asyncio.sleep(_RAISE_POLL_S)
 
     async def close(self) -> None:
         """End the connection; later exchanges fail."""
