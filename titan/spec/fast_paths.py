@@ -102,7 +102,6 @@ LOOKAHEAD: Final = _fast_path(Fast.LOOKAHEAD)
 PREFILL: Final = _fast_path(Fast.PREFILL)
 LOCAL_RESULT: Final = _fast_path(Fast.LOCAL_RESULT)
 SHARED_PROCESS: Final = _fast_path(Fast.SHARED_PROCESS)
-DIRECT_START: Final = _fast_path(Fast.DIRECT_START)
 STANDBY: Final = _fast_path(Fast.STANDBY)
 WARM_PYTHON: Final = _fast_path(Fast.WARM_PYTHON)
 

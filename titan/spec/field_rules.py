@@ -23,8 +23,7 @@ class Fast(enum.Flag):
     PREFILL = enum.auto()  # queued on a busy worker, so it starts some time after its assignment
     LOCAL_RESULT = enum.auto()  # a transient result is not stored, and is recomputed when lost
     SHARED_PROCESS = enum.auto()  # a call reuses the process and folder of earlier calls
-    DIRECT_START = enum.auto()  # spawned at once, with nothing prepared but its folder
-    STANDBY = enum.auto()  # spawned by the warden in the slot of a job that has just ended
+    STANDBY = enum.auto()  # prepared early, and spawned by the warden when another job ends
     WARM_PYTHON = enum.auto()  # a Python script is forked from a running interpreter
 
 

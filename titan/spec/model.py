@@ -43,9 +43,8 @@ Scalar = str | int | float | bool | None
 
 # Fast paths that tolerate a kind of field, and conditions for fields whose value matters.
 _ON_MASTERS: Final = Fast.LOOKAHEAD | Fast.PREFILL | Fast.LOCAL_RESULT
-_UNPREPARED: Final = Fast.DIRECT_START | Fast.STANDBY
 _HELD: Final = ALL & ~Fast.LOOKAHEAD  # the state machine acts before the job becomes ready
-_PREPARED: Final = ALL & ~_UNPREPARED  # the worker builds or fetches something first
+_PREPARED: Final = ALL & ~Fast.STANDBY  # the worker builds or fetches something first
 _OWN_STREAMS: Final = ALL & ~(Fast.SHARED_PROCESS | Fast.WARM_PYTHON)
 _GPUS: Final = frozenset((GPUS, MILLI, MEMORY))
 
@@ -138,7 +137,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     isolated: Annotated[bool, IsInput(ALL & ~Fast.SHARED_PROCESS)] = False
     workspace: Annotated[bool, IsInput(ALL)] = False  # an empty folder of its own to work in
     # large arguments, which `args` refers to by position
-    blobs: Annotated[tuple[BlobRef, ...], IsInput(_PREPARED)] = ()
+    blobs: Annotated[tuple[BlobRef, ...], IsInput(ALL)] = ()
     # `args` themselves are the last of `blobs`
     args_are_blob: Annotated[bool, IsInput(ALL)] = False
     # arrays, stored values, async or generators
@@ -246,7 +245,7 @@ class JobSpec(
         Since2[tuple[str, ...]], IsInput(ALL & ~(Fast.SHARED_PROCESS | Fast.STANDBY))
     ] = ()
     # "job:pattern -> target", see `globs.py`
-    artifacts_in: Annotated[Since2[tuple[str, ...]], IsInput(_ON_MASTERS | Fast.WARM_PYTHON)] = ()
+    artifacts_in: Annotated[Since2[tuple[str, ...]], IsInput(_PREPARED & ~Fast.SHARED_PROCESS)] = ()
     # A gate, or the gate that is put after a job of another type (`gates.py`).
     hitl_message: Annotated[Since2[str], IsInput(ALL)] = ""  # what people are asked
     # from the moment it waits; then it fails
@@ -306,12 +305,12 @@ class JobSpec(
     environment: Annotated[
         Since7[EnvironmentSpec | None],
         IsInput(
-            _PREPARED, also={_UNPREPARED: _has_no_environment}, old_workers=_has_no_environment
+            _PREPARED, also={Fast.STANDBY: _has_no_environment}, old_workers=_has_no_environment
         ),
     ] = None
     setup: Annotated[
         Since7[SetupSpec | None],
-        IsInput(_PREPARED, also={_UNPREPARED: _has_no_setup}, old_workers=_has_no_setup),
+        IsInput(_PREPARED, also={Fast.STANDBY: _has_no_setup}, old_workers=_has_no_setup),
     ] = None
     volumes: Annotated[
         Since7[tuple[VolumeSpec, ...]],
