@@ -19,6 +19,8 @@ import pytest
 from hypothesis import settings
 
 from titan.cli import local
+from titan.spec import fast_paths
+from titan.spec.field_rules import Fast
 
 pytest_plugins = ["tests.cluster.fixtures"]
 
@@ -67,6 +69,14 @@ def pytest_collection():
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.fixture
+def without_fast_paths(monkeypatch):
+    """Turns them off in this process, and in the masters and workers that it starts."""
+    monkeypatch.setenv("TITAN_TEST_NO_FAST_PATHS", "1")
+    for path in Fast:
+        monkeypatch.setattr(getattr(fast_paths, path.name), "is_on", False)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 
 MAIN = "titan.cli.main"
-READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ")
+READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ", "TITAN_TEST_NO_FAST_PATHS")
 REQUEST_BYTES_MAX = 1 << 20
 
 
