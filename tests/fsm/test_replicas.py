@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.test_services import crash
 from titan.api.jobs import AssignAttempt, FinishAttempt
+from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import CancelRun
 from titan.api.services import (
     DeployServices,
@@ -220,6 +221,15 @@ def test_two_services_exchange_their_ports(fleet: Fleet) -> None:
     fleet.deploy(service("web", port=1), service("db", port=2), seconds=2)
     new = fleet.deploy(service("web", port=2), service("db", port=1), seconds=6)
     assert fleet.serving("web") == fleet.serving("db") == [new]
+
+
+def test_a_stop_passes_over_a_replica_that_ends_with_an_earlier_one(fleet: Fleet) -> None:
+    run = fleet.deploy(service("web", count=2), seconds=0)
+    fleet._reconcile()
+    below = ChangeEdit(job=JobId("web.1"), set=Fields(depends_on=(WEB,)))
+    fleet.machine.do(MutateRun(run=run, edits=(below,)))
+    assert fleet.machine.do(StopService(run=run, job=WEB)) is True
+    assert fleet.machine.states(run) == {"web": "CANCELLED", "web.1": "SKIPPED"}
 
 
 def test_a_replica_with_connections_is_stopped_only_after_its_drain_time(fleet: Fleet) -> None:

@@ -117,6 +117,8 @@ def stop_service(state: State, cmd: StopService, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     stopped = [Replica(run, job, service)] if service.of else live_replicas(run, job.id)
     for _, replica, record in stopped:
+        if replica.state.is_over:  # an edit has put it below a replica that has just ended
+            continue
         if record.released:
             end_service(turn, run, replica, to=JobState.COMPLETED, reason="stopped")
         else:
