@@ -166,6 +166,13 @@ async def test_a_missing_python_or_extra_is_named(project):
     await project.run("python -c 'import other'", environment=EnvironmentSpec(extras=("more",)))
 
 
+async def test_a_dependency_group_gets_an_environment_of_its_own(project):
+    project.write({"pyproject.toml": f'{PYPROJECT}[dependency-groups]\nlint = ["other"]\n'})
+    command = "python -c 'import other'"
+    assert b"ModuleNotFoundError" in (await project.fail(command, environment=AUTO)).log
+    await project.run(command, environment=EnvironmentSpec(groups=("lint",)))
+
+
 async def test_an_edit_of_an_included_requirements_file_rebuilds(project):
     project.write({"dev.txt": "-e .\n-r more/a.txt\n", "more/a.txt": "\ufeff# none\r\n"})
     wanted, command = EnvironmentSpec(source="dev.txt"), "shop && python -c 'import other'"

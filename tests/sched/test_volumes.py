@@ -211,6 +211,18 @@ def test_a_snapshot_waits_for_the_writer_and_goes_before_the_next(world: Disks) 
     assert world.started() == [("b", "w1")]
 
 
+def test_a_repeated_report_does_not_finish_the_next_snapshot(world: Disks) -> None:
+    world.must(SnapshotVolume(name="db"))
+    (first,) = tasks_for(world.state, world.state.workers["w1"]).snapshots
+    world.archive("a" * 64)
+    world.must(SnapshotVolume(name="db"))
+    done = {"key": first.key, "folder": first.folder, "number": first.number}
+    assert world.must(FinishSnapshot(worker="w1", digest="a" * 64, **done)).value is False
+    world.archive("b" * 64)
+    kept = [(one.number, one.digest) for one in world.state.volumes["db"].snapshots]
+    assert kept == [(1, "a" * 64), (2, "b" * 64)]
+
+
 def test_only_stop_takes_a_volume_from_a_service(world: Disks) -> None:
     world.submit(job("web", volumes=DB, type="service"))
     world.started()
