@@ -1,4 +1,4 @@
-"""`python -m tests.reference SEED` shows one scenario; `FIRST LAST` lists the seeds that fail."""
+"""`python -m tests.reference SEED` shows a seed's scenarios; `FIRST LAST` lists the seeds that fail."""
 
 # ruff: noqa: T201
 
@@ -7,22 +7,24 @@ from __future__ import annotations
 import sys
 from collections import Counter
 
-from tests.reference.scenario import Scenario
+from tests.reference.scenario import SCENARIOS
 
 
 def show(seed):
-    scenario = Scenario(seed)
-    try:
-        scenario.play()
-    finally:
-        print(scenario.report())
+    for kind in SCENARIOS:
+        scenario = kind(seed)
+        try:
+            scenario.play()
+        finally:
+            print(scenario.report())
 
 
 def search(first, last):
     counts = Counter()
     for seed in range(first, last + 1):
         try:
-            counts += Scenario(seed).play()
+            for kind in SCENARIOS:
+                counts += kind(seed).play()
             counts["passing seeds"] += 1
         except KeyboardInterrupt:
             break

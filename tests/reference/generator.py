@@ -43,6 +43,17 @@ CODE = [
     {"command": "two", "shell": "strict"},
     {"file": "interpreter.py"},
 ]
+# The same for calls, as `@task` takes them.
+CALL_NEUTRAL = {
+    "isolated": [True],
+    "keep_warm": [60],
+    "priority": [0, 5],
+    "retries": [0, 1],
+    "retry_backoff_ms": [0, 3000],
+    "timeout": [600],
+}
+# Arguments and results. Those that are equal, or equal as JSON, must stay apart.
+LITERALS = [None, 0, False, 0.0, "", b"", "1", 1, [1], (1,), {1}, {"1": 1}, {1: 1}, 2**70, b"\xc1m"]
 
 
 class Generator:
@@ -185,3 +196,48 @@ class Generator:
         job |= self.dice.choice(choices)
         if "nodes" in job:
             job.pop("affinity", None)
+
+    def calls(self):
+        """A graph of function calls, parents first. `options` are those of `@task`."""
+        jobs = []
+        for number in range(self.dice.randint(2, 6)):
+            name, plan = f"c{number}", self._plan(depth=0)
+            picks = self.dice.choices(jobs, k=self.dice.randint(1, 3)) if jobs else []
+            job = {"id": name, "plan": plan, "inputs": [one["id"] for one in picks], "env": {}}
+            job["options"] = dict(plan.pop("options"))
+            if self.chance(0.15 if picks else 0.8):
+                job["env"]["READS"] = name
+                job["options"].pop("cache", None)
+            if self.chance(0.15):
+                job["options"]["secrets"] = ["TOKEN"]
+            if self.chance(0.6):
+                job["options"]["transient"] = True
+                plan["is_large"] = self.chance(0.9)  # only large results stay on the worker
+            jobs.append(job)
+        return jobs
+
+    def _plan(self, depth):
+        """What a function does. A nested call that `follows` is given what its caller has seen so far."""
+        self._count += 1
+        nested = self.dice.choice([0, 0, 0, 1, 2]) if depth < 2 else 0
+        options = {"cache": "7d"} if self.chance(0.6) else {}
+        for name, values in CALL_NEUTRAL.items():
+            if self.chance(0.15):
+                options[name] = self.dice.choice(values)
+        if "isolated" in options:
+            options.pop("keep_warm", None)
+        return {
+            "name": f"f{self._count}",
+            "literal": self.dice.choice(LITERALS),
+            "returns": self.dice.choice(["all", "all", "all", "literal"]),
+            "is_large": self.chance(0.4),
+            "follows": self.chance(0.6),
+            "calls": [self._plan(depth + 1) for _ in range(nested)],
+            "options": options,
+        }
+
+    def edit_call(self, job):
+        """Change one argument: the call's own, or that of a call that it makes."""
+        self.dice.choice([job["plan"], *job["plan"]["calls"]])["literal"] = self.dice.choice(
+            LITERALS
+        )

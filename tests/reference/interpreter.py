@@ -1,7 +1,7 @@
 """What a pipeline computes: one job after the other, without cache, retries or any code of Titan.
 
 A pipeline is a list of jobs as YAML has them, parents first. Every job runs `program`, whose result depends
-on everything that it is given, so any stale or swapped input shows.
+on everything that it is given, so any stale or swapped input shows. Function calls run `function`.
 """
 
 from __future__ import annotations
@@ -195,3 +195,45 @@ class Interpreter:
         last = [f"hitl-gate-{one}" if f"hitl-gate-{one}" in self.results else one for one in last]
         outputs = {name: self.results[name].output for name in last}
         return {name: output for name, output in outputs.items() if output is not None}
+
+
+def function(plan, inputs, outside):
+    """What every call runs. It yields the plan and inputs of each nested call, and is sent its result.
+
+    Values are compared by their `repr`, so a tuple that arrives as a list shows too.
+    """
+    seen = [plan["literal"], inputs, outside]
+    for below in plan["calls"]:
+        seen.append((yield below, [fingerprint(repr(seen))] if below["follows"] else []))
+    if plan["returns"] == "literal":
+        return plan["literal"]
+    return {"value": fingerprint(repr(seen)), "literal": plan["literal"]}
+
+
+def outside_of(env, *, project, has_secret, world):
+    """What a function sees beside its arguments."""
+    return [
+        sorted(env.items()),
+        sorted(project.items()),
+        world.secret if has_secret else None,
+        world.data.get(env.get("READS"), 0),
+    ]
+
+
+def call_results(calls, world):
+    """Return the value of each call of a graph or an open run, by id."""
+
+    def value_of(plan, inputs, job):
+        env, has_secret = job.get("env", {}), "secrets" in job.get("options", ())
+        outside = outside_of(env, project=world.project, has_secret=has_secret, world=world)
+        running, result = function(plan, inputs, outside), None
+        try:
+            while True:
+                result = value_of(*running.send(result), {})
+        except StopIteration as returned:
+            return returned.value
+
+    results = {}
+    for job in calls:
+        results[job["id"]] = value_of(job["plan"], [results[one] for one in job["inputs"]], job)
+    return results

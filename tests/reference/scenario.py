@@ -12,24 +12,27 @@ from pathlib import Path
 from tests.fsm.driver import MachineDriver
 from tests.fsm.logs import steps_at_most
 from tests.reference.generator import NEUTRAL, Generator
-from tests.reference.interpreter import Interpreter, World
-from tests.reference.worker import Worker
+from tests.reference.interpreter import Interpreter, World, call_results
+from tests.reference.worker import CallWorker, Worker, add_call
+from titan.api.calls import KeepRunOpen
 from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, encode_entry
 from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed
 from titan.api.pauses import PauseRun
 from titan.api.pipelines import SavePipeline, SubmitSaved
-from titan.api.runs import CancelJob, RetryJob
+from titan.api.runs import CancelJob, RetryJob, SubmitRun
 from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.services import SetServiceHealth, StopService
-from titan.api.waits import SuspendAttempt, Wait
+from titan.api.submission import addition
+from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
 from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import is_ready
 from titan.pipeline_file.loader import parse_pipeline
+from titan.sdk.graph.pipeline import Pipeline
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.model import ScheduleSpec
 from titan.spec.operations import ExpressionError
@@ -46,6 +49,7 @@ UNSUPPORTED = {*NEUTRAL, "transient"} - {one.name for one in JOB_FIELDS} | {
 }
 RERUNS_BEFORE_CANCELLED = 10
 TURNS_MAX = 3000
+OPEN_MS = 3000  # so short that leases lapse
 
 
 class Driver(MachineDriver):
@@ -62,21 +66,26 @@ class Driver(MachineDriver):
 
 
 class Scenario:
+    worker_type = Worker
+
     def __init__(self, seed):
         self.dice = random.Random(seed)
         self.generator = Generator(self.dice, UNSUPPORTED)
         self.chance = self.generator.chance
         self.world = World(saved=self.generator.saved)
-        self.jobs = self.generator.pipeline()
-        if self.chance(0.15) and self.jobs[-1]["id"] != "alert":
-            self.jobs = [{"id": "all"} | self.generator.wrapped(self.jobs, "inner")]
-        self.world.saved["main"] = self.jobs
+        self.jobs = self.world.saved["main"] = self.draw_jobs()
         self.param, self.run_id = "p0", ""
         self.owed = []  # jobs to rerun from before the run counts
         self.counts = Counter()
         self.machine = Driver()
-        self.worker = Worker(self.machine, self.world)
+        self.worker = self.worker_type(self.machine, self.world)
         self._parsed = {}
+
+    def draw_jobs(self):
+        jobs = self.generator.pipeline()
+        if self.chance(0.15) and jobs[-1]["id"] != "alert":
+            return [{"id": "all"} | self.generator.wrapped(jobs, "inner")]
+        return jobs
 
     @property
     def run(self):
@@ -344,3 +353,143 @@ class Scenario:
         lines += [str(one)[:130] for one in self.machine.log if type(one).__name__ not in quiet]
         jobs = self.run.jobs.values() if self.run_id else ()
         return "\n".join(lines + [f"{j.id} {j.state.value} {j.output} {j.reason}" for j in jobs])
+
+
+class CallScenario(Scenario):
+    """The same with function calls, which make calls of their own.
+
+    A run is either a graph, or an open run whose client passes on the values of resolved futures. Those
+    values never change afterwards, so nothing changes the inputs of an open run while it lasts.
+    """
+
+    worker_type = CallWorker
+
+    def draw_jobs(self):
+        self.calls, self.unsent = self.generator.calls(), []
+        self.futures = None  # of an open run: the values that its client has got
+        return self.calls
+
+    def submit(self, run):
+        graph, nodes = Pipeline("calls"), {}
+        self.futures = {} if self.chance(0.35) else None
+        self.jobs = self.calls if self.futures is None else self.calls[:1]
+        self.unsent = self.calls[len(self.jobs) :]
+        for job in self.jobs:
+            nodes[job["id"]] = self.add(graph, job, [nodes[one] for one in job["inputs"]])
+        bundle = self.worker.put(self.world.project)
+        open_ms = 0 if self.futures is None else OPEN_MS
+        self.run_id = run
+        self.machine.do(
+            SubmitRun(run=run, name="calls", jobs=graph.specs(), bundle=bundle, open_ms=open_ms)
+        )
+
+    def add(self, graph, job, inputs):
+        return add_call(graph, job["id"], job["plan"], inputs, job["options"] | {"env": job["env"]})
+
+    def change_an_input(self):
+        job = self.dice.choice(self.calls)
+        self.futures = None
+        match self.dice.randrange(6):
+            case 0:
+                self.world.project["lock"] += "x"
+            case 1:
+                self.rotate_secret()
+            case 2 | 3:
+                self.generator.edit_call(job)
+            case _:
+                self.change_data(job)
+                self.change_data(self.calls[0])
+
+    def change_data(self, job):
+        if self.futures is None:
+            super().change_data(job)
+
+    def edit(self, job):
+        if self.futures is None:
+            super().edit(job)
+
+    def new_code(self, job):
+        if self.futures is None:
+            super().new_code(job)
+
+    def turn(self, *, trouble):
+        if self.futures is not None and self.chance(0.3):
+            self.serve_open_run()
+        else:
+            super().turn(trouble=trouble)
+
+    def serve_open_run(self):
+        """Its client reads results, sends the next call, and renews the lease or closes the run."""
+        views = [self.worker.view(self.run_id, job["id"]) for job in self.jobs]
+        for view in views:
+            if view.state == "COMPLETED" and view.id not in self.futures:
+                assert not view.transient, f"the result of {view.id} cannot be read"
+                self.futures[view.id] = self.worker.value(view.output, view.blob)
+        if self.unsent and self.futures.keys() >= {*self.unsent[0]["inputs"]}:
+            graph, job = Pipeline("calls"), self.unsent[0]
+            self.add(graph, job, [self.futures[one] for one in job["inputs"]])
+            was_over = bool(self.run.ended_ms)
+            if self.order(addition(self.run_id, graph.specs())):
+                self.counts["open run reopened" if was_over else "call in an open run"] += 1
+                self.jobs.append(self.unsent.pop(0))
+        elif self.chance(0.5) and self.run.open_until_ms:
+            assert not self.run.ended_ms, "an open run has ended"
+            is_stuck = all(view.over for view in views)
+            self.order(KeepRunOpen(run=self.run_id, open_ms=0 if is_stuck else OPEN_MS))
+
+    def end_attempt(self, attempt, trouble):
+        if attempt.id in self.worker.results:
+            super().end_attempt(attempt, trouble)
+        elif self.chance(trouble / 3):
+            self.interrupt(attempt)
+        elif (command := self.worker.unsent.get(attempt.id)) is not None:
+            outcome = self.machine.apply(command, attempt=attempt.id)
+            if isinstance(outcome, Applied):
+                self.counts["nested call" if outcome.value else "nested call found again"] += 1
+                del self.worker.unsent[attempt.id]
+            else:
+                assert outcome.code in ("settling", "attempt_not_live"), outcome
+        else:
+            self.wait_for(attempt, self.worker.view(attempt.run, self.worker.children[attempt.id]))
+
+    def wait_for(self, attempt, child):
+        """The attempt lends its slot until its call is over, and has it back before it goes on."""
+        if not child.over:
+            waits = (Wait(run=attempt.run, jobs=(child.id,)),)
+            self.counts["slot lent"] += self.order(LendSlot(waits=waits), attempt=attempt.id)
+            self.machine.wait(self.dice.choice([0, 1000]))
+            return
+        self.order(RecallSlot(), attempt=attempt.id)
+        self.order(ReturnSlot(attempt=attempt.id))
+        if child.state == "COMPLETED":
+            self.worker.resume(attempt, self.worker.value(child.output, child.blob))
+        else:
+            self.order(FinishAttempt(attempt=attempt.id, exit_code=1))
+
+    def finish(self):
+        super().finish()
+        for _ in range(TURNS_MAX):
+            if not self.unsent:
+                return
+            self.serve_open_run()
+            super().finish()
+        raise AssertionError(f"calls are never sent: {self.unsent}")
+
+    def compare(self):
+        validate(self.machine.state)
+        for name, wanted in call_results(self.calls, self.world).items():
+            view = self.worker.view(self.run_id, name)
+            assert view.state == "COMPLETED", f"state of {name}"
+            found = self.worker.value(view.output, view.blob)
+            assert repr(found) == repr(wanted), f"result of {name}"
+            if self.futures and name in self.futures:
+                assert repr(self.futures[name]) == repr(wanted), f"future of {name}"
+                self.counts["future compared"] += 1
+            self.counts["cached call"] += self.run.jobs[name].reason.startswith(
+                "nothing has changed"
+            )
+            self.counts["large result"] += view.blob is not None
+        self.counts["calls compared"] += 1
+
+
+SCENARIOS = (Scenario, CallScenario)

@@ -9,29 +9,37 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from tests.reference.generator import NEUTRAL, Generator
-from tests.reference.scenario import Scenario
+from tests.reference.scenario import SCENARIOS, CallScenario, Scenario
 from titan.spec.fast_paths import INPUTS
 from titan.spec.fields import JOB_FIELDS
 
 
-def play(seed):
+def play(seed, kind=Scenario):
     try:
-        return Scenario(seed).play()
+        return kind(seed).play()
     except Exception as error:
         error.add_note(f"to see the scenario: python -m tests.reference {seed}")
         raise
 
 
 @settings(phases=[Phase.reuse, Phase.generate])
-@given(st.integers(0, 2**32))
-def test_every_run_ends_with_the_results_of_the_interpreter(seed):
-    play(seed)
+@given(st.integers(0, 2**32), st.sampled_from(SCENARIOS))
+def test_every_run_ends_with_the_results_of_the_interpreter(seed, kind):
+    play(seed, kind)
 
 
 def test_the_scenarios_exercise_every_disturbance():
     counts = sum(map(play, range(12)), Counter())
     wanted = {"cache hit", "rerun", "retry", "pause", "preempted", "suspended", "failed", "sub-run"}
     wanted.add("recomputed")
+    assert wanted <= set(counts)
+
+
+def test_the_scenarios_exercise_every_kind_of_call():
+    counts = sum((play(seed, CallScenario) for seed in range(8)), Counter())
+    wanted = {"cached call", "large result", "recomputed", "rerun", "retry", "suspended"}
+    wanted |= {"nested call", "nested call found again", "slot lent"}
+    wanted |= {"call in an open run", "open run reopened", "future compared"}
     assert wanted <= set(counts)
 
 

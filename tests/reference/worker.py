@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from fnmatch import fnmatch
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from tests.reference.interpreter import PLAIN_INPUTS, program
+from tests.reference.interpreter import PLAIN_INPUTS, function, outside_of, program
 from titan.api.files import PublishBlob, PublishCheckpoint
-from titan.api.jobs import FinishAttempt, GetOutput
+from titan.api.jobs import FinishAttempt, GetOutput, GetResults
 from titan.api.steps import GetStepValues, RecordStep
+from titan.api.submission import addition
+from titan.calls.values import decode_call, decode_result, encode_result
 from titan.fsm.views import read
 from titan.master.leader.dispatch import run_message
 from titan.master.leader.ranks import variables
 from titan.master.leader.transient import may_stay
 from titan.pipeline_file.written_form import job_form
-from titan.spec.manifest import FileEntry, manifest_of
+from titan.sdk import task
+from titan.sdk.graph import children
+from titan.sdk.graph.pipeline import Pipeline
+from titan.spec.manifest import FileEntry, Manifest, manifest_of
 
 OF_RANKS = variables([""], rank=0, port=0)
 
@@ -109,4 +116,87 @@ class Worker:
         output, files = self.results[attempt.id]
         manifest = self.manifest(files, transient=attempt.id in self.transient)
         done = {"output": json.dumps(output).encode(), "artifacts": manifest}
+        self.machine.apply(FinishAttempt(attempt=attempt.id, exit_code=0, **done))
+
+
+@task
+def call(plan, inputs):
+    """Gives calls their signature; workers run `interpreter.function`."""
+
+
+def add_call(graph, name, plan, inputs, options):
+    """Let the SDK serialize a call."""
+    return graph.add(call.options(job_id=name, **options), (plan, inputs), {})
+
+
+class CallWorker(Worker):
+    """Its functions get their arguments from the dispatched message, and make calls as the SDK does."""
+
+    def __init__(self, machine, world):
+        super().__init__(machine, world)
+        self.running = {}  # by attempt: its order, its plan and its function
+        self.unsent = {}  # by attempt: the command that adds a nested call, until it is accepted
+        self.children = {}  # by attempt: the call that it waits for
+
+    def start(self, attempt):
+        state = self.machine.state
+        order = run_message(state, attempt, epoch=1)
+        run = self.machine.run(attempt.run)
+        if may_stay(run, run.jobs[attempt.job]):
+            self.transient.add(attempt.id)
+        assert len(order.results) == len(order.spec.call.inputs), "a result is missing"
+        held = {state.artifacts[run.id][name].output for name in state.held_results.get(run.id, ())}
+        for blob in order.large_results.values():
+            assert blob.digest in held or blob.digest in state.blobs, "an input is gone"
+        results = [
+            self.value(one, order.large_results.get(n)) for n, one in enumerate(order.results)
+        ]
+        (plan, inputs), _ = decode_call(order.spec.call.args, results)
+        outside = outside_of(
+            order.spec.env,
+            project=self.blobs[order.bundle],
+            has_secret=bool(order.spec.secrets),
+            world=self.world,
+        )
+        self.running[attempt.id] = order, plan, function(plan, inputs, outside)
+        steps = read(state, GetStepValues(run=attempt.run, job=attempt.job))
+        saved = [*self.files_of(order.checkpoint).values(), *(json.loads(s.value) for s in steps)]
+        if saved:
+            self.results[attempt.id] = saved[0]
+        else:
+            self.resume(attempt, None)
+        if "READS" not in order.spec.env:
+            self.resumable.add(attempt.id)
+
+    def value(self, output, blob):
+        return decode_result(output if blob is None else bytes.fromhex(self.blobs[blob.digest]))
+
+    def view(self, run, job):
+        """How a call stands, as its caller asks."""
+        (view,) = read(self.machine.state, GetResults(run=run, jobs=(job,)))
+        return view
+
+    def resume(self, attempt, result):
+        """Run the function until it returns or makes a call."""
+        order, _, running = self.running[attempt.id]
+        try:
+            plan, inputs = running.send(result)
+        except StopIteration as returned:
+            self.results[attempt.id] = encode_result(returned.value).hex()
+            return
+        children._made_by.cache_clear()  # as in a process of its own; no plan makes a call twice
+        with patch.dict(os.environ, TITAN_ATTEMPT=str(attempt.id), TITAN_JOB_ID=attempt.job):
+            graph = Pipeline("nested")
+            add_call(graph, plan["name"], plan, inputs, plan["options"])
+        (spec,) = graph.specs()
+        self.children[attempt.id] = spec.id
+        self.unsent[attempt.id] = addition(attempt.run, [replace(spec, bundle=order.bundle)])
+
+    def finish(self, attempt):
+        result, (_, plan, _) = self.results[attempt.id], self.running[attempt.id]
+        done = {"output": bytes.fromhex(result)}
+        if plan["is_large"]:
+            stays = attempt.id in self.transient
+            digest = self.put(result, publish=not stays)
+            done = {"artifacts": Manifest(output=digest, output_size=1, transient=stays)}
         self.machine.apply(FinishAttempt(attempt=attempt.id, exit_code=0, **done))
