@@ -213,7 +213,7 @@ class Calls:
     def returned(self, execution: Execution) -> None:
         """The function has returned, and its result is about to reach the worker."""
         if execution.blob:
-            self.aim_hand_over(after_s=self.rng.choice((0.0, 0.001, 0.003)), chance=0.15)
+            self.aim_hand_over(after_s=self.rng.choice((0.0, 0.003, 0.05)), chance=0.15)
 
     def raised(self, execution: Execution, error: Exception) -> None:
         """Only files that somebody has removed excuse an exception that the function did not mean."""
@@ -232,12 +232,18 @@ class Calls:
             self.world.happened("shared process died in a call")
 
     def aim_hand_over(self, *, after_s: float, chance: float) -> None:
-        """Restart this call's worker: drawn faults seldom meet an upload of a few milliseconds."""
+        """Restart this call's worker, with slow uploads: drawn faults seldom meet one under way."""
         world = self.world
         host = next((one for one in world.workers if one.name == world.life().host), None)
-        if host is None or self._hand_overs >= _HAND_OVERS_MAX or self.rng.random() >= chance:
+        if host is None or world.faults.is_over or self._hand_overs >= _HAND_OVERS_MAX:
+            return
+        if self.rng.random() >= chance:
             return
         self._hand_overs += 1
+        for master in world.masters:
+            link = world.network.link(host.name, master.name)
+            link.bytes_per_s = 500_000.0
+            world.loop.later(after_s + 0.2, setattr, link, "bytes_per_s", 0.0)
         world.loop.later(after_s, lambda: world.faults.is_over or host.hand_over())
 
     # --- the end ---------------------------------------------------------------------------
