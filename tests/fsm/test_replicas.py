@@ -37,7 +37,7 @@ from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import REPLICA_DRAIN_MS_MIN, SCALE_DOWN_WINDOW_MS, SCALE_UP_WINDOW_MS
 from titan.master.leader.replicas import Stabilizer, replicas_for
-from titan.master.metrics import services as metrics
+from titan.master.metrics.figures import service_figures
 from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec
 from titan.spec.model import JobSpec
@@ -299,7 +299,7 @@ def test_the_status_counts_a_replica_that_is_not_replaced(fleet: Fleet) -> None:
 def test_stopping_a_service_stops_every_replica(fleet: Fleet) -> None:
     run = fleet.deploy(service("web", count=3), seconds=3)
     ready = 'titan_service_replicas_ready{namespace="default",service="web"} 3'
-    assert ready in "".join(metrics.text(fleet.machine.state))
+    assert ready in "".join(service_figures(fleet.machine.state))
     fleet.machine.do(StopService(run=run, job=WEB))
     assert fleet.machine.run_view(run).state == "COMPLETED"
 

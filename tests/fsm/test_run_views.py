@@ -27,8 +27,13 @@ from titan.fsm.views import read
 from titan.ids import JobId, RunId, new_run_id
 from titan.limits import FOLDED_CALLS_MIN, SHOWN_VALUE_CHARS_MAX
 from titan.master.http.folds import Folds
-from titan.master.http.grid import GridQuery, ParameterGrid, get_grid
-from titan.master.http.grid_axes import expected_dates, expected_times
+from titan.master.http.grid import (
+    GridQuery,
+    ParameterGrid,
+    expected_dates,
+    expected_times,
+    get_grid,
+)
 from titan.spec.cron import Calendar
 from titan.spec.model import Call, Input, ScheduleSpec
 

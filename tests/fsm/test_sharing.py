@@ -18,7 +18,7 @@ from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId, RunId, WorkerId
-from titan.master.metrics.teams import team_figures
+from titan.master.metrics.figures import team_figures
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 CUSTOMER = "${{ params.customer }}"

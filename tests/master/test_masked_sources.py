@@ -5,7 +5,7 @@ import pytest
 
 from tests.cluster.test_safe_cluster import Machines
 from titan.errors import AccessDenied
-from titan.master.http.masked_sources import masked_file, masked_text
+from titan.master.http.sources import masked_file, masked_text
 from titan.sdk import AsyncClient
 from titan.security.credentials import trusting
 

@@ -21,7 +21,7 @@ from titan.errors import AccessDenied, UserError
 from titan.fsm.views import read
 from titan.ids import JobId, WorkerId
 from titan.limits import PROVIDER_SWEEP_MS, SATURATED_MS
-from titan.master.metrics.pools import pool_figures
+from titan.master.metrics.figures import pool_figures
 from titan.master.providers.registry import Providers, redacted
 from titan.providers import (
     LaunchStatus,

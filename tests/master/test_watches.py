@@ -17,7 +17,7 @@ from titan.api.workers import ListWorkers
 from titan.errors import NotFound, Unavailable, UserError
 from titan.ids import JobId, RunId
 from titan.master.state.replica import Replica
-from titan.master.watch import key_history, watcher
+from titan.master.watch import keys, watcher
 from titan.master.watch import runs as watches
 from titan.master.watch.runs import RunWatches
 from titan.spec.model import JobSpec
@@ -236,7 +236,7 @@ async def test_a_watch_of_keys_resumes_after_any_index_that_is_remembered(log: L
 async def test_who_comes_back_too_late_gets_what_is_there_between_two_marks(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(key_history, "KEY_CHANGES_KEPT", 2)
+    monkeypatch.setattr(keys, "KEY_CHANGES_KEPT", 2)
     for number in range(5):
         log(KvPut(key=f"a/{number % 2}", value=str(number).encode()))
     everything = [("begin", 6), ("a/0", 6, "4"), ("a/1", 6, "3"), ("end", 6)]
@@ -264,7 +264,7 @@ async def test_a_snapshot_that_replaces_the_state_makes_watchers_read_everything
 async def test_a_quiet_watcher_is_told_how_far_the_log_is_before_its_place_is_forgotten(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(key_history, "KEY_CHANGES_KEPT", 8)
+    monkeypatch.setattr(keys, "KEY_CHANGES_KEPT", 8)
     pieces = Pieces()
     serving = asyncio.create_task(
         log.watches.keys.serve(WatchKeys(prefix="a/", after=0), pieces)  # type: ignore[arg-type]

@@ -11,7 +11,7 @@ import pytest
 from tests.sdk.fake_cluster import FakeCluster
 from titan.api.coordination import KvDelete, KvPut, KvSetAdd
 from titan.errors import Conflict, TimedOut
-from titan.master.watch import key_history
+from titan.master.watch import keys
 from titan.sdk import ANY, AsyncClient
 from titan.sdk.transport.key_watch import KeyChange
 
@@ -67,7 +67,7 @@ async def test_every_change_is_told_once_and_in_order_though_the_watch_breaks_ag
 async def test_a_watcher_whose_place_is_forgotten_ends_with_the_right_state(
     make_cluster: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(key_history, "KEY_CHANGES_KEPT", 5)
+    monkeypatch.setattr(keys, "KEY_CHANGES_KEPT", 5)
     cluster = await make_cluster(masters=2)
     dice, told = random.Random(1), Told()
     async with AsyncClient(cluster.addresses) as client, asyncio.timeout(30):

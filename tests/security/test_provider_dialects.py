@@ -15,8 +15,8 @@ from tests.security.test_providers import KEY, KEYS, claims
 from titan.api.sign_in import Provider
 from titan.errors import AccessDenied, Unavailable
 from titan.master.http.sso import CALLBACK
-from titan.master.sign_in.people import person_of
 from titan.master.sign_in.provider import ProviderClient
+from titan.master.sign_in.service import person_of
 from titan.security import certificates
 
 ANN = {"email": "ann@example.org", "email_verified": True}

@@ -17,8 +17,8 @@ from titan.api.sign_in import AdmitPerson, Grant, Provider, SetSignIn
 from titan.errors import AccessDenied
 from titan.fsm.kernel.outcomes import Applied, Rejected
 from titan.master.http.sso import _own_page
-from titan.master.sign_in.people import person_of
 from titan.master.sign_in.provider import checked, is_private
+from titan.master.sign_in.service import person_of
 
 PROVIDER = Provider(issuer="https://id.example.org", client_id="titan")
 KEY = RSAKey.generate_key(2048, {"kid": "1"})

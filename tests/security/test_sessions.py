@@ -13,9 +13,9 @@ from titan.api.security import AddAccessToken, Bar, EndSessions, RemoveUser, Set
 from titan.errors import NotSignedIn
 from titan.fsm.security import handlers
 from titan.limits import SIGN_IN_TRIES_ADDRESS_MAX, SIGN_IN_TRIES_MAX, SIGN_IN_TRIES_NAME_MAX
-from titan.master.http import identities, tries
-from titan.master.http.identities import DEVICE, SESSION_MS, Identities, SignIn
-from titan.master.http.tries import Tries
+from titan.master.http import identities
+from titan.master.http import identities as tries
+from titan.master.http.identities import DEVICE, SESSION_MS, Identities, SignIn, SignInRateLimit
 from titan.security.keyring import Keyring, new_secrets_key
 from titan.security.passwords import hashed
 from titan.security.seals import Seals
@@ -227,7 +227,7 @@ async def test_nobody_who_guesses_locks_a_browser_out_that_ann_has_used(
 def test_a_name_that_is_tried_from_everywhere_is_closed_for_a_while(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    counted, now = Tries(), 1000.0
+    counted, now = SignInRateLimit(), 1000.0
     monkeypatch.setattr(tries.time, "monotonic", lambda: now)
     for number in range(SIGN_IN_TRIES_NAME_MAX):
         assert counted.begin(name="ann", address=f"{number}") is None

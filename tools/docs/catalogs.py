@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from titan import limits as bounds
 from titan.fsm.state.model import State
-from titan.master.metrics import backups
+from titan.master.metrics.figures import backup_figures
 from tools.docs.common import code, descriptions, literals, table
 
 _SIZES = ((1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "B"))
@@ -17,7 +17,7 @@ _DURATIONS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"),
 def metrics() -> Iterator[str]:
     """Yields a table of metrics for each topic."""
     found = literals("titan/master/**/*.py", matching=r"(# TYPE )?titan_\w+( \w+\s)?")
-    found |= set(backups.text(State()))  # these names are composed at run time
+    found |= set(backup_figures(State()))  # these names are composed at run time
     found.discard("titan_sdk")  # a package
     names = re.findall(r"\btitan_\w+[a-z]\b", " ".join(found))
     for title, entries in descriptions("metrics", found=names).items():

@@ -13,8 +13,9 @@ import contextlib
 import functools
 import hashlib
 import time
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Final
+import typing
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import Any, Final
 
 import msgspec
 
@@ -27,13 +28,13 @@ from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SLICE_S, BLOB_STALL_S
 from titan.master import worker_access
-from titan.master.blobs.references import digests_in
 from titan.master.leader.dispatch import run_message
 from titan.master.state.replica import Replica
 from titan.security.permissions import ADMIN, EVERYBODY, SUBMIT, Principal
 from titan.spec.namespaces import namespace_of
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
+from titan.spec.versions import structs_in
 from titan.wire.channel import Stream
 from titan.wire.messages import AttemptEnded, Message, PutBlob, ReadDone
 
@@ -226,3 +227,26 @@ async def verify_content(message: PutBlob, channel: Stream) -> None:
         raise TimedOut("the upload has stalled") from None
     if (content.hexdigest(), size) != (message.digest, message.size):
         raise Conflict("the content does not match its digest", reason="digest_mismatch")
+
+
+def digests_in(value: object) -> Iterator[Digest]:
+    """Yield the values of all fields typed `Digest`, at any depth."""
+    if isinstance(value, msgspec.Struct):
+        for name in _fields(type(value)):
+            if held := getattr(value, name):
+                yield from digests_in(held)
+    elif isinstance(value, dict | tuple | list):
+        for one in value.values() if isinstance(value, dict) else value:
+            yield from digests_in(one)
+    elif isinstance(value, str):
+        yield Digest(value)
+
+
+@functools.cache
+def _fields(kind: type[msgspec.Struct]) -> tuple[str, ...]:
+    fields = msgspec.structs.fields(kind)
+    return tuple(one.name for one in fields if _has_digest(one.type) or any(structs_in(one.type)))
+
+
+def _has_digest(hint: Any) -> bool:
+    return hint is Digest or any(map(_has_digest, typing.get_args(hint)))

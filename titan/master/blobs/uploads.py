@@ -15,6 +15,7 @@ import os
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,7 @@ from titan.limits import (
     BLOB_BLOCK_BYTES,
     BLOB_SMALL_BYTES,
     BLOB_STALL_S,
+    BLOB_SYNC_BATCHES_AT_ONCE,
     BLOB_TAIL_BYTES,
     BLOB_UNSYNCED_BYTES,
     CHUNK_BYTES,
@@ -32,9 +34,8 @@ from titan.limits import (
     PARTIALS_MAX,
 )
 from titan.master.blobs.direct_io import write_at
-from titan.master.blobs.settling import Settling
 from titan.master.blobs.store import BlobStore, BlockChecksums, Received, seal_of, uncache
-from titan.wire.in_threads import BatchWriter, undisturbed
+from titan.wire.in_threads import BatchWriter, undisturbed, uninterrupted
 
 log = logging.getLogger(__name__)
 
@@ -409,3 +410,40 @@ class _Part:
             self._left_ns = os.fstat(self.fd).st_ctime_ns
             os.close(self.fd)
             self.fd = -1
+
+
+@dataclass(slots=True)
+class _Batch:
+    blobs: list[Received]
+    errors: asyncio.Task[list[OSError | None]]
+
+
+class Settling:
+    """Group commit of received blobs: those that complete together share their syncs.
+
+    A blob waits only while earlier batches occupy the disk, and others join it meanwhile.
+    """
+
+    def __init__(self, store: BlobStore) -> None:
+        self._store = store
+        self._slots = asyncio.Semaphore(BLOB_SYNC_BATCHES_AT_ONCE)
+        self._open: _Batch | None = None
+
+    async def settle(self, *received: Received) -> None:
+        """Makes the blobs durable under their digests. Raises `OSError`.
+
+        A cancellation takes effect afterwards, because a thread uses the file's descriptor.
+        """
+        if self._open is None:
+            blobs: list[Received] = []
+            self._open = _Batch(blobs, asyncio.create_task(self._sync(blobs), name="sync blobs"))
+        batch, place = self._open, len(self._open.blobs)
+        batch.blobs += received
+        for error in (await uninterrupted(batch.errors))[place : place + len(received)]:
+            if error:
+                raise error
+
+    async def _sync(self, blobs: list[Received]) -> list[OSError | None]:
+        async with self._slots:
+            self._open = None
+            return await asyncio.to_thread(self._store.settle, blobs)

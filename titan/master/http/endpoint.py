@@ -6,7 +6,8 @@ The router and the OpenAPI document are both made from these rows, so that neith
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+import json
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
@@ -16,8 +17,8 @@ from aiohttp import web
 from titan.api.paging import first_part
 from titan.api.rules import Can
 from titan.errors import LimitExceeded, UserError
+from titan.files.text_files import NotText, text_of
 from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S, HTTP_PAGE_BYTES_MAX
-from titan.master.http import json_body
 from titan.master.http.api import Api
 from titan.spec.namespaces import PARAMETER
 
@@ -26,6 +27,8 @@ PUBLIC: Final = None  # the permission of an endpoint that needs no authenticati
 _ASIDE_BYTES: Final = (
     64 * 1024
 )  # a body that is larger is read beside the loop, which serves others
+_INT_MIN, _INT_MAX = -(2**63), 2**64 - 1  # what travels between masters, and lies on disk
+_EXACT_MAX: Final = 2**53  # above it a fraction may have been another whole number
 
 
 class Call(NamedTuple):
@@ -125,7 +128,7 @@ def _convert(value: Any, kind: Any, *, where: str) -> Any:
         found = msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
         raise UserError(f"{where}: {error}") from None
-    json_body.check_range(found, where=where)
+    _check_range(found, where=where)
     return found
 
 
@@ -152,5 +155,78 @@ async def _body(endpoint: Endpoint, request: web.Request) -> Any:
         encoding = request.headers.get("Content-Encoding", "")
         raise UserError(f"the body does not match its Content-Encoding {encoding[:50]!r}") from None
     if len(raw) > _ASIDE_BYTES:
-        return await asyncio.to_thread(json_body.decode, raw, endpoint.body)
-    return json_body.decode(raw, endpoint.body)
+        return await asyncio.to_thread(_decode_json, raw, endpoint.body)
+    return _decode_json(raw, endpoint.body)
+
+
+# --- JSON bodies ----------------------------------------------------------------------------------
+
+
+def _decode_json(raw: bytes, kind: Any) -> Any:
+    """The body as a `kind`. Raises `UserError` that names the place.
+
+    It accepts what means the same (a byte order mark, 1000.0 for 1000), and refuses a repeated name,
+    because one value would be lost.
+    """
+    try:
+        raw = text_of(raw).encode() or b"{}"
+        _refuse_repeats(raw)
+        try:
+            value = msgspec.json.decode(raw, type=kind)
+        except msgspec.ValidationError:
+            value = _with_whole_numbers(raw, kind)
+    except (msgspec.DecodeError, NotText, UnicodeError, RecursionError) as error:
+        raise UserError(f"body: {error}") from None
+    _check_range(value, where="body")
+    return value
+
+
+def _check_range(value: Any, *, where: str) -> None:
+    """Raise `UserError` for a whole number that nothing of Titan could keep."""
+    place = next(_out_of_range(msgspec.to_builtins(value), "$"), "")
+    if place:
+        raise UserError(f"{where}: integers must fit in 64 bits - at `{place}`")
+
+
+def _refuse_repeats(raw: bytes) -> None:
+    def as_object(pairs: list[tuple[str, Any]]) -> None:
+        names = set()
+        for name, _ in pairs:
+            if name in names:
+                raise UserError(f"body: duplicate key {name[:100]!r}")
+            names.add(name)
+
+    try:
+        json.loads(raw, object_pairs_hook=as_object)
+    except ValueError:
+        pass  # the decoder says it better
+
+
+def _with_whole_numbers(raw: bytes, kind: Any) -> Any:
+    """Some languages write every number with a fraction; JSON itself has one kind of number."""
+    try:
+        return msgspec.convert(_whole(msgspec.json.decode(raw)), kind, str_keys=True)
+    except msgspec.ValidationError:
+        return msgspec.json.decode(raw, type=kind)  # what is wrong with the body as it came
+
+
+def _whole(value: Any) -> Any:
+    if isinstance(value, float) and value.is_integer() and abs(value) <= _EXACT_MAX:
+        return int(value)
+    if isinstance(value, list):
+        return [_whole(one) for one in value]
+    if isinstance(value, dict):
+        return {name: _whole(one) for name, one in value.items()}
+    return value
+
+
+def _out_of_range(value: Any, place: str) -> Iterator[str]:
+    if isinstance(value, int):
+        if not _INT_MIN <= value <= _INT_MAX:
+            yield place
+    elif isinstance(value, dict):
+        for name, one in value.items():
+            yield from _out_of_range(one, f"{place}.{name}")
+    elif isinstance(value, list | tuple):
+        for at, one in enumerate(value):
+            yield from _out_of_range(one, f"{place}[{at}]")

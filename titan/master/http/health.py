@@ -16,12 +16,18 @@ from titan.master.blobs.keeper import BlobKeeper
 from titan.master.http.identities import Identities
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
-from titan.master.metrics import backups, services, transient, volumes
-from titan.master.metrics.attention import attention_text
+from titan.master.metrics.figures import (
+    attention_text,
+    backup_figures,
+    proxy_totals,
+    service_figures,
+    storage_figures,
+    transient_figures,
+    volume_figures,
+    worker_figures,
+)
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
-from titan.master.metrics.storage import storage_figures
-from titan.master.metrics.workers import proxy_totals, worker_figures
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
@@ -144,8 +150,8 @@ class Operations:
             f'titan_trigger_events_total{{outcome="{outcome}"}} {count}\n'
             for outcome, count in events_by_outcome(state).items()
         )
-        text += "".join((*self.jobs.text(), *backups.text(state), *transient.text(state)))
-        text += "".join((*volumes.text(state), *services.text(state), attention_text(term)))
+        text += "".join((*self.jobs.text(), *backup_figures(state), *transient_figures(state)))
+        text += "".join((*volume_figures(state), *service_figures(state), attention_text(term)))
         text += "".join(proxy_totals(term))
         text += "".join(storage_figures(self.storage))
         text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)

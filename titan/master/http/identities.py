@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -19,8 +20,15 @@ from titan.errors import NotSignedIn, Unavailable, UserError
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, User
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import NAME_CHARS_MAX, SIGN_IN_HASHES_MAX
-from titan.master.http.tries import Tries
+from titan.limits import (
+    NAME_CHARS_MAX,
+    SIGN_IN_HASHES_MAX,
+    SIGN_IN_KNOWN_MAX,
+    SIGN_IN_TRIES_ADDRESS_MAX,
+    SIGN_IN_TRIES_MAX,
+    SIGN_IN_TRIES_NAME_MAX,
+    SIGN_IN_WINDOW_S,
+)
 from titan.master.rights import of_user
 from titan.security import passwords
 from titan.security.permissions import EVERYBODY, Principal
@@ -42,6 +50,8 @@ _BEARER: Final = "Bearer "
 _NOTE: Final = (
     "titan-note."  # as `titan/security/seals.py` begins them, which open clusters do not load
 )
+_WRONG: Final = "invalid username or password"
+_ENDED: Final = "the session or token is no longer valid"
 
 
 class SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -81,7 +91,7 @@ class Identities:
         self._state = state
         self._seals = seals
         self.needs_sign_in = seals is not None
-        self._tries = Tries()
+        self._rate_limit = SignInRateLimit()
         self._hashing = asyncio.Semaphore(SIGN_IN_HASHES_MAX)
 
     def of(self, request: web.Request) -> Principal:
@@ -211,17 +221,17 @@ class Identities:
         name = given.name
         if len(name) > NAME_CHARS_MAX:
             raise NotSignedIn(_WRONG)
-        refusal = self._tries.begin(name=name, address=address)
+        refusal = self._rate_limit.begin(name=name, address=address)
         user = self._state().trust.users.get(name)
         kept = user.password if user is not None else ""
-        is_welcome = bool(device) or self._tries.is_welcome(name=name, address=address)
+        is_welcome = bool(device) or self._rate_limit.is_welcome(name=name, address=address)
         if refusal is not None and not is_welcome:
             kept = ""  # takes as long as for somebody who is welcome
         async with self._hashing:
             is_right = await asyncio.to_thread(passwords.is_right, given.password, kept)
         if not is_right:
             raise refusal or NotSignedIn(_WRONG)
-        self._tries.passed(name=name, address=address)
+        self._rate_limit.passed(name=name, address=address)
         return name
 
 
@@ -234,5 +244,58 @@ def _now_ms() -> int:
     return int(time.time() * 1000)
 
 
-_WRONG: Final = "invalid username or password"
-_ENDED: Final = "the session or token is no longer valid"
+class SignInRateLimit:
+    """Wrong tries of the last minutes, at this master. A try counts until it turns out to be right.
+
+    Whoever has signed in from an address lately is let in there although others fail, from the same proxy
+    or at the same name: only wrong passwords are turned away. Nothing here tells whether a name exists.
+    """
+
+    def __init__(self) -> None:
+        self._failed: OrderedDict[tuple[str, str], list[float]] = OrderedDict()
+        self._welcome: OrderedDict[tuple[str, str], None] = OrderedDict()  # name and address
+
+    def begin(self, *, name: str, address: str) -> NotSignedIn | None:
+        """Count a try. Raises `NotSignedIn` when it may not be made at all.
+
+        Answers the refusal for one that only the right password of somebody welcome passes.
+        """
+        if wait_s := self._wait_s((name, address), SIGN_IN_TRIES_MAX):
+            raise _too_many(wait_s)
+        wait_s = max(
+            self._wait_s((name, ""), SIGN_IN_TRIES_NAME_MAX),
+            self._wait_s(("", address), SIGN_IN_TRIES_ADDRESS_MAX),
+        )
+        for key in ((name, address), (name, ""), ("", address)):
+            self._failed.setdefault(key, []).append(time.monotonic())
+            self._failed.move_to_end(key)
+        while len(self._failed) > SIGN_IN_KNOWN_MAX:
+            self._failed.popitem(last=False)
+        return _too_many(wait_s) if wait_s else None
+
+    def is_welcome(self, *, name: str, address: str) -> bool:
+        """Whether this person has signed in from there."""
+        return (name, address) in self._welcome
+
+    def passed(self, *, name: str, address: str) -> None:
+        """The last try was right."""
+        self._failed.pop((name, address), None)
+        for key in ((name, ""), ("", address)):
+            if recent := self._failed.get(key):
+                recent.pop()
+        self._welcome[name, address] = None
+        self._welcome.move_to_end((name, address))
+        if len(self._welcome) > SIGN_IN_KNOWN_MAX:
+            self._welcome.popitem(last=False)
+
+    def _wait_s(self, key: tuple[str, str], most: int) -> float:
+        """How long until there may be another try; 0 when there may be one now."""
+        now = time.monotonic()
+        recent = [at for at in self._failed.get(key, ()) if now - at < SIGN_IN_WINDOW_S]
+        if key in self._failed:
+            self._failed[key] = recent[-most:]
+        return SIGN_IN_WINDOW_S - (now - recent[-most]) if len(recent) >= most else 0.0
+
+
+def _too_many(wait_s: float) -> NotSignedIn:
+    return NotSignedIn(f"too many attempts; wait {wait_s:.0f} s")

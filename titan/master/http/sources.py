@@ -23,6 +23,7 @@ from titan.api.pipelines import GetPipeline, PipelineView
 from titan.api.rules import Can
 from titan.errors import Conflict, LimitExceeded, NotFound, UserError
 from titan.files.file_metadata import touched
+from titan.files.text_files import NotText, text_of
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.pipelines.handlers import jobs_of
 from titan.fsm.runs.submitted import submitted_jobs
@@ -38,11 +39,11 @@ from titan.limits import (
 from titan.master.http import submitting
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
-from titan.master.http.masked_sources import masked_file, masked_text
 from titan.master.http.pipelines import VersionQuery
 from titan.master.http.runs import ReadQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.pipeline_file.source_file import SourceFile
+from titan.pipeline_file.tree import SourceText, read_tree
 from titan.pipeline_file.writer import to_yaml
 from titan.pipeline_file.written_form import bundles_of, pipeline_form
 from titan.project.bundle import Bundle
@@ -52,6 +53,9 @@ from titan.spec.blob_index import is_index
 from titan.spec.budgets import BudgetSpec
 from titan.spec.file_names import readable
 from titan.spec.model import JobSpec, Scalar
+from titan.spec.problems import Problems
+from titan.spec.stores import redacted
+from titan.spec.triggers import FILES
 
 _TOO_LARGE: Final = (
     f"a project of more than {EDITED_PROJECT_BYTES_MAX // MIB} MiB cannot be edited here"
@@ -59,6 +63,9 @@ _TOO_LARGE: Final = (
 _EDIT_LOCALLY: Final = "edit the original files and submit them again"
 _UNREADABLE: Final = (tarfile.TarError, OSError, EOFError, zlib.error)
 _Filter = Callable[[str, bytes], bytes]  # from the name and content of a file to what is shown
+_RUN: Final = "/api/v1/runs/{run}"
+_SUFFIXES: Final = (".yaml", ".yml", ".json")
+_HIDDEN: Final = "# Hidden from viewers: a trigger URL in this file contains a password.\n"
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
@@ -369,7 +376,36 @@ def _put(name: str, content: bytes, into: _Unpacked) -> None:
         into.binary[name] = base64.b64encode(content).decode()
 
 
-_RUN: Final = "/api/v1/runs/{run}"
+# --- what viewers see: no passwords in URLs -------------------------------------------------------
+
+
+def masked_text(text: str) -> str:
+    """The YAML with passwords masked, or a comment if escapes or line breaks prevent that."""
+    lines = (line.rpartition("@") for line in text.split("\n"))
+    masked = "\n".join(redacted(head + at) + tail for head, at, tail in lines)
+    return _HIDDEN if _has_password(masked) else masked
+
+
+def masked_file(name: str, content: bytes, *, source_name: str) -> bytes:
+    """A file of the project, which has a copy of the source and may have other pipelines."""
+    if name != source_name and not name.lower().endswith(_SUFFIXES):
+        return content
+    try:
+        text = text_of(content)
+    except NotText:
+        return content
+    masked = masked_text(text)
+    return content if masked == text else masked.encode()
+
+
+def _has_password(text: str) -> bool:
+    tree = read_tree(SourceText(text), problems=Problems()) if "triggers" in text else None
+    if tree is None or "triggers" not in tree.entries:
+        return False
+    urls = (one.entries.get(FILES) for one in tree.entries["triggers"].entries.values())
+    return any(url is not None and redacted(url.text) != url.text for url in urls)
+
+
 ENDPOINTS: Final = (
     Endpoint("GET", f"{_RUN}/source", Can.VIEW, get_source, "Get a run's source files",
              Source, ReadQuery),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from collections import deque
 from collections.abc import Callable, Container
 from typing import Final, NamedTuple
 
@@ -24,10 +25,10 @@ from titan.limits import (
     ENTRY_BYTES_MAX,
     ENTRY_COMMANDS_MAX,
     ESSENTIAL_BYTES_MAX,
+    HELD_BACK_AT_ONCE,
     PROPOSALS_WAITING_BYTES_MAX,
     PROPOSALS_WAITING_MAX,
 )
-from titan.master.leader.deferred import DeferredProposals
 from titan.master.state.replica import AppliedEntry
 from titan.spec.version_gates import Since
 from titan.wire.messages import WriteDone
@@ -83,7 +84,7 @@ class Proposer:
         self._corrected_ms = corrected_ms
         self._unsettled = unsettled
         self._version = version
-        self._held_back = DeferredProposals[_Waiting]()
+        self._held_back = DeferredProposals()
         self._loop = asyncio.get_running_loop()
         self._epoch = 0
         self._waiting: list[_Waiting] = []
@@ -258,3 +259,40 @@ def _fail(answer: Answer, error: BaseException) -> None:
     if not answer.done():
         answer.set_exception(error)
         answer.exception()  # one who stopped waiting need not hear of it
+
+
+class DeferredProposals:
+    """Proposals that wait until their run is settled, in the order of their refusals.
+
+    They come back a few at a time: the first may unsettle the run again, and the others would fill
+    entries only to be refused once more. The proposer bounds them with all that wait.
+    """
+
+    def __init__(self) -> None:
+        self._by_run: dict[RunId, deque[_Waiting]] = {}
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, one: _Waiting, *, run: RunId) -> None:
+        """Keep a proposal until the run is settled."""
+        self._by_run.setdefault(run, deque()).append(one)
+        self._count += 1
+
+    def take_free(self, unsettled: Container[RunId]) -> list[_Waiting]:
+        """The next proposals about runs that are settled, some of each."""
+        free: list[_Waiting] = []
+        for run in [run for run in self._by_run if run not in unsettled]:
+            line = self._by_run[run]
+            free.extend([line.popleft() for _ in range(min(len(line), HELD_BACK_AT_ONCE))])
+            if not line:
+                del self._by_run[run]
+        self._count -= len(free)
+        return free
+
+    def clear(self) -> list[_Waiting]:
+        """All of them, by run."""
+        every = [one for line in self._by_run.values() for one in line]
+        self._by_run, self._count = {}, 0
+        return every

@@ -25,10 +25,8 @@ from titan.fsm.waits.awaited import suspension_of
 from titan.fsm.workers import lost_after
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import METRIC_NAMES_MAX
-from titan.master.metrics import calls
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
-from titan.master.metrics.pools import pool_figures
-from titan.master.metrics.teams import team_figures
+from titan.master.metrics.figures import call_figures, pool_figures, team_figures
 from titan.master.metrics.throughput import Pulse, waited_ms
 from titan.master.state.replica import Replica
 from titan.spec.namespaces import namespace_of, plain, qualified
@@ -169,7 +167,7 @@ class JobFigures:
             yield family(name, "histogram", about, list(found.lines(name, {})))
         yield from self._use()
         yield from _now(self._replica.state)
-        yield from calls.text(self._replica.state)
+        yield from call_figures(self._replica.state)
         yield from pool_figures(self._replica.state)
         yield from team_figures(self._replica.state)
 

@@ -12,20 +12,20 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from titan.api.base import ClientCommand
 from titan.api.commands import encode_command, refuse_unreadable
-from titan.api.sign_in import Provider, RemoveSignIn, SetSignIn
+from titan.api.sign_in import AdmitPerson, Grant, Provider, RemoveSignIn, SetSignIn
 from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable, UserError
 from titan.fsm.state.model import State
 from titan.ids import new_key_id
 from titan.limits import PROVIDER_QUESTIONS_MAX, WHO_CHARS_MAX
 from titan.master.key_exchange import KeyExchange
-from titan.master.sign_in.people import person_of
 from titan.security.keyring import Key, Keyring
+from titan.security.permissions import ROLES
 from titan.security.seals import Seals
 from titan.wire.messages import (
     BeginSignIn,
@@ -246,3 +246,37 @@ class SignIns:
             client="", request=0, floor=0, command=encode_command(command), who=who[:WHO_CHARS_MAX]
         )
         return await self._write(message)
+
+
+def person_of(claims: dict[str, Any], provider: Provider) -> AdmitPerson:
+    """Who somebody is here, by the provider's claims. Raises `AccessDenied` if they name nobody."""
+    name = claims.get(provider.name_claim)
+    if not isinstance(name, str) or not name:
+        raise AccessDenied(
+            f"the identity provider did not return the {provider.name_claim} claim",
+            hint="enable that claim for this client, or use titan sign-in set --name-claim",
+        )
+    if provider.name_claim == "email" and _text(claims.get("email_verified")) != "true":
+        raise AccessDenied(
+            f"the provider has not verified the address {name}",
+            hint="verify it there, or identify users by another claim: titan sign-in set --name-claim",
+        )
+    subject = f"{provider.issuer} {claims['sub']}"
+    return AdmitPerson(subject=subject, name=name, role=_role(claims, provider.grants))
+
+
+def _role(claims: dict[str, Any], grants: tuple[Grant, ...]) -> str:
+    """The highest that any grant gives; "" when none does."""
+    given = {grant.role for grant in grants if not grant.claim or _has(claims, grant)}
+    return next((role for role in reversed(ROLES) if role in given), "")
+
+
+def _has(claims: dict[str, Any], grant: Grant) -> bool:
+    found: Any = claims
+    for part in [grant.claim] if grant.claim in claims else grant.claim.split("."):
+        found = found.get(part) if isinstance(found, dict) else None
+    return grant.value in (found if isinstance(found, list) else [_text(found)])
+
+
+def _text(value: Any) -> Any:
+    return str(value).lower() if isinstance(value, bool) else value
