@@ -49,7 +49,7 @@ class AnsweringWorker:
         self._holds = holds
         config = WorkerConfig(masters=masters, data_dir=Path(), slots=slots)
         hello = Hello(role=ROLE_WORKER, id=self._id, incarnation=1)
-        self.session = LeaderSession(self, config=config, hello=hello)
+        self.session = LeaderSession(config, hello=hello)
 
     def registration(self) -> Register:
         return Register(
@@ -102,7 +102,7 @@ async def _obey(workers: list[AnsweringWorker]) -> None:
 async def serve(masters: tuple[str, ...], *, count: int, slots: int, holds: bool) -> None:
     """Until standard input ends."""
     workers = [AnsweringWorker(masters, slots=slots, number=n, holds=holds) for n in range(count)]
-    tasks = [asyncio.create_task(one.session.run(), name=one._name) for one in workers]
+    tasks = [asyncio.create_task(one.session.run(one), name=one._name) for one in workers]
     ended = asyncio.create_task(_obey(workers), name="stdin")
     await asyncio.wait([*tasks, ended], return_when=asyncio.FIRST_COMPLETED)
     for one in workers:

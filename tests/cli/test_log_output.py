@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.cluster import wait_until
 from titan.cli.local import LocalCluster
 from titan.cli.log_output import BoundedFile, JsonLines, Lines
-from titan.exec.log_fields import AttemptFields
+from titan.exec.attempt_errors import AttemptFields
 from titan.ids import AttemptId, JobId, RunId
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from titan.errors import ConnectionLost, NotFound, Unavailable
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs import download
 from titan.exec.datadir import DataDir
-from titan.exec.files import download
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.host.trees import remove_tree
 from titan.exec.workspaces.bundles import BundleCache
-from titan.exec.workspaces.trees import remove_tree
 from titan.ids import Digest
 
 

@@ -200,7 +200,7 @@ async def test_too_much_memory_is_called_so(
     master: FakeMaster, start: StartWorker, config: dict[str, Any], engine: TestEngine
 ) -> None:
     running = await start(**config)
-    if running.worker._runner._isolation._has.cgroups.missing.get("memory"):
+    if running.worker._parts._isolation._has.cgroups.missing.get("memory"):
         pytest.skip("no control group for memory on this machine")
     line = b"echo up; dd if=/dev/zero of=/dev/null bs=200M count=1"
     master.say(contained(1, shell=b"exec " + line[9:], resources={"memory_mb": 32}))
@@ -242,7 +242,7 @@ async def test_fetching_an_image_has_a_deadline_and_leaves_no_process(
         ended = await result(master, 1)
     assert ended.cause == "not_prepared"
     assert "timed out after 1.5 s" in ended.detail
-    await until(lambda: not procfs.descendants(running.worker._runner._warden.pid))
+    await until(lambda: not procfs.descendants(running.worker._parts.wardens.own.pid))
 
 
 async def test_an_engine_that_is_broken_fails_the_job_before_it_starts(

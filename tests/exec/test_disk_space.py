@@ -50,11 +50,11 @@ async def test_a_job_says_that_it_waits_for_space_on_the_masters_and_then_comple
     running = await start()
     master.is_full = True
     master.say(order(1, shell=b"echo a | tee b", artifacts_out=("b",)))
-    waits = await until(lambda: running.worker.heartbeat().waits)
+    waits = await until(lambda: running.worker._leader.heartbeat().waits)
     for text in (waits[1], log_text(running, 1), caplog.text):
         assert "waiting for disk space on the masters" in text
     master.is_full = False
     ended = await result(master, 1)
     assert (ended.exit_code, ended.artifacts.count) == (0, 1)
     assert ended.log.decode() == log_text(running, 1)
-    assert not running.worker.heartbeat().waits
+    assert not running.worker._leader.heartbeat().waits

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from tests.exec.support import order
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.launch import env_vars
-from titan.exec.launch.command_line import CannotStart, command
+from titan.exec.launch.command_line import command
 
 ENV = {b"PATH": b"/usr/bin:/bin"}
 

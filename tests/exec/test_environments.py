@@ -64,7 +64,7 @@ async def test_a_warm_python_of_the_environment_serves_the_next_jobs(
     running = await start()
     digest = bundle(master, a_py=USES)
     attempt = 0
-    while not running.worker._runner._warden.warm_starts:
+    while not running.worker._parts.wardens.own.warm_starts:
         attempt += 1
         assert attempt < 50, "no job was warm"
         env = offline(wheels)
@@ -311,7 +311,7 @@ def test_a_line_that_names_a_file_is_refused(line: str) -> None:
 
 
 def _pips(running: Running) -> list[int]:
-    pid = running.worker._runner._warden.pid
+    pid = running.worker._parts.wardens.own.pid
     found = []
     for child in procfs.descendants(pid):
         try:

@@ -11,10 +11,10 @@ import pytest
 
 from titan.api.files import PublishCheckpoint
 from titan.errors import Conflict, ConnectionLost, NotFound
-from titan.exec.files.cache import FileCache
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.inputs import choose, place
-from titan.exec.launch.command_line import CannotStart
 from titan.ids import AttemptId, Digest, JobId
 from titan.spec.manifest import FileEntry, Manifest, encode_listing, manifest_of
 

@@ -11,11 +11,11 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import CoreDriver, order, until
 from titan.errors import Unavailable
+from titan.exec.attempt_errors import NotPrepared
 from titan.exec.core_events import UNFIT_WORKER, Report, Rest, Send, StartFailed
 from titan.exec.host import fitness
 from titan.exec.host.fitness import Fitness, is_own_trouble
-from titan.exec.isolation.limits import NotPrepared
-from titan.exec.workspaces.trees import remove_tree
+from titan.exec.host.trees import remove_tree
 from titan.limits import GIVEN_BACK_MAX, MIB, UNFIT_REST_FIRST_MS, UNFIT_REST_LAST_MS
 from titan.wire.messages import AttemptReleased
 

@@ -15,8 +15,9 @@ from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import RUN, is_alive, order, until
 from titan.calls import pickles
 from titan.calls.values import decode_result, encode_argument, encode_call
-from titan.exec.functions import host, idle, launcher, pool
+from titan.exec.functions import host
 from titan.exec.launch.command_line import PACKAGE_ROOT
+from titan.exec.lifecycle import function_pool, idle_processes
 from titan.spec.call_values import Ref
 from titan.spec.model import Call
 from titan.wire.messages import KillAttempt, LogEnd, ReadLog
@@ -353,7 +354,7 @@ async def test_a_crash_fails_no_other_call(start: StartWorker, do: Caller, tmp_p
 async def test_a_process_that_breaks_its_link_is_ended(
     start: StartWorker, do: Caller, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pool, "_SWEEP_S", 0.05)
+    monkeypatch.setattr(function_pool, "_SWEEP_S", 0.05)
     await start(slots=1)
     ended = await do(name)
     assert ended.exit_code == 128 + signal.SIGKILL
@@ -467,8 +468,8 @@ async def test_a_process_that_has_grown_is_replaced(
 async def test_an_idle_process_goes(
     start: StartWorker, do: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idle, "CALL_PROCESS_IDLE_S", 0.0)
-    monkeypatch.setattr(pool, "_SWEEP_S", 0.05)
+    monkeypatch.setattr(idle_processes, "CALL_PROCESS_IDLE_S", 0.0)
+    monkeypatch.setattr(function_pool, "_SWEEP_S", 0.05)
     await start(slots=1)
     pid, _ = await do.value("count")
     await until(lambda: not is_alive(pid))
@@ -522,8 +523,10 @@ def test_a_traceback_without_frames_of_ours_stays_whole() -> None:
 async def test_a_python_that_cannot_use_what_is_lent_says_what_it_lacks(
     master: FakeMaster, start: StartWorker, do: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(launcher, "LIBRARY", "/nowhere")
-    monkeypatch.setattr(launcher, "PACKAGE_ROOT", PACKAGE_ROOT + "/.")  # not where this one has it
+    monkeypatch.setattr(function_pool, "LIBRARY", "/nowhere")
+    monkeypatch.setattr(
+        function_pool, "PACKAGE_ROOT", PACKAGE_ROOT + "/."
+    )  # not where this one has it
     running = await start(slots=1)
     bare = do.give("add", 1, spec={"python": sys.base_prefix + "/bin/python3", "retries": 0})
     assert (await result(master, bare)).exit_code == 1

@@ -93,7 +93,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def check_scripts_and_calls(run: Any, running: Any, **fields: Any) -> None:
     for _ in range(100):
         assert await run(file="tasks.py", **fields) == "False"
-        if running.worker._runner._warden.warm_starts >= 2:
+        if running.worker._parts.wardens.own.warm_starts >= 2:
             break
     else:
         pytest.fail("no job was warm")

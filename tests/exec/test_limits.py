@@ -14,6 +14,7 @@ from tests.exec.support import order, until
 from titan.exec.isolation import limits as limits_module
 from titan.exec.isolation.cgroups import open_cgroups
 from titan.exec.isolation.limits import Limits, rlimits_of
+from titan.exec.lifecycle.execution import Stage
 from titan.limits import MIB
 from titan.spec.model import JobSpec
 
@@ -66,18 +67,18 @@ async def test_a_warm_python_has_the_limits_of_its_job(
     running = await start()
     digest = bundle(master, hog_py=HOG, files_py=FILES)
     attempt = 0
-    while running.worker._runner._warden.warm_starts < 2:
+    while running.worker._parts.wardens.own.warm_starts < 2:
         attempt += 1
         assert attempt < 100, "no job was warm"
         limits = {"open_files": 99}
         master.say(order(attempt, file="files.py", bundle=digest, limits=limits))
         assert (await result(master, attempt)).exit_code == 0
         assert log_text(running, attempt) == "99 99\n"
-    before = running.worker._runner._warden.warm_starts
+    before = running.worker._parts.wardens.own.warm_starts
     master.say(order(attempt + 1, file="hog.py", bundle=digest, resources={"memory_mb": 64}))
     ended = await result(master, attempt + 1)
     assert ended.cause == "out_of_memory"
-    assert running.worker._runner._warden.warm_starts == before + 1
+    assert running.worker._parts.wardens.own.warm_starts == before + 1
 
 
 @needs("memory")
@@ -124,7 +125,7 @@ async def test_a_share_of_a_cpu_is_no_more_than_that(
     """What the kernel says about throttling, since times are no proof on a busy machine."""
     running = await start()
     master.say(order(1, shell=b"while :; do :; done", resources={"cpu_milli": 100}))
-    await until(lambda: running.worker._runner.running)
+    await until(lambda: running.worker._parts.executions.at(Stage.RUNNING))
     place = _PROBE._places["cpu"]
     stat = place.folder.with_name(f"titan-{running.worker._data.worker}") / "1" / "cpu.stat"
 

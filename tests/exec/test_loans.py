@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from titan.exec.blobs.cache import FileCache
 from titan.exec.files import inputs
-from titan.exec.files.cache import FileCache
 from titan.spec.manifest import FileEntry
 
 DATA = b"the input"

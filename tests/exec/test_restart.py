@@ -212,7 +212,7 @@ async def test_a_job_learns_of_an_outage_and_its_artifacts_wait_for_the_end_of_i
     master, start, monkeypatch
 ):
     monkeypatch.setattr("titan.exec.leader.outage_markers._PERIOD_MS", 50)
-    monkeypatch.setattr("titan.exec.files.master_links._TAKES_S", 0.01)
+    monkeypatch.setattr("titan.exec.blobs.master_links._TAKES_S", 0.01)
     running = await start()
     line = (
         b"echo $$; until [ -e ${TITAN_OUTPUT%/*}/disconnected ]; do sleep 0.05; done; echo x > out"
@@ -221,7 +221,7 @@ async def test_a_job_learns_of_an_outage_and_its_artifacts_wait_for_the_end_of_i
     pid = await pid_of(running, 1)
     await master.close()
     await gone(pid)
-    await until(lambda: running.worker._runner._ends.is_storing)
+    await until(lambda: running.worker._parts.runner._completion.is_storing)
     monkeypatch.undo()
     await master.open(master.address)
     ended = await result(master, 1)

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.isolation.sandbox import Sandbox
-from titan.exec.launch.command_line import CannotStart
 
 
 def test_only_installed_interpreters_are_accepted(tmp_path):

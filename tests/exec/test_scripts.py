@@ -12,13 +12,8 @@ import pytest
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import order
-from titan.exec.launch.command_line import (
-    CannotStart,
-    NotHere,
-    command,
-    command_elsewhere,
-    is_script,
-)
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.launch.command_line import NotPrepared, command, command_elsewhere, is_script
 from titan.exec.launch.python_exceptions import exception_in
 from titan.exec.launch.script_remarks import remark_on, watch
 
@@ -60,7 +55,7 @@ def test_a_shell_script_is_run_as_its_first_line_says(
 
 
 def test_a_shell_that_is_not_here_may_be_elsewhere(tmp_path: Path) -> None:
-    with pytest.raises(NotHere, match=r"go\.sh requires /opt/no/zsh in its #! line"):
+    with pytest.raises(NotPrepared, match=r"go\.sh requires /opt/no/zsh in its #! line"):
         by(tmp_path, "go.sh", "#!/opt/no/zsh -f")
 
 

@@ -156,7 +156,7 @@ async def test_what_is_killed_or_retracted_in_the_warden_never_runs(
 ) -> None:
     running = await third_stands_by(start, master, tmp_path / "gate")
     master.say(message)
-    await until(lambda: 3 not in running.worker.registration().holds)
+    await until(lambda: 3 not in running.worker._leader.registration().holds)
     (tmp_path / "gate").touch()
     await result(master, 4)
     assert [one.attempt for one in master.results] == [1, 2, 4]

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from titan.errors import AccessDenied, NotFound
+from titan.exec.blobs.cache import FileCache
 from titan.exec.config import WorkerConfig
 from titan.exec.files.attempts import AttemptFiles
-from titan.exec.files.cache import FileCache
 from titan.exec.functions import output
 from titan.exec.transient.peers import PeerLinks
 from titan.exec.transient.results import ResultWriter, TransientResults

@@ -37,8 +37,9 @@ class Harness:
     def on_start_failed(self, attempt: int, errno: int, text: str) -> None:
         self.failures[attempt] = (errno, text)
 
-    def on_exited(self, attempt: int, **facts: int) -> None:
-        self.exits[attempt] = facts
+    def on_exited(self, attempt: int, exited: tuple[int, ...]) -> None:
+        names = ("exit_code", "duration_us", "log_bytes", "cpu_us", "memory_kb")
+        self.exits[attempt] = dict(zip(names, exited, strict=True))
 
     def on_terminated(self) -> None:
         self.terminations += 1

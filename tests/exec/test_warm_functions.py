@@ -13,7 +13,7 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import is_alive, order, until
 from titan.calls.values import decode_result, encode_argument, encode_call
-from titan.exec.functions import pool
+from titan.exec.lifecycle import function_pool
 from titan.exec.warden.masking import RotatingLog
 from titan.spec.model import Call, CallSetup
 
@@ -111,7 +111,7 @@ async def test_secrets_stay_masked_in_a_reused_process(start: StartWorker, do: C
     assert (await do("crash", key=SECRET)).log == b"last words\n"
     assert b"exited because it died with exit code 3\n" in (await do("seen", key=SECRET)).log
     assert len({await do.pid(key=key) for key in (SECRET, "a-rotated-secret", "")}) == 3
-    counts = running.worker.heartbeat().counts
+    counts = running.worker._leader.heartbeat().counts
     assert (counts.warm_processes, counts.warm_processes_idle) == (3, 3)
     assert counts.warm_process_starts == 4
 
@@ -149,7 +149,7 @@ async def test_models_share_a_gpu_until_a_job_needs_all_of_it(
 async def test_the_log_says_why_a_process_is_replaced(
     start: StartWorker, do: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pool, "_SWEEP_S", 0.02)
+    monkeypatch.setattr(function_pool, "_SWEEP_S", 0.02)
     await start(slots=1)
     kept = await do.pid(setup="load_other")
     pid = await do.pid(ms=1)

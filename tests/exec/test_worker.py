@@ -245,7 +245,9 @@ async def test_a_session_that_is_closed_ends_without_being_cancelled(
     """A cancellation may get lost in the moment in which a connection is made."""
     running = await start()
     session = running.worker._session
-    another = asyncio.create_task(session.run(), name="session that nobody cancels")
+    another = asyncio.create_task(
+        session.run(running.worker._leader), name="session that nobody cancels"
+    )
     await until(lambda: len(master.registers) == 2)
     session.close()
     await asyncio.wait_for(another, 10)
@@ -381,7 +383,7 @@ async def test_the_death_of_the_warden_ends_the_worker(
     master: FakeMaster, start: StartWorker
 ) -> None:
     running = await start()
-    os.kill(running.worker._runner._warden.pid, 9)  # no public way to hurt it
+    os.kill(running.worker._parts.wardens.own.pid, 9)  # no public way to hurt it
     with pytest.raises(Fatal, match="warden died"):
         await asyncio.wait_for(running.task, 20)
 

@@ -11,14 +11,14 @@ import msgspec
 import pytest
 
 from tests.exec.test_bundles import Blobs
-from titan.exec.files.cache import FileCache
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
 from titan.exec.host.job_user import JobUser
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.host.trees import below
 from titan.exec.workspaces import working_copy
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.inotify import WatchBudget
 from titan.exec.workspaces.pool import WorkspacePool
-from titan.exec.workspaces.trees import below
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
 from titan.limits import GIB
 from titan.project.bundle import bundle_project
@@ -210,7 +210,7 @@ async def test_the_copy_of_another_user_is_taken_back_before_it_is_repaired(work
     user, tenant = JobUser("job", 54321, (54321,), "/", "sh"), Tenant("run", (54321, 54321))
     workspace = await worker.start(tenant)
     for attempt in (1, 2):
-        user.hand_over(workspace, attempt)
+        workspace.hand_over(user, attempt)
         assert {one.stat(follow_symlinks=False).st_uid for one in below(workspace.cwd)} == {54321}
         write_unnoticeably(workspace.cwd)
         worker.pool.give_back(workspace)

@@ -10,8 +10,8 @@ from typing import cast
 
 import pytest
 
-from titan.exec.files.cache import FileCache
-from titan.exec.files.download import BlobSource
+from titan.exec.blobs.cache import FileCache
+from titan.exec.blobs.download import BlobSource
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
 from titan.exec.workspaces.pool import WorkspacePool

@@ -103,8 +103,8 @@ async def test_a_worker_that_cannot_reach_the_leader_works_through_a_follower(
 
     follower = await listen("127.0.0.1:0", welcome(pass_on))
     config = WorkerConfig(masters=(follower.address,), data_dir=tmp_path)
-    session = LeaderSession(worker, config=config, hello=Hello(role=ROLE_WORKER, id="w"))
-    running = asyncio.create_task(session.run())
+    session = LeaderSession(config, hello=Hello(role=ROLE_WORKER, id="w"))
+    running = asyncio.create_task(session.run(worker))
     try:
         await until(lambda: leader.log is not None and leader.log.done())
         assert leader.log is not None

@@ -14,8 +14,8 @@ import msgspec
 
 import titan.consensus.segment
 import titan.consensus.snapshots
-import titan.exec.app
-import titan.exec.functions.process
+import titan.exec.leader_handler
+import titan.exec.lifecycle.function_process
 import titan.exec.volumes.archive
 import titan.fsm.coordination.kv
 import titan.fsm.coordination.locks
@@ -111,7 +111,7 @@ def results_once() -> None:
     def on_registered(self: Any, registered: Any) -> None:
         self._feed(registered)
 
-    titan.exec.app.Worker.on_registered = on_registered  # type: ignore[method-assign]
+    titan.exec.leader_handler.LeaderHandler.on_registered = on_registered  # type: ignore[method-assign]
 
 
 def foreign_dispatch() -> None:
@@ -281,7 +281,7 @@ def eager_sweeps() -> None:
 
 def stale_results() -> None:
     """Workers that take the result of the call before for that of this one."""
-    honest, earlier = titan.exec.functions.process.report_decoder, [b""]
+    honest, earlier = titan.exec.lifecycle.function_process.report_decoder, [b""]
 
     def decode(body: bytes) -> Any:
         report = honest.decode(body)
@@ -291,14 +291,14 @@ def stale_results() -> None:
         return msgspec.structs.replace(report, output=earlier.pop(0) or report.output)
 
     calls.FIRST_SEED = 0
-    titan.exec.functions.process.report_decoder = SimpleNamespace(decode=decode)
+    titan.exec.lifecycle.function_process.report_decoder = SimpleNamespace(decode=decode)
 
 
 def swapped_inputs() -> None:
     """Workers that hand a call the results of its parents in the wrong order."""
-    honest = titan.exec.functions.process.frame
+    honest = titan.exec.lifecycle.function_process.frame
     calls.FIRST_SEED = 0
-    titan.exec.functions.process.frame = lambda order: honest(
+    titan.exec.lifecycle.function_process.frame = lambda order: honest(
         order if order.large_inputs else msgspec.structs.replace(order, inputs=order.inputs[::-1])
     )
 

@@ -221,14 +221,7 @@ class SimWarden:
     def _report(self, attempt: AttemptId, code: int, duration_us: int, log_bytes: int) -> None:
         if self._is_detached:
             return
-        self._reports.on_exited(
-            attempt,
-            exit_code=code,
-            duration_us=duration_us,
-            log_bytes=log_bytes,
-            cpu_us=0,
-            memory_kb=0,
-        )
+        self._reports.on_exited(attempt, (code, duration_us, log_bytes, 0, 0))
 
     def _drop(self, *, but: Collection[int] = ()) -> None:
         """Its processes end, and nobody hears of it."""

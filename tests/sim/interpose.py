@@ -25,7 +25,6 @@ import titan.exec.host.resources
 import titan.exec.proxy.addresses
 import titan.exec.proxy.placement
 import titan.exec.python.interpreters
-import titan.exec.runner
 import titan.exec.services.ports
 import titan.exec.services.prober
 import titan.exec.services.usage
@@ -95,7 +94,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     _Threads.loop = SimWarden.loop = loop
     SimWarden.executions = executions
     titan.consensus.raft.ThreadPoolExecutor = _Threads  # type: ignore[assignment, misc]
-    titan.exec.runner.WardenClient = SimWarden  # type: ignore[assignment, misc]
+    titan.exec.handover.wardens.WardenClient = SimWarden  # type: ignore[assignment, misc]
     titan.exec.services.prober.Prober._question = probe  # type: ignore[method-assign, assignment]
     titan.exec.services.ports.is_free = lambda _port: True
     titan.exec.services.usage._measure = lambda _pid: (0.0, 0)

@@ -15,7 +15,7 @@ from tests.sim import open_runs
 from tests.sim.bucket import SimBucket
 from titan import limits
 from titan.errors import NotFound, TitanError
-from titan.exec.files.master_links import MasterLinks
+from titan.exec.blobs.master_links import MasterLinks
 from titan.fsm.files.objects import must_move
 from titan.fsm.state.model import Blob, State
 from titan.ids import Digest

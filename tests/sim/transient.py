@@ -83,7 +83,7 @@ class TransientRuns:
                 return f"the results of {run} are not freed"
         for host in self._world.workers:
             assert host.worker is not None
-            if left := {*host.worker._transient.holdings.attempts} - kept:
+            if left := {*host.worker._parts.transient.holdings.attempts} - kept:
                 return f"{host.name} still holds the results of {sorted(left)}"
         return ""
 

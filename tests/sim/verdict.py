@@ -91,8 +91,8 @@ def _unsettled_workers(world: World) -> str:
             return f"{host.name} is not registered"
         if not worker._core.is_idle():
             return f"{host.name} holds {worker._core.holds()}, {len(world.executions.all)} ran"
-        if len(worker._outbox):
-            return f"{host.name} has unconfirmed results {worker._outbox.attempts}"
+        if len(worker._parts.outbox):
+            return f"{host.name} has unconfirmed results {worker._parts.outbox.attempts}"
     return ""
 
 

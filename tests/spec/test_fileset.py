@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from titan.exec.workspaces.trees import remove_tree
+from titan.exec.host.trees import remove_tree
 from titan.files.fileset import Incomplete, find, hashed, look_at, sha256_of, store
 from titan.ids import Digest
 from titan.limits import MANIFEST_FILES_MAX

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 from titan.config import PORT_MAX
 from titan.errors import UserError
 from titan.exec.host import resources as host
-from titan.exec.isolation.container import PULL_POLICIES
 from titan.limits import (
     CHECKPOINT_PERIOD_S,
     ENVIRONMENTS_MAX,
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from titan.security.own_files import OwnFiles
 
 GIB: Final = 1024 * MIB
+PULL_POLICIES: Final = ("missing", "always", "never")
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
+
 from titan.ids import AttemptId
 from titan.spec.manifest import Manifest
 from titan.wire.attempt_details import Finding
@@ -60,9 +62,11 @@ class StartFailed:
     finding: Finding = ()
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ProcessEnded:
-    """The attempt's process has ended and nothing of it is left. `detail` says what went wrong."""
+class ProcessEnded(msgspec.Struct, frozen=True, kw_only=True):
+    """The attempt's process has ended and nothing of it is left. `detail` says what went wrong.
+
+    Part of the hand-over format.
+    """
 
     attempt: AttemptId
     exit_code: int

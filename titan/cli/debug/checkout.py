@@ -23,7 +23,7 @@ from titan.ids import Digest
 from titan.spec.isolation import needs_provisioning
 
 if TYPE_CHECKING:
-    from titan.exec.files.cache import FileCache
+    from titan.exec.blobs.cache import FileCache
     from titan.sdk import AsyncClient
     from titan.spec.model import JobSpec
     from titan.wire.messages import RunAttempt
@@ -130,7 +130,7 @@ class _Blobs:
 
 async def _build(client: AsyncClient, order: RunAttempt, folder: Path) -> None:
     """Fill the folder, or leave it empty."""
-    from titan.exec.files.cache import FileCache
+    from titan.exec.blobs.cache import FileCache
 
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".titan-", dir=folder) as scratch:
@@ -166,7 +166,7 @@ async def _unpack_code(
 
 
 def _mtimes(files: Path) -> dict[str, int]:
-    from titan.exec.workspaces.trees import below
+    from titan.exec.host.trees import below
 
     found = (one for one in below(files) if one.is_file(follow_symlinks=False))
     return {os.path.relpath(one.path, files): one.stat().st_mtime_ns for one in found}

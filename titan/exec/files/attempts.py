@@ -1,4 +1,4 @@
-"""What the runner has to do about an attempt's files, before it starts and after its process has ended.
+"""What has to be done about an attempt's files, before it starts and after its process has ended.
 
 Owns the order of things and their deadlines. The rest of `titan.exec.files` does the work.
 """
@@ -20,18 +20,17 @@ import msgspec
 
 from titan.api.files import PublishCheckpoint
 from titan.errors import DiskFull
-from titan.exec.attempt_errors import reason_of
+from titan.exec.attempt_errors import about, reason_of
+from titan.exec.blobs.cache import FileCache
+from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.files import inputs
-from titan.exec.files.cache import FileCache
-from titan.exec.files.call_values import CallValues, large_values
+from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
-from titan.exec.files.master_links import MasterLinks
 from titan.exec.files.peer_files import PeerFiles
 from titan.exec.host.job_user import JobUser
-from titan.exec.log_fields import about
+from titan.exec.host.trees import remove_tree
 from titan.exec.transient.results import ResultWriter, TransientResults
-from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
 from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
@@ -103,13 +102,6 @@ class AttemptFiles:
             put=self._put, publish=self._publish, scratch=scratch / "checkpoints", user=user
         )
 
-    @staticmethod
-    def needs_preparing(order: RunAttempt) -> bool:
-        """Whether files have to be there before the process starts, besides the bundle's."""
-        if order.spec.artifacts_in or order.checkpoint is not None:
-            return True
-        return bool(large_values(order))
-
     async def prepare(self, order: RunAttempt, workspace: Workspace) -> None:
         """Put the inputs and the checkpoint in place. Raises `CannotStart`, `Unavailable`, `OSError`."""
         with self._transient.inputs_of(order):
@@ -128,8 +120,6 @@ class AttemptFiles:
             )
         if order.checkpoint is not None:
             await inputs.place_all(order.checkpoint, workspace.checkpoint, cache=self._cache)
-        if large_values(order):
-            await self.values.bring(order)
 
     def starts(self, order: RunAttempt, workspace: Workspace) -> None:
         """The process is about to start."""
@@ -248,7 +238,6 @@ class AttemptFiles:
         """Nothing of the attempt is left."""
         self.checkpoints.forget(attempt)
         self._peers.forget(attempt)
-        self.values.let_go(attempt)
         self._waiting.pop(attempt, None)
 
     async def _store_declared(

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from titan.exec.files.cache import FileCache
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
 from titan.exec.transient.results import TransientResults
 from titan.ids import AttemptId, Digest
 from titan.limits import CALL_BLOBS_BYTES_MAX

@@ -21,9 +21,8 @@ from typing import Final
 
 from titan.api.files import PublishCheckpoint
 from titan.errors import Conflict, TitanError
-from titan.exec.attempt_errors import reason_of
+from titan.exec.attempt_errors import about, reason_of
 from titan.exec.host.job_user import JobUser
-from titan.exec.log_fields import about
 from titan.exec.workspaces.workspace import refuse_link
 from titan.files.fileset import Look, Seen, Store, all_found, look_at, sha256_of, store
 from titan.ids import AttemptId, Digest

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
-from titan.exec.files.cache import FileCache
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
 from titan.files.file_metadata import (
     Listing,
     ancestor_in,

@@ -19,8 +19,8 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from titan.errors import NotFound
+from titan.exec.host.trees import remove_tree
 from titan.exec.lru import Lru
-from titan.exec.workspaces.trees import remove_tree
 from titan.files.fileset import Found
 from titan.limits import (
     CHUNK_BYTES,

@@ -1,1 +1,1 @@
-"""Python functions in warm processes: `pool.py` on the worker's side, `resources.py` on theirs."""
+"""What runs inside a function process (`host.py`, `one_shot.py`), and what the worker says to it."""

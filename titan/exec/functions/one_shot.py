@@ -1,7 +1,7 @@
 """One call in a process of its own: what an isolated function's job runs, as a script of the worker's.
 
 The call lies in the file that the first argument names; the result becomes the job's output file. Its
-arguments are those of `resources.py`, and so are the function's surroundings, but nothing of it is shared.
+arguments are those of `host.py`, and so are the function's surroundings, but nothing of it is shared.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.functions.protocol import CallOrder
-from titan.exec.launch.command_line import CannotStart
 from titan.ids import Digest
 from titan.limits import CALL_INPUTS_BYTES_MAX
 from titan.spec import fast_paths, traceparent

@@ -1,21 +1,28 @@
 """All wardens of a worker: its own, which starts every new process, and the inherited ones.
 
-Routes signals and hand-over records to the warden that is the parent of a process. An inherited warden
-runs the code of an earlier release; it gets no new work and exits with its last attempt.
+Routes signals and hand-over records to the warden that is the parent of a process, and reports to the
+process's owner. An inherited warden runs the code of an earlier release; it gets no new work and exits
+with its last attempt.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+import os
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, Protocol
 
+from titan.exec.core_events import Event, SlotPassed, Terminated
 from titan.exec.handover import records
 from titan.exec.handover.inheritance import Inheritance, OldWarden, listen
 from titan.exec.handover.records import Record
 from titan.exec.warden.client import WardenClient, WardenLink, WardenListener
+from titan.exec.warden.custody import Exit
 from titan.ids import AttemptId
+
+# The warden's keys of function processes. Helper programs have the other negative ones.
+FUNCTION_KEYS_BELOW: Final = -(1 << 40)
 
 
 class InheritedWarden(WardenLink):
@@ -34,18 +41,48 @@ class InheritedWarden(WardenLink):
             super()._report(frame)
 
 
-class Wardens:
-    """See the module."""
+class ProcessOwner(Protocol):
+    """Whoever ordered a process from the warden."""
 
-    def __init__(self, own: WardenClient, *, reports: WardenListener, found: Inheritance) -> None:
-        self._own = own
+    def on_started(self, key: AttemptId, pid: int) -> None:
+        """It runs."""
+
+    def on_start_failed(self, key: AttemptId, error: OSError) -> None:
+        """It could not be started."""
+
+    def on_exited(self, key: AttemptId, exited: Exit) -> None:
+        """It has ended, and whatever it left behind has been killed."""
+
+
+class JobOwner(ProcessOwner, Protocol):
+    """The owner of the processes whose keys are attempts."""
+
+    def on_background(self, key: AttemptId) -> None:
+        """The main process of a service has ended, and others of it run."""
+
+
+class Wardens:
+    """The `WardenListener` of all wardens. Call `report_to` before the event loop continues."""
+
+    def __init__(
+        self,
+        found: Inheritance,
+        *,
+        feed: Callable[[Event], None],
+        on_passing_stopped: Callable[[], None],
+        on_warden_lost: Callable[[], None],
+    ) -> None:
+        self.own = WardenClient(self)
+        self.on_passing_stopped = on_passing_stopped
+        self.on_warden_lost = on_warden_lost
+        self._feed = feed
         self._inherited: list[WardenLink] = []
         self._parents: dict[AttemptId, WardenLink] = {}  # of inherited processes, by key
         self._is_listening = False
         self.kept: dict[AttemptId, tuple[WardenLink, Record]] = {}
         self.is_detached = False  # the attempts and their files now belong to the next worker
         for old in found.wardens:
-            self._inherit(InheritedWarden(reports, old), old)
+            self._inherit(InheritedWarden(self, old), old)
 
     def _inherit(self, warden: InheritedWarden, old: OldWarden) -> None:
         self._inherited.append(warden)
@@ -58,30 +95,30 @@ class Wardens:
 
     def terminate(self, key: AttemptId) -> None:
         """Send TERM to a process and its descendants."""
-        self._parents.get(key, self._own).terminate(key)
+        self._parents.get(key, self.own).terminate(key)
 
     def kill(self, key: AttemptId) -> None:
         """Send KILL to a process and its descendants."""
-        self._parents.get(key, self._own).kill(key)
+        self._parents.get(key, self.own).kill(key)
 
     def listen(self, folder: Path) -> None:
         """Make this worker's warden reachable for the next worker. Raises `OSError`."""
-        path = folder / str(self._own.pid)
+        path = folder / str(self.own.pid)
         if not (self._is_listening and path.exists()):
             with listen(path) as listener:
-                self._own.listen(listener)
+                self.own.listen(listener)
             self._is_listening = True
 
     def linger(self, wait_ms: int) -> None:
         """Keep recorded attempts running for this long after the worker exits."""
-        for warden in (self._own, *self._inherited):
+        for warden in (self.own, *self._inherited):
             warden.linger(wait_ms)
 
     def keep(self, current: Iterable[Record]) -> None:
         """Send the records that are new or have changed."""
         for record in current:
             attempt = record.order.attempt
-            warden, known = self.kept.get(attempt, (self._own, None))
+            warden, known = self.kept.get(attempt, (self.own, None))
             if record != known:
                 self.kept[attempt] = (warden, record)
                 key = AttemptId(0) if record.process is None else record.process.key
@@ -96,7 +133,7 @@ class Wardens:
         warden.forget(attempt)
         if record.process is not None:
             self._parents.pop(record.process.key, None)
-        if warden is not self._own:
+        if warden is not self.own:
             self._retire_if_unused(warden)
 
     def _retire_if_unused(self, warden: WardenLink) -> None:
@@ -107,11 +144,48 @@ class Wardens:
     def detach(self) -> None:
         """Disconnect from all wardens and leave the recorded attempts running."""
         self.is_detached = True
-        for warden in (self._own, *self._inherited):
+        for warden in (self.own, *self._inherited):
             warden.detach()
 
     async def close(self) -> None:
         """Kill all processes and wait until they are gone, unless they were handed over."""
         if not self.is_detached:
             self.linger(0)
-            await asyncio.gather(*(warden.close() for warden in (self._own, *self._inherited)))
+            await asyncio.gather(*(warden.close() for warden in (self.own, *self._inherited)))
+
+    # --- reports ------------------------------------------------------------------------------
+
+    def report_to(self, *, jobs: JobOwner, helpers: ProcessOwner, functions: ProcessOwner) -> None:
+        """Name the owners of the three ranges of keys."""
+        self._jobs, self._helpers, self._functions = jobs, helpers, functions
+
+    def owner_of(self, key: AttemptId) -> ProcessOwner:
+        """Who ordered the process."""
+        if key > 0:
+            return self._jobs
+        return self._functions if key < FUNCTION_KEYS_BELOW else self._helpers
+
+    def on_started(self, attempt: AttemptId, pid: int) -> None:
+        """The process runs."""
+        self.owner_of(attempt).on_started(attempt, pid)
+
+    def on_start_failed(self, attempt: AttemptId, errno: int, text: str) -> None:
+        """The process could not be made."""
+        error = OSError(errno, os.strerror(errno) if errno else text)
+        self.owner_of(attempt).on_start_failed(attempt, error)
+
+    def on_exited(self, attempt: AttemptId, exited: Exit) -> None:
+        """The process has ended."""
+        self.owner_of(attempt).on_exited(attempt, exited)
+
+    def on_background(self, attempt: AttemptId) -> None:
+        """A service has daemonized."""
+        self._jobs.on_background(attempt)
+
+    def on_slot_passed(self, attempt: AttemptId) -> None:
+        """The first order on standby starts in its place."""
+        self._feed(SlotPassed(attempt=attempt))
+
+    def on_terminated(self) -> None:
+        """Somebody has sent TERM to the warden, and surely not to it alone."""
+        self._feed(Terminated(is_below=True))

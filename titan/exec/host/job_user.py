@@ -18,8 +18,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from titan.errors import UserError
-from titan.exec.workspaces.trees import below
-from titan.exec.workspaces.workspace import Workspace
 
 _GROUPS_FROM: Final = 0x4000_0000  # far above those of people and services
 _GROUPS: Final = 0x3FFF_0000
@@ -75,10 +73,6 @@ class JobUser(NamedTuple):
         """The same groups under a uid that owns no files, and that plain jobs cannot signal."""
         return self._replace(uid=_SANDBOX_UID)
 
-    def was_given(self, workspace: Workspace, number: int) -> bool:
-        """Whether `hand_over` was called, possibly by an earlier worker process."""
-        return workspace.root.stat().st_gid == group_of(number)
-
     def how(self, number: int) -> dict[str, Any]:
         """For the warden: whom to start an attempt, or a helper, as."""
         return {"user": (self.uid, group_of(number), list(self.groups))}
@@ -102,18 +96,6 @@ class JobUser(NamedTuple):
         if seen.st_uid == self.uid:
             return bool(seen.st_mode & stat.S_IXUSR)
         return bool(seen.st_mode & (stat.S_IXGRP if seen.st_gid in self.groups else stat.S_IXOTH))
-
-    def hand_over(self, workspace: Workspace, number: int) -> None:
-        """Give an attempt its folder, as it was made for it. Blocks when much is in it."""
-        group = group_of(number)
-        for folder in (workspace.cwd, workspace.tmp, workspace.checkpoint):
-            # Entries before their directory: once the user owns that, it could swap them for links.
-            for entry in reversed(list(below(folder))):
-                if entry.stat(follow_symlinks=False).st_uid != self.uid:
-                    os.chown(entry.path, self.uid, group, follow_symlinks=False)
-            os.chown(folder, self.uid, group)
-        os.chown(workspace.root, -1, group)
-        workspace.root.chmod(0o770)
 
     def admit(self, folder: Path, number: int) -> None:
         """Let one attempt, and no other, enter a directory of the worker."""

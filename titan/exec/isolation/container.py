@@ -19,19 +19,18 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.gpus import Card
 from titan.exec.isolation.bridges import Bridge, find_bridge
-from titan.exec.isolation.limits import Limits, NotPrepared
-from titan.exec.isolation.sandbox import JOB_ROOT, TMP, seen_at
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.isolation.limits import Limits
+from titan.exec.isolation.sandbox import TMP
 from titan.exec.volumes.mounts import Mount
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
 from titan.limits import IMAGES_REMEMBERED_MAX
 
 log = logging.getLogger(__name__)
 
-PULL_POLICIES: Final = ("missing", "always", "never")
 ENGINES: Final = ("podman", "docker")
 ENGINE_FAILED: Final = 125  # the exit code by which both engines speak of themselves
 _ASK_TIMEOUT_S: Final = 30.0  # a busy disk; a daemon that hangs

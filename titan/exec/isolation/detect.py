@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from titan.errors import UserError
 from titan.exec.config import WorkerConfig
-from titan.exec.isolation.capabilities import IsolationCapabilities
-from titan.exec.isolation.cgroups import open_cgroups
+from titan.exec.isolation.cgroups import Cgroups, open_cgroups
 from titan.exec.isolation.container import Engine, find_engine
-from titan.exec.isolation.sandbox import find_sandbox
+from titan.exec.isolation.sandbox import Sandbox, find_sandbox
 
 _LIMIT_OF: Final = {"cpu": "cpus", "memory": "memory_mb", "pids": "processes"}
 
@@ -67,3 +67,21 @@ def _without(limit: str, why: str) -> str:
     if limit == "memory_mb":
         return f"per process, by an rlimit: {why}"
     return f"not enforced: {why}"
+
+
+# What a worker has to fence jobs off with, and why it lacks the rest.
+
+
+@dataclass(slots=True)
+class IsolationCapabilities:
+    """`missing`: name of an isolation → why it is not there."""
+
+    cgroups: Cgroups
+    sandbox: Sandbox | None = None
+    engine: Engine | None = None
+    missing: dict[str, str] = field(default_factory=dict)
+
+    def offered(self) -> tuple[str, ...]:
+        """The capabilities that jobs with an isolation require."""
+        found = {"sandbox": self.sandbox, "container": self.engine}
+        return tuple(name for name, one in found.items() if one is not None)

@@ -1,54 +1,37 @@
-"""The runner's door to isolation: what must be ready before a job, how it is started, what its end was.
+"""How a process is started in its isolation and under its limits, and whether those caused its end.
 
-Owns, for each attempt between `prepare` and `forget`, its Python layer, its control group, and
-the file that tells the sandbox or the container what a process list must not show. Decides nothing
-about results but their cause.
+A sandbox or a container is a command in front of the job's. The launcher keeps no table: a process's
+control group and files are in its `ProcessContext`, until `release`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import logging
 import os
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from titan.exec.handover.records import IsolationRecord
+from titan.exec.attempt_errors import NotPrepared, about
 from titan.exec.host import gpus
-from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.job_user import JobUser, group_of
-from titan.exec.isolation.capabilities import IsolationCapabilities
 from titan.exec.isolation.cgroups import Cgroup
 from titan.exec.isolation.container import ENGINE_FAILED, Engine, leads_engine, open_to_all
-from titan.exec.isolation.exit_causes import ExitCause, engine_words, killed_in_container
-from titan.exec.isolation.limits import Limits, NotPrepared, limits_of, rlimits_of
-from titan.exec.isolation.sandbox import TMP, Sandbox, seen_at
-from titan.exec.launch import command_line as drivers
-from titan.exec.launch import env_vars as environment
-from titan.exec.launch import script_remarks
-from titan.exec.log_fields import about
-from titan.exec.python import interpreters as pythons
-from titan.exec.python import preparation
-from titan.exec.python.builds import JobLog, public_text
-from titan.exec.python.interpreters import Interpreter, Interpreters
-from titan.exec.python.layers import Layer, Layers
+from titan.exec.isolation.context import ProcessContext
+from titan.exec.isolation.detect import IsolationCapabilities
+from titan.exec.isolation.limits import rlimits_of
+from titan.exec.isolation.sandbox import TMP, Sandbox
+from titan.exec.launch import command_line, env_vars, script_remarks
+from titan.exec.launch.command_line import Launch
+from titan.exec.python.environments import Environments
 from titan.exec.python.layouts import alias_of_source
-from titan.exec.python.provisioning import Provisioner, Target
-from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
-from titan.exec.volumes.mounts import Mount
-from titan.exec.warden.helpers import HelperPrograms
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
+from titan.exec.workspaces.workspace import seen_at
 from titan.ids import AttemptId
-from titan.limits import MIB, PROJECT_BUILDS_MAX
-from titan.spec import namespaces
-from titan.spec.environments import is_version
-from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec
-from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
 
@@ -60,444 +43,202 @@ _CONTAINER_SHELL: Final = b"sh"
 _DEVICE_NAMES: Final = tuple(os.fsencode(name) for name in (gpus.CUDA, gpus.CUDA_ORDER, *gpus.AMD))
 _CONTAINER_NAMES: Final = (b"TMPDIR", b"PYTHONUNBUFFERED", b"LANG", *_DEVICE_NAMES)
 _PROBE_SUFFIX: Final = ".probe"
-_PLAIN: Final[dict[str, Any]] = {}
-_SCRIPT: Final[dict[str, Any]] = {"is_script": True}
+_ENGINE_LINES: Final = 3  # an error of an engine with its hints
 
 
 @dataclass(frozen=True, slots=True)
-class Launch:
-    """How to start the job's process."""
+class ExitCause:
+    """Why a process ended, if the job did not choose that: out of memory, or an engine's error."""
 
-    argv: list[bytes]
-    env: Mapping[bytes, bytes]
-    how: dict[str, Any]
-    command_at: int = 0  # where in `argv` the job's own command begins
+    cause: str = ""
+    detail: str = ""
 
 
-@dataclass(slots=True)
-class _Ground:
-    """What one attempt stands on."""
-
-    limits: Limits
-    python: Interpreter | None = None
-    environment: Virtualenv | None = None
-    cgroup: Cgroup | None = None
-    told: Path | None = None  # the file for the sandbox or the engine
-    in_memory: dict[str, int] = field(default_factory=dict)  # instead, where secrets are in it
-    is_container: bool = False
-    has_started: bool = False  # its container is known to run
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Isolation:
-    """What `IsolationLauncher` are opened with, once there is something to run helpers by."""
-
-    private: Path  # a folder that no job can read
-    environments: Path
-    techniques: IsolationCapabilities
-    env: Mapping[str, str]  # of helpers
-    environments_max: int
-    build_timeout_s: float
-    handed: tuple[str, ...]  # variables of the worker that jobs get: for no file either
-    cards: GpuCards
-    mounts_of: Callable[[AttemptId], Sequence[Mount]]
-    has_left: (
-        Path  # a file that exists once containers were started: an earlier life may have left some
-    )
-    kept: frozenset[AttemptId] = frozenset()  # adopted attempts
-    kept_layers: frozenset[str] = frozenset()
-
-    def open(self, tools: HelperPrograms, *, python: str) -> IsolationLauncher:
-        """The fences of a worker whose own interpreter is `python`."""
-        if self.techniques.engine is not None:
-            self.techniques.engine.use(tools, must_sweep=self.has_left.exists(), kept=self.kept)
-        own, on_path = pythons.discover(python, env=self.env, user=tools.user)
-        layers = Layers(
-            self.environments.with_name("layers"),
-            on_path=on_path,
-            search=self.env.get("PATH", os.defpath),
-            user=tools.user,
-            kept=self.kept_layers,
-        )
-        store = functools.partial(
-            Virtualenvs, tools=tools, env=self.env, build_s=self.build_timeout_s
-        )
-        environments = store(
-            self.environments, count_max=self.environments_max, on_removed=layers.drop_clones
-        )
-        projects = store(
-            self.private / "projects", count_max=PROJECT_BUILDS_MAX, on_removed=lambda _: None
-        )
-        return IsolationLauncher(
-            self.private / "told",
-            isolation=self,
-            pythons=Interpreters(tools, env=self.env),
-            environments=environments,
-            provisioner=Provisioner(
-                setups=environments, projects=projects, scratch=self.private / "setups"
-            ),
-            layers=layers,
-            python=own,
-            user=tools.user,
-        )
+_OWN_EXIT: Final = ExitCause()
 
 
 class IsolationLauncher:
-    """See the module."""
+    """`folder`, which no job can read, has the files that tell sandboxes and containers what a process
+    list must not show. `marker` exists once a container was started; `kept` are the adopted attempts."""
 
     def __init__(
         self,
         folder: Path,
         *,
-        isolation: Isolation,
-        pythons: Interpreters,
-        environments: Virtualenvs,
-        provisioner: Provisioner,
-        layers: Layers,
-        python: Interpreter,
-        user: JobUser | None,
+        techniques: IsolationCapabilities,
+        environments: Environments,
+        tools: HelperPrograms,
+        handed: tuple[str, ...],
+        marker: Path,
+        kept: Collection[AttemptId],
     ) -> None:
+        self.user = tools.user  # of `--run-as`
         self._folder = folder
-        self._has = isolation.techniques
-        self._has_left = isolation.has_left
-        self._handed = isolation.handed
-        self._cards = isolation.cards
-        self._mounts_of = isolation.mounts_of
-        self._pythons = pythons
-        self.environments = environments
-        self._provisioner = provisioner
-        self._helper_env = isolation.env
-        self.building: dict[AttemptId, str] = {}  # what attempts wait for before they start
-        self._layers = layers
-        self._layer_of: dict[AttemptId, Layer] = {}
-        self._user = user
-        self._python = python  # the worker's own, for jobs that name none
-        self._search = isolation.env.get("PATH", os.defpath)
-        self._grounds: dict[AttemptId, _Ground] = {}
+        self._has = techniques
+        self._environments = environments
+        self._handed = handed  # variables of the worker that jobs get; they go into no file either
+        self._marker = marker
         self._removals: set[asyncio.Task[None]] = set()
+        if techniques.engine is not None:
+            techniques.engine.use(tools, must_sweep=marker.exists(), kept=kept)
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         for left in folder.iterdir():
-            if left.name not in map(str, isolation.kept):  # an engine may not have read it yet
+            if left.name not in map(str, kept):  # an engine may not have read it yet
                 left.unlink()
 
     # --- before -------------------------------------------------------------------------------
 
-    @staticmethod
-    def takes_time(spec: JobSpec) -> bool:
-        """Whether something must be looked for or made before the job can start."""
-        return bool(
-            spec.isolation != "process"
-            or spec.python
-            or preparation.needs_environment(spec)
-            or needs_provisioning(spec)
-        )
-
     def user_of(self, spec: JobSpec) -> JobUser | None:
         """The host user of the job's process; None for the worker's, who also runs the engine."""
         if spec.isolation == "sandbox":
-            return self._sandbox().user
-        return self._user if spec.isolation == "process" else None
+            return None if self._has.sandbox is None else self._has.sandbox.user
+        return self.user if spec.isolation == "process" else None
 
     def has_image_user(self, spec: JobSpec) -> bool:
         """Whether the job runs as a user that its image names. Known after `prepare`."""
         return spec.isolation == "container" and self._engine().has_user(spec.image)
 
-    def _group(self, order: RunAttempt) -> int | None:
-        return None if self._user is None else group_of(order.attempt)
+    def _group(self, context: ProcessContext) -> int | None:
+        return None if self.user is None else group_of(context.key)
 
-    async def prepare(
-        self,
-        order: RunAttempt,
-        workspace: Workspace,
-        *,
-        log_to: Path,
-        attempt: AttemptId | None = None,
-    ) -> None:
-        """Have everything that the job needs. Raises `CannotStart`, `NotPrepared`.
-
-        `attempt`: the one that waits, if `order` stands for a function process.
-        """
-        spec, waiting = order.spec, attempt or order.attempt
-        ground = self._grounds[order.attempt] = _Ground(limits_of(spec))
-        if spec.isolation == "container":
-            await self._engine().ensure(spec.image, log_to=log_to)
-            if self._engine().has_user(spec.image):
-                await asyncio.to_thread(open_to_all, workspace, group=self._group(order))
-            return
+    async def prepare(self, context: ProcessContext) -> None:
+        """Have the sandbox, or the container's image. Raises `CannotStart`, `NotPrepared`."""
+        spec = context.order.spec
         if spec.isolation == "sandbox":
             self._sandbox()
-        user = self.user_of(spec)
-        target = Target(
-            order=order,
-            workspace=workspace,
-            log=JobLog(log_to, is_marked=spec.tells_stderr),
-            layer=None,
-            hand_over=lambda: user.hand_over(workspace, order.attempt) if user else None,
-            report=lambda text: self.building.update({waiting: public_text(text)}),
-        )
-        try:
-            await self._prepare_python(target, ground)
-            if spec.setup is not None and spec.setup.run:
-                await self._set_up(target, ground)
-        finally:
-            self.building.pop(waiting, None)
-
-    async def _prepare_python(self, target: Target, ground: _Ground) -> None:
-        order, spec, cwd = target.order, target.order.spec, target.workspace.cwd
-        is_sandboxed, user = spec.isolation == "sandbox", self.user_of(spec)
-        if not (spec.python or is_sandboxed or preparation.needs_environment(spec)):
             return
-        path = self._python.path
-        if spec.python and not is_version(spec.python):
-            path = pythons.find(spec.python, search=self._search)
-            if is_sandboxed:
-                self._sandbox().check_interpreter(Path(path))
-        python = ground.python = await self._pythons.ask(path)
-        recipe = await preparation.recipe_for(order, cwd, python=python, interpreters=self._pythons)
-        if recipe is None:
-            return
-        shared, layer = await preparation.layer_for(
-            recipe,
-            target,
-            store=self.environments,
-            layers=self._layers,
-            interpreters=self._pythons,
-            python=python,
-            user=user,
-        )
-        ground.environment, self._layer_of[order.attempt] = shared, layer
-        await preparation.add_project(
-            recipe, replace(target, layer=layer), shared, provisioner=self._provisioner, user=user
-        )
+        await self._engine().ensure(spec.image, log_to=context.log)
+        if self.has_image_user(spec):
+            await asyncio.to_thread(open_to_all, context.workspace, group=self._group(context))
 
-    async def _set_up(self, target: Target, ground: _Ground) -> None:
-        """`setup` runs as the job will: in its folder, layer and sandbox, and as its user."""
-        order, spec, workspace = target.order, target.order.spec, target.workspace
-        assert spec.setup is not None
-        if self.user_of(spec) is not None:
-            await asyncio.to_thread(target.hand_over)
-        env = preparation.setup_env(
-            spec, of_helpers=self._helper_env, handed=self._handed, tmp=workspace.tmp
-        )
-        step = JobSpec(id=spec.id, shell=os.fsencode(spec.setup.run), strict=True)
-        launch = self.probe(order, workspace, probe=step, env=env)
-        await self._provisioner.set_up(
-            replace(target, layer=self._layer_of.get(order.attempt)),
-            (launch.argv, launch.env, launch.how),
-            context=(
-                (order.env.get(namespaces.VARIABLE), spec.isolation, spec.network, spec.python),
-                (ground.environment and ground.environment.digest),
-                preparation.setup_variables(spec),
-            ),
-        )
+    def check_interpreter(self, context: ProcessContext, path: Path) -> None:
+        """Raises `CannotStart` if the worker must not run this Python for the job."""
+        if context.order.spec.isolation == "sandbox":
+            self._sandbox().check_interpreter(path)
 
-    def launch(self, order: RunAttempt, workspace: Workspace, *, env: dict[bytes, bytes]) -> Launch:
-        """The command and its limits. Raises `CannotStart`, `NotPrepared`, `OSError`."""
-        spec = order.spec
-        if spec.isolation != "container":
-            script_remarks.watch(spec, env, cwd=workspace.cwd)
-        if order.attempt not in self._grounds and not (spec.limits or spec.resources):
-            python = self.interpreter(order, workspace, env)
-            argv = drivers.command(spec, cwd=workspace.cwd, env=env, python=python)
-            is_script = drivers.is_script(spec, argv, python=python)
-            return Launch(argv, env, _SCRIPT if is_script else _PLAIN)
-        ground = self._grounds.setdefault(order.attempt, _Ground(limits_of(spec)))
-        if spec.isolation == "container":
-            return self._in_container(order, workspace, ground, env=env)
-        python = self.interpreter(order, workspace, env)
-        if spec.isolation == "sandbox":
-            return self._in_sandbox(order, workspace, ground, python=python, env=env)
-        argv = drivers.command(spec, cwd=workspace.cwd, env=env, python=python)
-        how = self._confine(order.attempt, ground)
-        has_project = self._layer_of[order.attempt].has_project  # a fork would not load it
-        if drivers.is_script(spec, argv, python=python) and not has_project:
-            how["is_script"] = True
-        return Launch(argv, env, how)
-
-    def interpreter(self, order: RunAttempt, workspace: Workspace, env: dict[bytes, bytes]) -> str:
-        """The Python of the job's layer; points `env` at the layer. Raises `OSError`."""
-        spec, python, is_activated = order.spec, self._python, False
-        ground = self._grounds.get(order.attempt)
-        if spec.python and ground and ground.python and ground.environment is None:
-            python = ground.python
-            is_activated = _activate(spec, python, env)
-        layer = self._layer_of.get(order.attempt)
-        if layer is None:
-            if spec.isolation == "sandbox":
-                return python.path  # mounted read-only
-            layer = self._layer_of[order.attempt] = self._layers.overlay(
-                python, is_activated=is_activated, env=env, cwd=workspace.cwd
-            )
-        if (user := self.user_of(spec)) is not None:
-            user.admit(layer.root, order.attempt)
-        layer.activate(env)
-        return layer.python
-
-    def has_installs(self, attempt: AttemptId) -> bool:
-        """Whether it has installed or removed a Python package."""
-        layer = self._layer_of.get(attempt)
-        return layer is not None and layer.has_installs()
-
-    async def evict_environment(self) -> bool:
-        """Delete one idle environment to free disk space. Returns whether there was one."""
-        found = await self.environments.evict()
-        await self._layers.wait_removed()
-        return found
-
-    def probe(
-        self, order: RunAttempt, workspace: Workspace, *, probe: JobSpec, env: dict[bytes, bytes]
+    def launch(
+        self, context: ProcessContext, *, env: dict[bytes, bytes], spec: JobSpec | None = None
     ) -> Launch:
-        """The command and environment of a program that looks after a running job from where that is.
+        """The job's command, or that of `spec`, with its limits.
 
         Raises `CannotStart`, `NotPrepared`, `OSError`.
         """
-        spec = order.spec
+        spec, cwd = spec or context.order.spec, context.workspace.cwd
         if spec.isolation == "container":
-            inner = drivers.command_elsewhere(
-                probe,
-                cwd=workspace.cwd,
-                seen=seen_at("cwd"),
-                python=_CONTAINER_PYTHON,
-                shell=_CONTAINER_SHELL,
-            )
-            own = {
-                os.fsencode(name): os.fsencode(value) for name, value in self._engine().env.items()
-            }
-            return Launch(self._engine().inside(order.attempt, inner), own, _PLAIN)
-        user = self.user_of(spec)
-        how = {} if user is None else user.how(order.attempt)
-        python = self.interpreter(order, workspace, env)
-        if spec.isolation != "sandbox":
-            argv = drivers.command(probe, cwd=workspace.cwd, env=env, python=python)
-            return Launch(argv, env, how)
-        if user is not None and not user.was_given(workspace, order.attempt):
-            how = {}  # adopted from a worker process that ran sandboxes as root
-        ground = self._grounds[order.attempt]
-        told = self._file_for(order, ground, suffix=_PROBE_SUFFIX)
-        inner = self._sandboxed(
-            order, workspace, ground, python=python, env=env, what=probe, told=told
-        )
+            return self._in_container(context, spec, env=env)
+        script_remarks.watch(spec, env, cwd=cwd)
+        python = self.interpreter(context, env)
+        if spec.isolation == "sandbox":
+            told = self._file_for(context)
+            command = self._sandboxed(context, spec, python=python, env=env, told=told)
+            how = self.confine(context) | {"reach": "inside", "extra": os.fsencode(told)}
+            return Launch(command, _marks(env), how, command.index(b"--") + 1)
+        argv = command_line.command(spec, cwd=cwd, env=env, python=python)
+        how = self.confine(context)
+        if command_line.is_script(spec, argv, python=python) and not context.python.has_project:
+            how["is_script"] = True  # a fork would not load the project
+        return Launch(argv, env, how)
+
+    def interpreter(self, context: ProcessContext, env: dict[bytes, bytes]) -> str:
+        """The Python of the job's layer; points `env` at the layer. Raises `OSError`."""
+        python = context.python
+        path = self._environments.activate(python, context.order.spec, env, context.workspace.cwd)
+        if context.user is not None and python.layer is not None:
+            context.user.admit(python.layer.root, context.key)
+        return path
+
+    def probe(self, context: ProcessContext, probe: JobSpec, env: dict[bytes, bytes]) -> Launch:
+        """A health check or a `setup`, which runs where the job does, but without its limits.
+
+        Raises `CannotStart`, `NotPrepared`, `OSError`.
+        """
+        isolation, cwd = context.order.spec.isolation, context.workspace.cwd
+        if isolation == "container":
+            inner = _command_in_container(probe, cwd=cwd)
+            return Launch(self._engine().inside(context.key, inner), self._engine_env(), {})
+        how, python = _as_user(context), self.interpreter(context, env)
+        if isolation != "sandbox":
+            return Launch(command_line.command(probe, cwd=cwd, env=env, python=python), env, how)
+        told = self._file_for(context, suffix=_PROBE_SUFFIX)
+        inner = self._sandboxed(context, probe, python=python, env=env, told=told)
         return Launch(inner, _marks(env), how | {"extra": os.fsencode(told)})
 
-    def beside(self, order: RunAttempt, workspace: Workspace, *, env: dict[bytes, bytes]) -> Launch:
+    def beside(self, context: ProcessContext, *, env: dict[bytes, bytes]) -> Launch:
         """The environment, user and limits of another process of a running job.
 
         `argv` is empty but for a container, where it is the engine's command up to the container's name.
         """
-        spec, ground = order.spec, self._grounds.get(order.attempt)
+        spec = context.order.spec
         if spec.isolation == "container":
-            own = {
-                os.fsencode(name): os.fsencode(text) for name, text in self._engine().env.items()
-            }
-            return Launch(self._engine().inside(order.attempt, ()), own, {})
-        self.interpreter(order, workspace, env)
-        how: dict[str, Any] = {}
-        user = self.user_of(spec)
-        if user and (spec.isolation == "process" or user.was_given(workspace, order.attempt)):
-            how = user.how(order.attempt)
-        if ground is not None:
-            has_cgroup = self._has.cgroups.has("memory")
-            how["rlimits"] = list(rlimits_of(ground.limits, has_memory_cgroup=has_cgroup))
-            how["doors"] = [] if ground.cgroup is None else ground.cgroup.doors
+            return Launch(self._engine().inside(context.key, ()), self._engine_env(), {})
+        self.interpreter(context, env)
+        how = _as_user(context) | self._limited(context)
         return Launch([], _inside(spec, env) if spec.isolation == "sandbox" else env, how)
 
-    async def is_container_running(self, attempt: AttemptId) -> bool:
-        """Whether commands can be run in the attempt's container yet."""
-        ground = self._grounds[attempt]
-        ground.has_started = ground.has_started or await self._engine().is_running(attempt)
-        return ground.has_started
+    async def is_container_running(self, context: ProcessContext) -> bool:
+        """Whether commands can be run in the job's container yet."""
+        if not context.is_container_up:
+            context.is_container_up = await self._engine().is_running(context.key)
+        return context.is_container_up
 
-    def output_bytes_max(self, attempt: AttemptId) -> int | None:
-        """How much the job may print, when its declaration says so."""
-        ground = self._grounds.get(attempt)
-        return ground.limits.output_mb * MIB or None if ground is not None else None
-
-    def confine(self, order: RunAttempt) -> dict[str, Any]:
-        """What the warden needs to put a function process under the order's limits."""
-        limits = limits_of(order.spec)
-        if not any(limits):
+    def confine(self, context: ProcessContext) -> dict[str, Any]:
+        """Make the control group. Returns what the warden needs to put a process under the limits."""
+        if not any(context.limits):
             return {}
-        return self._confine(
-            order.attempt, self._grounds.setdefault(order.attempt, _Ground(limits))
-        )
+        if context.limits.wants_cgroup:
+            context.cgroup = self._has.cgroups.make(str(context.key), context.limits)
+        return self._limited(context)
 
-    def _confine(self, attempt: AttemptId, ground: _Ground) -> dict[str, Any]:
-        limits = ground.limits
-        how: dict[str, Any] = {}
-        rlimits = rlimits_of(limits, has_memory_cgroup=self._has.cgroups.has("memory"))
-        if rlimits:
-            how["rlimits"] = list(rlimits)
-        if limits.wants_cgroup:
-            ground.cgroup = self._has.cgroups.make(str(attempt), limits)
-        if ground.cgroup is not None:
-            how["doors"] = ground.cgroup.doors
-        return how
+    def _limited(self, context: ProcessContext) -> dict[str, Any]:
+        rlimits = rlimits_of(context.limits, has_memory_cgroup=self._has.cgroups.has("memory"))
+        how: dict[str, Any] = {"rlimits": list(rlimits)} if rlimits else {}
+        return how if context.cgroup is None else how | {"doors": context.cgroup.doors}
 
-    def _in_sandbox(
-        self,
-        order: RunAttempt,
-        workspace: Workspace,
-        ground: _Ground,
-        *,
-        python: str,
-        env: dict[bytes, bytes],
-    ) -> Launch:
-        told = self._file_for(order, ground)
-        ground.told = self._folder / str(order.attempt)
-        command = self._sandboxed(
-            order, workspace, ground, python=python, env=env, what=order.spec, told=told
-        )
-        how = self._confine(order.attempt, ground)
-        how.update(reach="inside", extra=os.fsencode(told))
-        return Launch(command, _marks(env), how, command.index(b"--") + 1)
-
-    def _file_for(self, order: RunAttempt, ground: _Ground, *, suffix: str = "") -> Path:
+    def _file_for(self, context: ProcessContext, *, suffix: str = "") -> Path:
         """Where the sandbox is told the job's environment: nothing on the disk when that has secrets."""
-        if not (order.secrets or self._handed):
-            return self._folder / f"{order.attempt}{suffix}"
-        if suffix not in ground.in_memory:
-            ground.in_memory[suffix] = os.memfd_create("sandbox")
-        return Path(f"/proc/{os.getpid()}/fd/{ground.in_memory[suffix]}")
+        if not (context.order.secrets or self._handed):
+            return self._folder / f"{context.key}{suffix}"
+        if suffix not in context.memory_files:
+            context.memory_files[suffix] = os.memfd_create("sandbox")
+        return Path(f"/proc/{os.getpid()}/fd/{context.memory_files[suffix]}")
 
     def _sandboxed(
         self,
-        order: RunAttempt,
-        workspace: Workspace,
-        ground: _Ground,
+        context: ProcessContext,
+        what: JobSpec,
         *,
         python: str,
         env: dict[bytes, bytes],
-        what: JobSpec,
         told: Path,
     ) -> list[bytes]:
-        """The command that runs `what` as the order's job sees the machine. Writes `told`."""
-        binds = [] if ground.python is None else list(ground.python.prefixes)
+        """The command that runs `what` as the context's job sees the machine. Writes `told`."""
+        spec, own = context.order.spec, context.python
+        binds = [] if own.interpreter is None else list(own.interpreter.prefixes)
         writable, aliases = [], []
-        if ground.environment is not None:
-            binds += [ground.environment.folder, *map(Path, ground.environment.contents.prefixes)]
-            writable.append(self._layer_of[order.attempt].folder)
-            aliases.append((ground.environment.folder, alias_of_source(writable[0])))
+        if own.environment is not None and own.layer is not None:
+            binds += [own.environment.folder, *map(Path, own.environment.contents.prefixes)]
+            writable.append(own.layer.folder)
+            aliases.append((own.environment.folder, alias_of_source(writable[0])))
         path = self._sandbox().search(env.get(b"PATH", b""), [*binds, *writable])
         found_by = {**env, b"PATH": path}
-        argv = drivers.command(what, cwd=workspace.cwd, env=found_by, python=python)
         return self._sandbox().command(
-            argv,
+            command_line.command(what, cwd=context.workspace.cwd, env=found_by, python=python),
             arguments=told,
-            workspace=workspace,
-            env=_inside(order.spec, env),
+            workspace=context.workspace,
+            env=_inside(spec, env),
             binds=binds,
             writable=writable,
             aliases=aliases,
-            volumes=self._mounts_of(order.attempt),
-            has_network=bool(order.spec.network),
-            has_gpus=bool(self._cards.of(order.attempt)),
-            cards=[card.node for card in self._cards.devices(order.attempt)],
+            volumes=context.mounts,
+            has_network=bool(spec.network),
+            has_gpus=bool(context.gpus),
+            cards=[card.node for card in context.devices],
         )
 
     def _in_container(
-        self, order: RunAttempt, workspace: Workspace, ground: _Ground, *, env: dict[bytes, bytes]
+        self, context: ProcessContext, spec: JobSpec, *, env: dict[bytes, bytes]
     ) -> Launch:
-        spec, engine = order.spec, self._engine()
+        order, engine = context.order, self._engine()
         declared = {os.fsencode(name) for name in (*order.env, *spec.env, *spec.secrets)}
         # A variable by which the engine itself is led is no secret: it may stand in the file.
         handed = {os.fsencode(name) for name in self._handed} - declared
@@ -508,33 +249,25 @@ class IsolationLauncher:
         }
         private = {name for name in handed if not leads_engine(name)}
         secret = {name: inner[name] for name in (*map(os.fsencode, spec.secrets), *private)}
-        ground.told = self._folder / str(order.attempt)
-        ground.is_container = True
-        self._has_left.touch()
-        argv = drivers.command_elsewhere(
-            spec,
-            cwd=workspace.cwd,
-            seen=seen_at("cwd"),
-            python=spec.python or _CONTAINER_PYTHON,
-            shell=_CONTAINER_SHELL,
-        )
+        context.is_container = True
+        self._marker.touch()
+        argv = _command_in_container(spec, cwd=context.workspace.cwd)
         command = engine.command(
             argv,
-            attempt=order.attempt,
+            attempt=context.key,
             image=spec.image,
-            workspace=workspace,
-            env_file=ground.told,
+            workspace=context.workspace,
+            env_file=self._folder / str(context.key),
             env={name: value for name, value in inner.items() if name not in secret},
             passed=secret,
             has_network=bool(spec.network),
-            limits=ground.limits,
-            group=self._group(order),
+            limits=context.limits,
+            group=self._group(context),
             port=order.port,
-            volumes=self._mounts_of(order.attempt),
-            cards=self._cards.devices(order.attempt),
+            volumes=context.mounts,
+            cards=context.devices,
         )
-        own = {os.fsencode(name): os.fsencode(value) for name, value in engine.env.items()}
-        outer = {**own, **_marks(env), **secret}
+        outer = {**self._engine_env(), **_marks(env), **secret}
         return Launch(command, outer, {"reach": "main"}, len(command) - len(argv))
 
     def _sandbox(self) -> Sandbox:
@@ -548,35 +281,18 @@ class IsolationLauncher:
             raise NotPrepared(f"no containers on this worker: {why}")
         return self._has.engine
 
-    # --- across a restart ---------------------------------------------------------------------
+    def _engine_env(self) -> dict[bytes, bytes]:
+        return {os.fsencode(name): os.fsencode(text) for name, text in self._engine().env.items()}
 
-    def record(self, key: AttemptId) -> IsolationRecord:
-        """What `adopt` needs."""
-        ground, layer = self._grounds.get(key) or _Ground(Limits()), self._layer_of.get(key)
-        python = ground.python or Interpreter("")
-        return IsolationRecord(
-            python=os.fsencode(python.path),
-            prefixes=tuple(map(os.fsencode, python.prefixes)),
-            environment="" if ground.environment is None else ground.environment.digest,
-            layer=None if layer is None else layer.record(),
-        )
-
-    def adopt(self, key: AttemptId, spec: JobSpec, record: IsolationRecord) -> None:
-        """Take over the Python layer, cgroup or container of a running process."""
-        if record.layer is not None:
-            self._layer_of[key] = self._layers.adopt(record.layer)
-        ground = self._grounds[key] = _Ground(limits_of(spec), told=self._folder / str(key))
-        ground.environment = self.environments.adopt(record.environment)
-        if record.python:
-            prefixes = tuple(Path(os.fsdecode(one)) for one in record.prefixes)
-            ground.python = Interpreter(os.fsdecode(record.python), "", prefixes)
-        if spec.isolation == "container":
-            ground.is_container = self._has.engine is not None
-        elif ground.limits.wants_cgroup:
+    def adopt(self, context: ProcessContext) -> None:
+        """Take over the control group or container of a running process."""
+        if context.order.spec.isolation == "container":
+            context.is_container = self._has.engine is not None
+        elif context.limits.wants_cgroup:
             try:
-                ground.cgroup = self._has.cgroups.make(str(key), ground.limits)
+                context.cgroup = self._has.cgroups.make(str(context.key), context.limits)
             except OSError as error:
-                log.warning("cannot restore the limits of attempt %d: %s", key, error)
+                log.warning("cannot restore the limits of attempt %d: %s", context.key, error)
 
     # --- after --------------------------------------------------------------------------------
 
@@ -584,80 +300,53 @@ class IsolationLauncher:
         """What removes the containers of this worker when it cannot do so any more."""
         return self._engine().farewell(), self._engine().farewell_env()
 
-    def needs_look(self, attempt: AttemptId) -> bool:
-        """Whether the end has to be looked into by `look` before it is told."""
-        ground = self._grounds.get(attempt)
-        return ground is not None and ground.is_container
-
-    async def look(
-        self, attempt: AttemptId, *, exit_code: int, was_killed: bool, log_file: Path | None
+    async def inspect_container(
+        self, context: ProcessContext, *, exit_code: int, was_killed: bool
     ) -> ExitCause:
-        """Clean up after a container; what its end was."""
-        ground, engine = self._grounds[attempt], self._engine()
-        verdict = ExitCause()
+        """Clean up after a container, and find out why it ended."""
+        key, limit_mb, engine = context.key, context.limits.memory_mb, self._engine()
+        verdict = _OWN_EXIT
         try:
-            if ground.limits.memory_mb and exit_code == _KILLED and not was_killed:
-                is_told = await engine.was_out_of_memory(attempt)
-                verdict = killed_in_container(ground.limits.memory_mb, is_told=is_told)
-            elif exit_code == ENGINE_FAILED and log_file is not None:
-                verdict = engine_words(log_file)
-            if ground.limits.memory_mb or was_killed or exit_code >= ENGINE_FAILED:
-                await engine.remove(engine.name_of(attempt))
+            if limit_mb and exit_code == _KILLED and not was_killed:
+                # Podman does not see kills for memory under cgroup v1, where nobody else kills.
+                unsure = (
+                    "; it was killed from outside Titan, and the container engine reports no cause"
+                )
+                how = "" if await engine.was_out_of_memory(key) else unsure
+                verdict = ExitCause("out_of_memory", f"its limit is {limit_mb} MiB{how}")
+            elif exit_code == ENGINE_FAILED:
+                verdict = _engine_error(context.log)
+            if limit_mb or was_killed or exit_code >= ENGINE_FAILED:
+                await engine.remove(engine.name_of(key))
         except NotPrepared as error:
-            log.warning(
-                "cannot clean up after attempt %d: %s", attempt, error, extra=about(attempt)
-            )
+            log.warning("cannot clean up after attempt %d: %s", key, error, extra=about(key))
         return verdict
 
-    def used(self, attempt: AttemptId, *, cpu_us: int, memory_mb: int) -> tuple[int, int]:
-        """Processor time and memory of the attempt, whose main process used what is given: its control
-        group has counted all of them. A container is another program's child, and nobody tells."""
-        ground = self._grounds.get(attempt)
-        if ground is None:
-            return cpu_us, memory_mb
-        if ground.is_container:
-            return 0, 0
-        if ground.cgroup is None:
-            return cpu_us, memory_mb
-        return ground.cgroup.cpu_us() or cpu_us, max(ground.cgroup.needed_mb(), memory_mb)
+    @staticmethod
+    def verdict(context: ProcessContext, *, exit_code: int) -> ExitCause:
+        """Why a process ended, as its control group tells it."""
+        cgroup, limit_mb = context.cgroup, context.limits.memory_mb
+        if cgroup is None or not (exit_code and limit_mb and cgroup.oom_kills()):
+            return _OWN_EXIT
+        known = f"; peak usage was {peak} MiB" if (peak := cgroup.peak_mb()) else ""
+        return ExitCause("out_of_memory", f"its limit is {limit_mb} MiB{known}")
 
-    def verdict(self, attempt: AttemptId, *, exit_code: int) -> ExitCause:
-        """What the end of a process was, as its control group tells it."""
-        ground = self._grounds.get(attempt)
-        if ground is None or ground.cgroup is None or not exit_code:
-            return ExitCause()
-        if not ground.limits.memory_mb or not ground.cgroup.oom_kills():
-            return ExitCause()
-        peak = ground.cgroup.peak_mb()
-        known = f"; peak usage was {peak} MiB" if peak else ""
-        return ExitCause("out_of_memory", f"its limit is {ground.limits.memory_mb} MiB{known}")
-
-    def forget(self, attempt: AttemptId) -> None:
-        """The attempt is over: let go of what it had."""
-        if (layer := self._layer_of.pop(attempt, None)) is not None:
-            self._layers.give_back(layer)
-        ground = self._grounds.pop(attempt, None)
-        if ground is None:
-            return
-        if ground.environment is not None:
-            self.environments.release(ground.environment)
-        if ground.told is not None:
-            ground.told.unlink(missing_ok=True)
-            ground.told.with_name(ground.told.name + _PROBE_SUFFIX).unlink(missing_ok=True)
-        for fd in ground.in_memory.values():
+    def release(self, context: ProcessContext) -> None:
+        """The process is gone: remove its files and its control group."""
+        if context.order.spec.isolation != "process":
+            for suffix in ("", _PROBE_SUFFIX):
+                (self._folder / f"{context.key}{suffix}").unlink(missing_ok=True)
+        for fd in context.memory_files.values():
             os.close(fd)
-        if ground.cgroup is not None and not ground.cgroup.remove():
+        if context.cgroup is not None and not context.cgroup.remove():
             task = asyncio.create_task(
-                _remove(ground.cgroup), name=f"remove control group of attempt {attempt}"
+                _remove(context.cgroup), name=f"remove control group of attempt {context.key}"
             )
             self._removals.add(task)
             task.add_done_callback(self._removals.discard)
 
-    async def close(self, *, is_handed_over: bool = False) -> None:
-        """Stop preparing; every process of a job is gone already, or was handed over."""
-        await self._provisioner.close()
-        await self.environments.close()
-        await self._layers.wait_removed()
+    async def close(self, *, is_handed_over: bool) -> None:
+        """Every process of a job is gone already, or was handed over."""
         if self._has.engine is not None:
             await self._has.engine.close()
         await asyncio.gather(*self._removals, return_exceptions=True)
@@ -665,25 +354,36 @@ class IsolationLauncher:
         await asyncio.to_thread(cgroups.admit_successor if is_handed_over else cgroups.close)
 
 
-def _activate(spec: JobSpec, python: Interpreter, env: dict[bytes, bytes]) -> bool:
-    """Put the environment that the job names first in its PATH. Returns whether it names one."""
-    folder = Path(python.path).parent.parent
-    if (folder / "pyvenv.cfg").exists():
-        env[b"VIRTUAL_ENV"] = os.fsencode(folder)
-    elif (folder / "conda-meta").is_dir():
-        env[b"CONDA_PREFIX"] = os.fsencode(folder)
-    elif Path(spec.python) != folder:
-        return False  # an interpreter by itself; those beside it were not asked for
-    env[b"PATH"] = os.fsencode(folder / "bin") + b":" + env.get(b"PATH", b"")
-    return True
+def _as_user(context: ProcessContext) -> dict[str, Any]:
+    """A sandbox that was adopted from a worker process which ran them as root stays root's."""
+    is_plain = context.order.spec.isolation == "process"
+    if context.user is not None and (is_plain or context.workspace.was_given(context.key)):
+        return context.user.how(context.key)
+    return {}
+
+
+def _command_in_container(spec: JobSpec, *, cwd: Path) -> list[bytes]:
+    python = spec.python or _CONTAINER_PYTHON
+    return command_line.command_elsewhere(
+        spec, cwd=cwd, seen=seen_at("cwd"), python=python, shell=_CONTAINER_SHELL
+    )
+
+
+def _engine_error(log_file: Path) -> ExitCause:
+    """Whether a container came to nothing because its engine did, as the end of the log tells."""
+    last = last_of(log_file).splitlines()[-_ENGINE_LINES:]
+    if any(line.lower().startswith(("error", "docker:")) for line in last):
+        why = reason_in("\n".join(last))
+        return ExitCause("not_prepared", f"the container could not be started: {why}")
+    return _OWN_EXIT
 
 
 def _inside(spec: JobSpec, env: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """The environment with the paths that are true inside."""
     moved = {
         b"TMPDIR": os.fsencode(TMP),
-        os.fsencode(environment.OUTPUT_FILE_NAME): os.fsencode(seen_at("output")),
-        os.fsencode(environment.CHECKPOINT_DIR_NAME): os.fsencode(seen_at("checkpoint")),
+        os.fsencode(env_vars.OUTPUT_FILE_NAME): os.fsencode(seen_at("output")),
+        os.fsencode(env_vars.CHECKPOINT_DIR_NAME): os.fsencode(seen_at("checkpoint")),
     }
     if "HOME" not in spec.env:
         moved[b"HOME"] = os.fsencode(seen_at("cwd"))

@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import resource
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from titan.errors import Unavailable
+from titan.exec.attempt_errors import NotPrepared
 from titan.limits import MIB
 from titan.spec.model import JobSpec
 
 Rlimits = tuple[tuple[int, int], ...]  # which, soft and hard bound
-
-
-class NotPrepared(Unavailable):
-    """The job cannot be started here and now; it may be elsewhere or later."""
-
-    code = "not_prepared"
 
 
 class Limits(NamedTuple):
@@ -33,8 +27,13 @@ class Limits(NamedTuple):
         return bool(self.cpu_milli or self.memory_mb or self.processes)
 
 
+_NO_LIMITS: Final = Limits()
+
+
 def limits_of(spec: JobSpec) -> Limits:
     """The bounds of a job. What it takes of its worker's counts is what it may have of them."""
+    if not (spec.limits or spec.resources):
+        return _NO_LIMITS
     return Limits(
         cpu_milli=spec.resources.get("cpu_milli", 0),
         memory_mb=spec.resources.get("memory_mb", 0),

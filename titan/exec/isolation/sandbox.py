@@ -20,16 +20,14 @@ from pathlib import Path
 from typing import Final
 
 import titan
+from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.job_user import JobUser
-from titan.exec.isolation.limits import NotPrepared
-from titan.exec.launch.command_line import CannotStart
 from titan.exec.volumes.mounts import Mount
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
 
 log = logging.getLogger(__name__)
 
 ARGUMENTS_FD: Final = 3
-JOB_ROOT: Final = Path("/job")  # the workspace, as the job sees it
 TMP: Final = Path("/tmp")  # noqa: S108 - the job's own
 _OF_CARD: Final = re.compile(r"nvidia\d+\Z")
 _GPU_NODES: Final = ("nvidia*", "kfd", "dri")
@@ -206,11 +204,6 @@ def find_sandbox(*, binds: Iterable[Path], data_dir: Path) -> tuple[Sandbox | No
     sandbox = Sandbox(program, binds=binds, data_dir=data_dir)
     problem = sandbox.probe()
     return (None, f"bubblewrap does not work here: {problem}") if problem else (sandbox, "")
-
-
-def seen_at(name: str) -> Path:
-    """Where a job finds a part of its workspace: `cwd`, `output`."""
-    return JOB_ROOT / name
 
 
 def _is_shown(path: Path, seen: Iterable[Path]) -> bool:

@@ -11,18 +11,18 @@ import shutil
 import stat
 import time
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 import titan
-from titan.errors import Unavailable, UserError
+from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec import fast_paths
 from titan.spec.model import JobSpec
-from titan.wire.attempt_details import program_not_found
 
 CALL_FILE_NAME: Final = (
     "call"  # in the attempt's private folder: what an isolated function is given
@@ -44,24 +44,14 @@ _PIPEFAIL_IF_KNOWN: Final = b"(set -o pipefail) 2>/dev/null && set -o pipefail; 
 _SEARCHES_MAX: Final = 256  # found programs remembered
 
 
-class CannotStart(UserError):
-    """The job cannot be started as it is declared; the text says what is missing and where."""
+@dataclass(frozen=True, slots=True)
+class Launch:
+    """How to start the job's process."""
 
-    code = "start_failed"
-
-
-class NoProgram(CannotStart):
-    """The job's program is not in PATH."""
-
-    def __init__(self, name: str, *, path: str) -> None:
-        super().__init__(program_not_found(name, path=path))
-        self.program = name
-
-
-class NotHere(Unavailable):
-    """This worker lacks what the job asks for; another one may have it."""
-
-    code = "not_prepared"
+    argv: list[bytes]
+    env: Mapping[bytes, bytes]
+    how: dict[str, Any]
+    command_at: int = 0  # where in `argv` the job's own command begins
 
 
 def command(spec: JobSpec, *, cwd: Path, env: Mapping[bytes, bytes], python: str) -> list[bytes]:
@@ -177,7 +167,7 @@ def _file_command(spec: JobSpec, *, cwd: Path, python: str) -> list[bytes]:
 
 
 def _interpreter(asked: Shebang, *, name: str) -> tuple[bytes, ...] | None:
-    """What to run a script by, None when the kernel finds it by itself. Raises `NotHere`."""
+    """What to run a script by, None when the kernel finds it by itself. Raises `NotPrepared`."""
     if not os.access(asked.words[0], os.X_OK):
         return tuple(_shell_for(asked, name=name))
     return asked.words if asked.is_from_windows else None
@@ -200,7 +190,7 @@ def _shell_for(asked: Shebang, *, name: str) -> list[bytes]:
     if not os.access(asked.words[0], os.X_OK):
         wanted = os.fsdecode(asked.words[0])
         why = f"{name} requires {wanted} in its #! line, which this worker does not have"
-        raise NotHere(why)
+        raise NotPrepared(why)
     return list(asked.words)
 
 

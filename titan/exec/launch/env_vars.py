@@ -14,9 +14,9 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.host import gpus
 from titan.exec.launch import secret_env
-from titan.exec.launch.command_line import CannotStart
 from titan.files.data_folders import CREDENTIALS
 from titan.wire.messages import RunAttempt
 

@@ -9,7 +9,7 @@ import mmap
 from pathlib import Path
 from typing import Final
 
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.warden.masking import Masker
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import filled_in
@@ -40,12 +40,12 @@ def masked(order: RunAttempt, text: str) -> str:
     return (masker.feed(text.encode(errors="replace")) + masker.close()).decode(errors="replace")
 
 
-def is_in_output(order: RunAttempt, output: bytes, file: Path) -> bool:
+def is_in_output(order: RunAttempt, output: bytes, file: Path | None) -> bool:
     """Whether what the job puts out holds a secret: that would be kept, and shown to everybody."""
     texts = hidden(order)
     if any(text in output for text in texts):
         return True
-    if output or not file.is_file() or not file.stat().st_size:
+    if output or file is None or not file.is_file() or not file.stat().st_size:
         return False
     with file.open("rb") as source, mmap.mmap(source.fileno(), 0, access=mmap.ACCESS_READ) as data:
         return any(data.find(text) >= 0 for text in texts)

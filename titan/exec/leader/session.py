@@ -28,7 +28,6 @@ from titan.errors import (
     TitanError,
 )
 from titan.exec.config import WorkerConfig
-from titan.exec.leader.presence import LeaderPresence
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
@@ -46,6 +45,12 @@ _CONFLICTS_MAX: Final = 20  # over ten seconds: a dead connection counts as live
 _BARRED: Final = "barred"  # an admin has shut it out: its jobs run elsewhere
 _LAUNCH_OVER: Final = "launch_over"  # its launch failed, was given up, or has its worker already
 _EARLY_NOTES_MAX: Final = 65_536  # that overtake the waking of the task that registered
+
+
+class LeaderPresence(asyncio.Event):
+    """Set while the worker is registered."""
+
+    registrations = 0
 
 
 class Owner(Protocol):
@@ -68,10 +73,9 @@ class Owner(Protocol):
 
 
 class LeaderSession:
-    """See the module. `run` it as a task; everything else belongs to the same loop."""
+    """The connection to whichever master leads. `run` it as a task of the loop that uses it."""
 
-    def __init__(self, owner: Owner, *, config: WorkerConfig, hello: Hello) -> None:
-        self._owner = owner
+    def __init__(self, config: WorkerConfig, *, hello: Hello) -> None:
         self._tls = config.tls
         self._hello = hello
         self._masters = list(config.masters)
@@ -122,8 +126,9 @@ class LeaderSession:
         if self._link is not None:
             self._link.connection.close()
 
-    async def run(self) -> None:
+    async def run(self, owner: Owner) -> None:
         """Stay registered until `close`. Raises `Fatal` when another worker uses this one's id."""
+        self._owner = owner
         failures, redirects, conflicts = -_EAGER_TRIES, 0, 0
         told: set[tuple[str, str]] = (
             set()

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from titan.api.files import KeepLogs
 from titan.backoff import Backoff
 from titan.errors import Conflict, TitanError
-from titan.exec.files.master_links import MasterLinks
+from titan.exec.blobs.master_links import MasterLinks
 from titan.files.fileset import sha256_of
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import (

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from titan.errors import NotFound
-from titan.exec.log_fields import about
+from titan.exec.attempt_errors import about
 from titan.exec.logs.recycling import LogRecycler
 from titan.exec.lru import Lru
 from titan.ids import AttemptId, JobId, RunId, is_job_id

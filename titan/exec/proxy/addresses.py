@@ -15,9 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from titan.config import join_address
+from titan.exec.attempt_errors import NotPrepared
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.container import Engine
-from titan.exec.isolation.limits import NotPrepared
 from titan.exec.leader.session import LeaderSession
 from titan.exec.proxy import control, placement
 from titan.exec.proxy.client import ProxyClient

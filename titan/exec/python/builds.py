@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, NamedTuple, Protocol
 
 import msgspec
 
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.limits import BUILD_LOG_BYTES_MAX, BUILD_TEXT_CHARS_MAX, TOOL_OUTPUT_BYTES_MAX
 from titan.spec.file_names import readable

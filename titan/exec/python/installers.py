@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from titan.exec.isolation.limits import NotPrepared
+from titan.exec.attempt_errors import NotPrepared
 from titan.exec.python import pip_config
 from titan.exec.python.builds import Builder
 from titan.project.environment import Declaration, requirement_lines, table

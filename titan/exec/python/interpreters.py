@@ -11,9 +11,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.job_user import JobUser
-from titan.exec.isolation.limits import NotPrepared
-from titan.exec.launch.command_line import CannotStart
 from titan.exec.warden.helpers import HelperPrograms, reason_in
 
 log = logging.getLogger(__name__)

@@ -18,12 +18,12 @@ from typing import Final
 
 from titan.exec.handover.records import LayerRecord
 from titan.exec.host.job_user import JobUser
+from titan.exec.host.trees import remove_tree
 from titan.exec.python.interpreters import Interpreter
 from titan.exec.python.layouts import Layout, add_overlay, clone_of
 from titan.exec.python.virtualenvs import Virtualenv
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
 from titan.exec.workspaces.inotify import ChangeCounter
-from titan.exec.workspaces.trees import remove_tree
 from titan.limits import LAYERS_FREE_MAX
 from titan.wire.in_threads import undisturbed
 

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from titan.exec.host.trees import below
 from titan.exec.python.interpreters import Interpreter
-from titan.exec.workspaces.trees import below
 
 # Sorts last, so that a job's editable installs come first. `warden/warm_server.py` knows the name.
 _OVERLAY_PTH: Final = "zz_titan_overlay.pth"

@@ -19,12 +19,12 @@ from typing import Any, Final
 
 import msgspec
 
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.host.trees import below, remove_tree
 from titan.exec.python import installers, snapshots
 from titan.exec.python.builds import Builder, Contents, JobLog
 from titan.exec.python.layers import Layer
 from titan.exec.python.virtualenvs import FILES, Virtualenv, Virtualenvs
-from titan.exec.workspaces.trees import below, remove_tree
 from titan.exec.workspaces.workspace import Workspace, refuse_link
 from titan.spec import globs
 from titan.spec.environments import SetupSpec

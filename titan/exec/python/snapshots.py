@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from titan.exec.workspaces.trees import below
+from titan.exec.host.trees import below
 
 Listing = dict[str, tuple[int, ...]]
 

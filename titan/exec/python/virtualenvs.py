@@ -26,15 +26,15 @@ import msgspec
 
 from titan.api.environments import EnvironmentList, EnvironmentView
 from titan.atomic_files import replace_file, replacing
+from titan.exec.attempt_errors import NotPrepared
 from titan.exec.functions import import_path
 from titan.exec.host.job_user import JobUser
-from titan.exec.isolation.limits import NotPrepared
+from titan.exec.host.trees import below, remove_tree
 from titan.exec.launch.command_line import LIBRARY, PACKAGE_ROOT
 from titan.exec.lru import Lru
 from titan.exec.python.builds import Builder, BuildFailed, Contents, JobLog, Recipe, public_text
 from titan.exec.python.layouts import shebang
 from titan.exec.warden.helpers import HelperPrograms
-from titan.exec.workspaces.trees import below, remove_tree
 from titan.limits import BUILD_FAILURES_MAX
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import AskEnvironments, EnvironmentsSeen, RunAttempt

@@ -13,7 +13,7 @@ import socket
 import time
 from typing import Final, NamedTuple
 
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
 from titan.exec.warden import procfs
 from titan.limits import PORT_PATIENCE_S
 

@@ -29,7 +29,7 @@ _EXPLAIN_EVERY_MS: Final = 5_000  # each is an entry of the log
 class Owner(Protocol):
     """Who wants to know."""
 
-    def on_health(self, told: ServiceHealth) -> None:
+    def on_health(self, told: ServiceHealth, /) -> object:
         """The health of a service has changed."""
 
     def on_hopeless(self, attempt: AttemptId) -> None:

@@ -15,12 +15,13 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from titan.exec.isolation.launcher import IsolationLauncher, Launch
-from titan.exec.isolation.sandbox import seen_at
-from titan.exec.launch.command_line import COMMAND_VARIABLE, CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.isolation.context import ProcessContext
+from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.launch.command_line import COMMAND_VARIABLE, Launch
 from titan.exec.sessions.session import Session
 from titan.exec.warden import procfs
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.workspaces.workspace import seen_at
 from titan.wire.messages import RunAttempt
 from titan.wire.messages.exec import Exec
 
@@ -36,18 +37,17 @@ _POLL_S: Final = 0.02
 class RunningJob(NamedTuple):
     """What a command needs to run beside an attempt."""
 
-    order: RunAttempt  # with the key of the process that runs it, for a shared function process
-    workspace: Workspace
+    context: ProcessContext  # for a call, of its shared process
     env: dict[bytes, bytes]
     pid: int  # of its main process; 0 if unknown
 
 
 async def wait_until_ready(job: RunningJob, *, isolation: IsolationLauncher) -> None:
     """Wait until the sandbox or container is set up. The caller gives up when the job ends."""
-    if job.order.spec.isolation == "container":
-        while not await isolation.is_container_running(job.order.attempt):
+    if job.context.order.spec.isolation == "container":
+        while not await isolation.is_container_running(job.context):
             await asyncio.sleep(_POLL_S)
-    elif job.order.spec.isolation == "sandbox":
+    elif job.context.order.spec.isolation == "sandbox":
         if not job.pid:
             raise CannotStart("its sandbox was started by an older worker process")
         # Until its first process has a child, a sandbox may still show the host's files.
@@ -58,8 +58,8 @@ async def wait_until_ready(job: RunningJob, *, isolation: IsolationLauncher) -> 
 @contextlib.contextmanager
 def beside(job: RunningJob, session: Session, *, isolation: IsolationLauncher) -> Iterator[Launch]:
     """The session's command in the job's isolation, limits and environment, as its user."""
-    around = isolation.beside(job.order, job.workspace, env=job.env)
-    argv, kind = _argv(session.request, job.order), job.order.spec.isolation
+    around = isolation.beside(job.context, env=job.env)
+    argv, kind = _argv(session.request, job.context.order), job.context.order.spec.isolation
     how = around.how | _streams(session, around.how) | {"leaves_background": True}
     if kind == "container":
         *engine, name = around.argv
@@ -82,20 +82,19 @@ def beside(job: RunningJob, session: Session, *, isolation: IsolationLauncher) -
 
 
 def as_job(
-    order: RunAttempt,
-    workspace: Workspace,
+    context: ProcessContext,
     session: Session,
     *,
     env: dict[bytes, bytes],
     isolation: IsolationLauncher,
 ) -> Launch:
     """The process of an interactive job. A reconstruction runs the session's command instead of its own."""
+    order, user = context.order, context.user
     env |= session.env
     if session.request.debug_run:
-        launch = _reconstruction(order, workspace, session, env=env, isolation=isolation)
+        launch = _reconstruction(context, session, env=env, isolation=isolation)
     else:
-        launch = isolation.launch(order, workspace, env=env)
-    user = isolation.user_of(order.spec)
+        launch = isolation.launch(context, env=env)
     how = launch.how | _streams(session, {} if user is None else user.how(order.attempt))
     argv, at = list(launch.argv), launch.command_at
     if order.spec.isolation == "container":
@@ -107,27 +106,26 @@ def as_job(
 
 
 def _reconstruction(
-    order: RunAttempt,
-    workspace: Workspace,
+    context: ProcessContext,
     session: Session,
     *,
     env: dict[bytes, bytes],
     isolation: IsolationLauncher,
 ) -> Launch:
     """Writes the job's own command into a script, which `$TITAN_COMMAND` names."""
-    script = workspace.root / _SCRIPT_NAME
+    order, script = context.order, context.workspace.root / _SCRIPT_NAME
     is_isolated = order.spec.isolation != "process"
     env[os.fsencode(COMMAND_VARIABLE)] = os.fsencode(
         seen_at(script.name) if is_isolated else script
     )
     try:
-        launch = isolation.launch(order, workspace, env=env)
+        launch = isolation.launch(context, env=env)
         text = "exec " + shlex.join(map(os.fsdecode, launch.argv[launch.command_at :]))
         text += f" < {shlex.quote(order.spec.stdin)}" if order.spec.stdin else ""
     except CannotStart as error:  # a missing program or script is one more thing to look into
         text = f"echo {shlex.quote(str(error))} >&2; exit 127"
         shell = msgspec.structs.replace(order.spec, argv=(_SH,), file="", shell=b"", call=None)
-        launch = isolation.launch(msgspec.structs.replace(order, spec=shell), workspace, env=env)
+        launch = isolation.launch(context, env=env, spec=shell)
     script.write_bytes(os.fsencode(f"#!/bin/sh\n{text}\n"))
     script.chmod(0o755)
     return replace(launch, argv=[*launch.argv[: launch.command_at], *_argv(session.request, order)])

@@ -17,21 +17,21 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from titan.errors import Conflict, LimitExceeded, NotFound, TitanError, UserError
-from titan.exec.attempt_errors import reason_of
-from titan.exec.isolation.launcher import IsolationLauncher, Launch
+from titan.exec.attempt_errors import CannotStart, reason_of
+from titan.exec.isolation.context import ProcessContext
+from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import secret_env
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.launch.command_line import Launch
 from titan.exec.sessions import commands
 from titan.exec.sessions.commands import RunningJob
 from titan.exec.sessions.session import Session
 from titan.exec.warden.helpers import HelperPrograms
-from titan.exec.workspaces.workspace import Workspace
 from titan.ids import AttemptId
 from titan.limits import EXEC_DETACHED_S, EXEC_SESSIONS_MAX
 from titan.polling import Poll
 from titan.wire.channel import Stream
 from titan.wire.exec_stream import Exit, Kind
-from titan.wire.messages import Ok, RunAttempt
+from titan.wire.messages import Ok
 from titan.wire.messages.exec import Exec
 
 _POLL_S: Final = 0.02
@@ -57,7 +57,7 @@ class Attempts(Protocol):
 
 
 class Sessions:
-    """See the module."""
+    """The sessions of `titan exec`, and those of interactive jobs."""
 
     def __init__(self, jobs: Jobs, *, tools: HelperPrograms, isolation: IsolationLauncher) -> None:
         self._jobs = jobs
@@ -112,7 +112,7 @@ class Sessions:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    # --- for the runner -----------------------------------------------------------------------
+    # --- for the lifecycle --------------------------------------------------------------------
 
     async def wait_for_client(self, attempt: AttemptId) -> None:
         """Wait until an interactive job has a session. Raises `CannotStart`."""
@@ -120,16 +120,14 @@ class Sessions:
         if not await poll.until(lambda: attempt in self._attached):
             raise CannotStart("it is interactive, and no client attached to it")
 
-    def launch(
-        self, order: RunAttempt, workspace: Workspace, *, env: dict[bytes, bytes], log_to: Path
-    ) -> Launch:
+    def launch(self, context: ProcessContext, *, env: dict[bytes, bytes]) -> Launch:
         """How to start an interactive job. Raises as `IsolationLauncher.launch`."""
-        session = self._attached.get(order.attempt)
+        session = self._attached.get(context.key)
         if session is None:
             raise CannotStart("it is interactive, and its client has left")
-        launch = commands.as_job(order, workspace, session, env=env, isolation=self._isolation)
+        launch = commands.as_job(context, session, env=env, isolation=self._isolation)
         if not session.request.debug_run:
-            session.copy_to(log_to, hidden=secret_env.hidden(order))
+            session.copy_to(context.log, hidden=secret_env.hidden(context.order))
         self._launched.add(session)
         session.stream.put(Kind.STARTED)
         return launch
@@ -225,7 +223,7 @@ class Sessions:
                 return None
             await asyncio.sleep(_POLL_S)
         await commands.wait_until_ready(job, isolation=self._isolation)
-        job.workspace.is_retired = True
+        job.context.workspace.is_retired = True
         with commands.beside(job, session, isolation=self._isolation) as launch:
             session.stream.put(Kind.STARTED)
             try:
@@ -235,7 +233,7 @@ class Sessions:
                         env=launch.env,
                         log=Path(os.devnull),
                         timeout_s=None,
-                        cwd=job.workspace.cwd,
+                        cwd=job.context.workspace.cwd,
                         how=launch.how,
                     )
             except BaseException:

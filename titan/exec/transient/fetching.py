@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from titan.errors import NotFound, TimedOut, TitanError, Unavailable
-from titan.exec.files.download import download
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.download import download
 from titan.exec.transient.peers import PeerLinks
 from titan.ids import Digest
 from titan.limits import BLOB_STALL_S, TRANSIENT_FETCH_WAIT_S

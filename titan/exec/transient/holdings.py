@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from titan.exec.files.cache import FileCache
+from titan.exec.blobs.cache import FileCache
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import TRANSIENT_FREED_AT_ONCE
 from titan.wire.messages.transient import KeepResults

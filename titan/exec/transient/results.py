@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.errors import NotFound
+from titan.exec.attempt_errors import about
+from titan.exec.blobs.cache import FileCache
 from titan.exec.config import WorkerConfig
 from titan.exec.datadir import DataDir
-from titan.exec.files.cache import FileCache
-from titan.exec.log_fields import about
 from titan.exec.transient.fetching import HeldSource, InputLost
 from titan.exec.transient.holdings import Holdings
 from titan.exec.transient.peers import PeerLinks, PeerServer

@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 from titan.atomic_files import sync_file, sync_folder
-from titan.exec.workspaces.trees import below
+from titan.exec.host.trees import below
 from titan.ids import Digest
 from titan.spec.manifest import is_inside
 

@@ -9,8 +9,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
+from titan.exec.host.trees import remove_tree
 from titan.exec.lru import Lru
-from titan.exec.workspaces.trees import remove_tree
 
 _EVICTED: Final = ".evicted"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.exec.host.job_user import JobUser
-from titan.exec.workspaces.trees import below, remove_tree
+from titan.exec.host.trees import below, remove_tree
 from titan.spec.model import JobSpec, VolumeSpec
 
 _INSIDE: Final = Path("/volumes")

@@ -21,13 +21,13 @@ from typing import Final, TypeVar
 from titan.api.volumes import FinishSnapshot, ForgetFolders, ReportVolumes
 from titan.atomic_files import sync_folder
 from titan.errors import TitanError, Unavailable
-from titan.exec.files.download import download
-from titan.exec.files.master_links import MasterLinks
+from titan.exec.blobs.download import download
+from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.host.job_user import JobUser
+from titan.exec.host.trees import remove_tree
 from titan.exec.volumes import archive, mounts
 from titan.exec.volumes.caches import CacheVolumes
 from titan.exec.volumes.mounts import Mount
-from titan.exec.workspaces.trees import remove_tree
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, WorkerId
 from titan.spec import namespaces
 from titan.wire.in_threads import remove_file, undisturbed, uninterrupted

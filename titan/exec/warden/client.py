@@ -22,6 +22,7 @@ from typing import Any, Final, Protocol
 import titan
 from titan.errors import Fatal
 from titan.exec.warden import procfs
+from titan.exec.warden.custody import Exit
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.exec.warden.main import become_subreaper
 from titan.ids import AttemptId
@@ -47,20 +48,8 @@ class WardenListener(Protocol):
     def on_start_failed(self, attempt: AttemptId, errno: int, text: str) -> None:
         """The process could not be started."""
 
-    def on_exited(
-        self,
-        attempt: AttemptId,
-        *,
-        exit_code: int,
-        duration_us: int,
-        log_bytes: int,
-        cpu_us: int,
-        memory_kb: int,
-    ) -> None:
-        """The process has ended and whatever it left behind has been killed.
-
-        `cpu_us` is of all its processes, `memory_kb` the most that one of them had.
-        """
+    def on_exited(self, attempt: AttemptId, exited: Exit) -> None:
+        """The process has ended and whatever it left behind has been killed."""
 
     def on_slot_passed(self, attempt: AttemptId) -> None:
         """The first order on standby starts in its place; its end is told next."""
@@ -223,14 +212,7 @@ class WardenLink:
             case ("failed", attempt, errno, text):
                 self._reports.on_start_failed(attempt, errno, text)
             case ("exited", attempt, code, duration_us, log_bytes, cpu_us, memory_kb):
-                self._reports.on_exited(
-                    attempt,
-                    exit_code=code,
-                    duration_us=duration_us,
-                    log_bytes=log_bytes,
-                    cpu_us=cpu_us,
-                    memory_kb=memory_kb,
-                )
+                self._reports.on_exited(attempt, (code, duration_us, log_bytes, cpu_us, memory_kb))
             case ("passed", attempt):
                 self._reports.on_slot_passed(attempt)
             case ("passing stopped",):

@@ -14,8 +14,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from titan.exec.attempt_errors import NotPrepared
 from titan.exec.host.job_user import JobUser
-from titan.exec.isolation.limits import NotPrepared
+from titan.exec.warden.custody import Exit
 from titan.ids import AttemptId
 from titan.limits import TOOL_OUTPUT_BYTES_MAX
 
@@ -48,7 +49,7 @@ class HelperFailed(NotPrepared):
 
 
 class HelperPrograms:
-    """See the module. The runner passes on what the warden reports of negative numbers."""
+    """Runs them, and is the `ProcessOwner` of their keys."""
 
     def __init__(self, spawner: Spawner, *, folder: Path, user: JobUser | None = None) -> None:
         self._spawner = spawner
@@ -119,13 +120,16 @@ class HelperPrograms:
         finally:
             path.unlink(missing_ok=True)
 
-    def on_exited(self, key: AttemptId, *, exit_code: int) -> None:
-        """The warden says that it has ended."""
-        self._settle(key, exit_code)
+    def on_started(self, key: AttemptId, pid: int) -> None:
+        """Nobody waits for that."""
 
-    def on_start_failed(self, key: AttemptId, problem: str) -> None:
+    def on_exited(self, key: AttemptId, exited: Exit) -> None:
+        """The warden says that it has ended."""
+        self._settle(key, exited[0])
+
+    def on_start_failed(self, key: AttemptId, error: OSError) -> None:
         """The warden says that it could not be started."""
-        self._problems[key] = problem
+        self._problems[key] = error.strerror or ""
         self._settle(key, _NOT_STARTED)
 
     def _settle(self, key: AttemptId, code: int) -> None:

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Final
 
 from titan.errors import Unavailable
-from titan.exec.files.download import BlobSource, download
-from titan.exec.files.single_flight import SingleFlight
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.download import BlobSource, download
+from titan.exec.blobs.single_flight import SingleFlight
+from titan.exec.host.trees import below, digest_of_tree, remove_tree
 from titan.exec.lru import Lru
 from titan.exec.workspaces.archives import ArchiveRefused, unpack
-from titan.exec.workspaces.trees import below, digest_of_tree, remove_tree
 from titan.files.fileset import sha256_of
 from titan.ids import Digest, is_digest
 from titan.limits import BUNDLE_BYTES_MAX

@@ -16,15 +16,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.errors import TitanError
-from titan.exec.files.cache import FileCache
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
+from titan.exec.host.trees import remove_tree
 from titan.exec.lru import Lru
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
 from titan.exec.workspaces.inotify import WatchBudget
 from titan.exec.workspaces.plain_paths import PlainPaths
 from titan.exec.workspaces.projects import Project, Projects
-from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
 from titan.exec.workspaces.workspace import Workspace
 from titan.ids import Digest

@@ -18,13 +18,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan.exec.files.cache import FileCache
-from titan.exec.files.single_flight import SingleFlight
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs.cache import FileCache
+from titan.exec.blobs.single_flight import SingleFlight
+from titan.exec.host.trees import below
 from titan.exec.workspaces.archives import NAME_BYTES_MAX, PATH_BYTES_MAX
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
-from titan.exec.workspaces.trees import below
 from titan.files.file_metadata import not_after
 from titan.ids import Digest
 from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, MIB, PROJECT_PATHS_MAX, PROJECTS_LOADED_MAX

@@ -17,10 +17,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.exec.host.trees import remove_tree
 from titan.exec.workspaces.fingerprint import MappingProbe, wait_for_tick
 from titan.exec.workspaces.inotify import WatchBudget, Watcher
 from titan.exec.workspaces.projects import FOLDER, Item, Project, Reader
-from titan.exec.workspaces.trees import remove_tree
 from titan.limits import WORKSPACE_UNWATCHED_MAX
 from titan.project.bundle_parts import Kind
 

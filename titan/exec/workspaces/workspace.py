@@ -16,14 +16,16 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from titan.exec.host.job_user import JobUser, group_of
+from titan.exec.host.trees import below, remove_tree
 from titan.exec.workspaces.fingerprint import Fingerprint
 from titan.exec.workspaces.projects import Project
-from titan.exec.workspaces.trees import remove_tree
 from titan.exec.workspaces.working_copy import WorkingCopy
 from titan.files.fast_digests import new_hasher
 from titan.ids import Digest
 from titan.limits import MIB, OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
 
+JOB_ROOT: Final = Path("/job")  # the workspace, as a sandbox or container sees it
 _OUTPUT_NAME: Final = "output"
 _MODE: Final = 0o700
 _NAMES: Final = ["checkpoint", "cwd", "tmp"]
@@ -97,6 +99,22 @@ class Workspace:
         """Note files that were added for the job, so that they do not count as its results."""
         if added := tuple(paths):
             self.provided, self.provided_ns = (*self.provided, *added), time.time_ns()
+
+    def hand_over(self, user: JobUser, number: int) -> None:
+        """Give it to the user, and to the group of attempt `number`. Blocks when much is in it."""
+        group = group_of(number)
+        for folder in self._folders:
+            # Entries before their directory: once the user owns that, it could swap them for links.
+            for entry in reversed(list(below(folder))):
+                if entry.stat(follow_symlinks=False).st_uid != user.uid:
+                    os.chown(entry.path, user.uid, group, follow_symlinks=False)
+            os.chown(folder, user.uid, group)
+        os.chown(self.root, -1, group)
+        self.root.chmod(0o770)
+
+    def was_given(self, number: int) -> bool:
+        """Whether `hand_over` was called, possibly by an earlier worker process."""
+        return self.root.stat().st_gid == group_of(number)
 
     def note_names(self) -> None:
         """Note what lies where the job starts, for `new_names`."""
@@ -193,6 +211,11 @@ class Workspace:
         if self.copy is not None:
             self.copy.close()
         remove_tree(self.root)
+
+
+def seen_at(name: str) -> Path:
+    """Where a job finds a part of its workspace: `cwd`, `output`."""
+    return JOB_ROOT / name
 
 
 def refuse_link(folder: Path) -> None:

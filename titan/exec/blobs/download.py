@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from titan.errors import NotFound, Unavailable
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
 from titan.files.fast_digests import is_fast_digest
 from titan.ids import Digest
 from titan.limits import OBJECT_OUTAGE_S, OBJECT_RECHECK_MS

@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import Final
 
 from titan.errors import Unavailable
-from titan.exec.files import loans
-from titan.exec.files.download import BlobSource, download
-from titan.exec.files.single_flight import SingleFlight
-from titan.exec.launch.command_line import CannotStart
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.blobs import loans
+from titan.exec.blobs.download import BlobSource, download
+from titan.exec.blobs.single_flight import SingleFlight
 from titan.exec.lru import Lru
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of

@@ -29,7 +29,7 @@ from titan.errors import (
     TitanError,
     Unavailable,
 )
-from titan.exec.files.upload_groups import Files, UploadGroups
+from titan.exec.blobs.upload_groups import Files, UploadGroups
 from titan.ids import AttemptId, Digest, new_client_id
 from titan.limits import (
     BLOB_GROUP_BYTES_MAX,

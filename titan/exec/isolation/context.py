@@ -1,0 +1,97 @@
+"""What one process runs in: its folder, user, Python, devices and limits, and its environment variables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from titan.exec.host.gpus import Card
+from titan.exec.host.job_user import JobUser
+from titan.exec.isolation.cgroups import Cgroup
+from titan.exec.isolation.limits import limits_of
+from titan.exec.launch import env_vars
+from titan.exec.python.environments import JobPython
+from titan.exec.volumes.mounts import Mount
+from titan.exec.workspaces.workspace import Workspace
+from titan.ids import AttemptId
+from titan.wire.messages import RunAttempt
+
+
+class ProcessContext:
+    """The resources of `titan/exec/lifecycle` fill it in, and a launch reads it."""
+
+    workspace: Workspace  # these two are set once they are acquired
+    log: Path
+
+    def __init__(self, order: RunAttempt, *, key: AttemptId, user: JobUser | None) -> None:
+        self.order = order
+        self.key = key  # by which the warden knows the process
+        self.user = user  # None: the worker's, who also runs the container engine
+        self.python = JobPython()
+        self.gpus: tuple[tuple[str, int], ...] = ()  # name and share in thousandths
+        self.devices: Sequence[Card] = ()  # those GPUs, where each can be shown alone
+        self.mounts: Sequence[Mount] = ()
+        self.default_variables: dict[bytes, bytes] = {}  # the job's `env` overrides them
+        self.variables: dict[bytes, bytes] = {}  # they override the job's `env`
+        self.limits = limits_of(order.spec)
+        self.cgroup: Cgroup | None = None
+        self.memory_files: dict[str, int] = {}  # a sandbox's arguments, if they hold secrets
+        self.is_container = False  # the engine has been told to run one
+        self.is_container_up = False
+
+    def used(self, *, cpu_us: int, memory_mb: int) -> tuple[int, int]:
+        """Processor time and memory of all its processes, given those of the main one.
+
+        A container is another program's child, and nobody reports its use.
+        """
+        if self.is_container:
+            return 0, 0
+        if self.cgroup is None:
+            return cpu_us, memory_mb
+        return self.cgroup.cpu_us() or cpu_us, max(self.cgroup.needed_mb(), memory_mb)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobVariables:
+    """Builds the environment variables of this worker's processes."""
+
+    base: env_vars.Base
+    masters: Callable[[], tuple[str, ...]]
+    roots: Callable[[], str]  # whom jobs trust in a secure cluster, as PEM
+    shown_path: Callable[[Path], Path]  # how jobs are told a path of their workspace
+
+    @property
+    def cluster(self) -> tuple[str, ...]:
+        """What a function process is told only once: whom to trust, and the masters' addresses."""
+        return (self.roots(), *self.masters())
+
+    def of_attempt(self, context: ProcessContext) -> dict[bytes, bytes]:
+        """The variables of an attempt. Raises `CannotStart`."""
+        env = env_vars.of_attempt(
+            context.order,
+            base=self.base,
+            masters=",".join(self.masters()),
+            roots=self.roots(),
+            tmp=self.shown_path(context.workspace.tmp),
+            output=self.shown_path(context.workspace.output),
+            checkpoint=self.shown_path(context.workspace.checkpoint),
+            devices=context.default_variables,
+        )
+        env |= context.variables
+        return env
+
+    def of_function_process(
+        self, context: ProcessContext, *, declared: Mapping[str, str]
+    ) -> dict[bytes, bytes]:
+        """The variables of a process that serves calls with the same `declared` ones."""
+        return env_vars.of_process(
+            self.base,
+            key=context.key,
+            masters=",".join(self.masters()),
+            roots=self.roots(),
+            tmp=context.workspace.tmp,
+            cwd=context.workspace.cwd,
+            bundle=context.order.bundle,
+            declared=declared,
+        )

@@ -1,0 +1,160 @@
+"""The executor of function calls in shared processes: a call goes out on a socket, and its end comes back.
+
+The process is one of the call's resources (`function_pool.py`). A call that is killed takes its process
+with it, and no other call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.exec.core_events import Event, ProcessEnded, SlotPassed
+from titan.exec.files.attempts import NOT_STORED, AttemptFiles, is_small
+from titan.exec.functions.measuring import SHORT_US
+from titan.exec.functions.orders import call_of
+from titan.exec.functions.protocol import CallEnd, value_file
+from titan.exec.handover.records import ProcessRecord, ResultRecord
+from titan.exec.handover.wardens import Wardens
+from titan.exec.host.resources import in_mb
+from titan.exec.launch import secret_env
+from titan.exec.lifecycle.completion import KILLED_UNSTORED, Completion
+from titan.exec.lifecycle.execution import Execution, Executions, Resource, Stage, Upload
+from titan.exec.lifecycle.function_pool import FunctionPool
+from titan.exec.lifecycle.function_process import FunctionProcess, process_of
+from titan.exec.warden.custody import Exit
+from titan.ids import AttemptId
+
+_NO_RESULT: Final = 1  # the exit code of a call whose process exited with 0 in the middle of it
+
+
+@dataclass(kw_only=True, slots=True)
+class CallExecutor:
+    """An `Executor`, and the `ProcessOwner` of the warden's keys that are function processes."""
+
+    resources: Sequence[Resource[Execution]]
+    executions: Executions
+    completion: Completion
+    wardens: Wardens
+    pool: FunctionPool
+    files: AttemptFiles
+    feed: Callable[[Event], None]
+
+    def start(self, execution: Execution) -> None:
+        """Send the call to its process."""
+        order, process = execution.order, process_of(execution)
+        call = call_of(order, self.files.values.paths(order.attempt))
+        lend = partial(self.files.values.lend_spare, order) if call.has_last_inputs else None
+        process.call(call, on_end=self._on_end, lend=lend)
+        if process.is_up:
+            self.executions.on_started(execution)
+
+    def record(self, execution: Execution) -> ProcessRecord | None:
+        """None once the call has returned: then only its result is handed over."""
+        return None if execution.function_process is None else process_of(execution).record()
+
+    def resume_upload(self, execution: Execution, result: ResultRecord) -> None:
+        """Store a result that an earlier worker process was storing."""
+        execution.value = self.pool.folder / result.file
+        upload = partial(self.files.finish_call, execution.order, execution.value)
+        self.completion.store(execution, result.end, upload)
+
+    def _on_end(self, execution: Execution, end: CallEnd) -> None:
+        """The function has returned or raised."""
+        self.wardens.forget(execution.key)  # the process's files will be its next call's
+        if execution.stage is Stage.STARTING:  # it was quicker than the warden's report
+            self.on_started(execution.process.key, 0)
+        detail = end.detail
+        if execution.order.secrets:  # only the log is masked on its way from the process
+            detail = secret_env.masked(execution.order, detail)
+        ended = ProcessEnded(
+            attempt=execution.key,
+            exit_code=end.exit_code,
+            duration_us=end.duration_us,
+            # Masters assume that a short call used as much as it lasted, so their log can omit it.
+            cpu_us=end.cpu_us if end.duration_us >= SHORT_US else 0,
+            memory_mb=in_mb(end.memory_kb),
+            log_bytes=end.log_bytes,
+            output=end.output,
+            detail=detail,
+            cause=end.cause,
+        )
+        self.completion.finish(execution, ended)
+
+    # --- the warden's reports -----------------------------------------------------------------
+
+    def on_started(self, key: AttemptId, pid: int) -> None:
+        """A process runs, and with it its first call."""
+        process = self.pool.processes[key]
+        if not process.is_up:
+            process.is_up = True
+            if process.execution is not None:
+                self.executions.on_started(process.execution)
+
+    def on_start_failed(self, key: AttemptId, error: OSError) -> None:
+        """A process could not be made."""
+        process = self.pool.processes[key]
+        process.has_exited = True
+        if process.execution is not None:
+            detail = f"its process could not be started: {error.strerror}"
+            self.executions.on_not_started(process.execution, detail, cause="not_prepared")
+        self.pool.remove(process)
+
+    def on_exited(self, key: AttemptId, exited: Exit) -> None:
+        """A process has ended. If that was in the middle of a call, that attempt has ended too."""
+        process = self.pool.processes[key]
+        exit_code, duration_us, _, cpu_us, memory_kb = exited
+        process.has_exited = True
+        process.receive_last(on_end=self._on_end)
+        self.pool.note_exit(process, exit_code=exit_code)
+        if (execution := process.execution) is not None:
+            end = ProcessEnded(
+                attempt=execution.key,
+                exit_code=exit_code or _NO_RESULT,
+                duration_us=duration_us,
+                cpu_us=max(0, cpu_us - process.cpu_us),
+                memory_mb=in_mb(memory_kb),
+                log_bytes=process.log.stat().st_size if process.log.exists() else 0,
+                detail="the process ended in the middle of the call",
+            )
+            self.completion.finish(execution, end)
+        self.pool.remove(process)
+
+    # --- for the completion -------------------------------------------------------------------
+
+    def read_output(
+        self, execution: Execution, end: ProcessEnded
+    ) -> tuple[ProcessEnded, Path | None]:
+        """A small output came with the end."""
+        process = process_of(execution)
+        return end, Path(value_file(process.stem)) if _has_value(process) else None
+
+    def conclude(
+        self, execution: Execution, end: ProcessEnded
+    ) -> tuple[ProcessEnded, Upload | None]:
+        """A large result is stored while the process already makes its next call."""
+        order, process = execution.order, process_of(execution)
+        if process.end is None or not process.end.is_large:
+            return end, None
+        if execution.is_signalled:
+            return replace(end, cause=NOT_STORED, detail=KILLED_UNSTORED), None
+        try:
+            value = execution.value = process.take_value()
+        except OSError as error:
+            detail = f"cannot read its result: {error.strerror}"
+            return replace(end, cause=NOT_STORED, detail=detail), None
+        upload = partial(self.files.finish_call, order, value, digest=process.end.digest)
+        execution.end = end
+        execution.release(down_to=self.pool)
+        if is_small(value) and not order.spec.resources:
+            self.feed(SlotPassed(attempt=order.attempt))  # the next results can share its upload
+        return end, upload
+
+
+def _has_value(process: FunctionProcess) -> bool:
+    return process.end is not None and process.end.is_large

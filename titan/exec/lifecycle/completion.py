@@ -1,0 +1,151 @@
+"""From the end of a process or call to the end of its attempt: the cause, the output and the files.
+
+Most attempts take no time here. A container has to be inspected, and files have to be stored before
+anybody hears of the end. Whatever goes wrong on the way, the end is reported, with the reason.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.exec.attempt_errors import reason_of
+from titan.exec.core_events import ProcessEnded
+from titan.exec.files.attempts import NOT_STORED, Ending
+from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
+from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
+from titan.exec.launch import secret_env
+from titan.exec.leader.session import LeaderPresence
+from titan.exec.lifecycle.execution import Execution, Executions, Stage, Upload
+from titan.exec.logs.store import LogStore
+from titan.limits import UPLOAD_RECONNECTS_MAX
+from titan.spec.call_marks import RAISED
+from titan.wire.attempt_details import ON_WORKER
+
+KILLED_UNSTORED: Final = "it was killed before its result was stored"
+
+
+class Completion:
+    """Ends the executions of every executor."""
+
+    def __init__(
+        self,
+        executions: Executions,
+        *,
+        isolation: IsolationLauncher,
+        logs: LogStore,
+        leader: LeaderPresence,
+        wall_clock_ns: Callable[[], int],
+    ) -> None:
+        self._executions = executions
+        self._isolation = isolation
+        self._logs = logs
+        self._leader = leader
+        self._wall_clock_ns = wall_clock_ns
+        self._uploads = 0
+
+    @property
+    def is_storing(self) -> bool:
+        """Whether any attempt waits for its files to be stored."""
+        return self._uploads > 0
+
+    def finish(self, execution: Execution, end: ProcessEnded) -> None:
+        """Its process or call is over. The core hears of that once everything is known and stored."""
+        execution.stage = Stage.JUDGING
+        if text := self._logs.read_small(end.attempt) if end.log_bytes else b"":
+            now_ms = self._wall_clock_ns() // 1_000_000
+            times = self._logs.small_times(end.attempt, text, now_ms=now_ms)
+            end = replace(end, log=text, log_times=times)
+        if execution.is_container:
+            work = self._inspect(execution, end)
+            execution.task = asyncio.create_task(work, name=f"end of attempt {end.attempt}")
+        else:
+            self._judge(execution, end, None)
+
+    async def _inspect(self, execution: Execution, end: ProcessEnded) -> None:
+        try:
+            verdict = await self._isolation.inspect_container(
+                execution, exit_code=end.exit_code, was_killed=execution.is_signalled
+            )
+        except Exception as error:
+            self._executions.on_ended(execution, _unjudged(end, error))
+        else:
+            self._judge(execution, end, verdict)
+
+    def _judge(self, execution: Execution, end: ProcessEnded, verdict: ExitCause | None) -> None:
+        try:
+            verdict = verdict or self._isolation.verdict(execution.process, exit_code=end.exit_code)
+            end, upload = self._concluded(execution, end, verdict)
+        except Exception as error:
+            end, upload = _unjudged(end, error), None
+        if upload is None:
+            self._executions.on_ended(execution, end)
+        else:
+            self.store(execution, end, upload)
+
+    def _concluded(
+        self, execution: Execution, end: ProcessEnded, verdict: ExitCause
+    ) -> tuple[ProcessEnded, Upload | None]:
+        end, file = execution.executor.read_output(execution, end)
+        if execution.order.secrets and secret_env.is_in_output(execution.order, end.output, file):
+            if file is not None:
+                file.unlink(missing_ok=True)
+            is_exception = end.exit_code and end.output.startswith(RAISED)
+            end = replace(end, output=b"")  # of an exception, the caller gets the masked reason
+            if not is_exception:
+                return replace(end, cause=secret_env.TOLD, detail=secret_env.TOLD_DETAIL), None
+        if verdict.cause:
+            end = replace(end, cause=verdict.cause, detail=verdict.detail)
+        elif not end.detail and is_disk_full(execution.log.parent):
+            end = replace(end, detail=OUTPUT_CUT)
+        return execution.executor.conclude(execution, end)
+
+    def store(self, execution: Execution, end: ProcessEnded, upload: Upload) -> None:
+        """The attempt has not ended before its files are stored: then nothing of it is lost."""
+        execution.stage, execution.end = Stage.STORING, end
+        self._uploads += 1
+        work = self._upload(upload)
+        execution.task = asyncio.create_task(work, name=f"store files of attempt {end.attempt}")
+        execution.task.add_done_callback(lambda done: self._stored(execution, done))
+
+    async def _upload(self, upload: Upload) -> Ending:
+        """Retries what failed while the leader was unreachable. The wait has no deadline of its own:
+        the attempt's timeout or its cancellation ends it."""
+        leader = self._leader
+        for _ in range(UPLOAD_RECONNECTS_MAX):
+            await leader.wait()
+            before = leader.registrations
+            ending = await upload()
+            if ending.cause != NOT_STORED or (leader.is_set() and leader.registrations == before):
+                break
+        return ending
+
+    def _stored(self, execution: Execution, done: asyncio.Task[Ending]) -> None:
+        self._uploads -= 1
+        end = execution.end  # the upload may have added to its log
+        assert end is not None
+        if done.cancelled():
+            ending = Ending(cause=NOT_STORED, detail=KILLED_UNSTORED)
+        elif (error := done.exception()) is not None:
+            reason = reason_of(error, attempt=end.attempt, doing="storing the files")
+            ending = Ending(cause=NOT_STORED, detail=reason)
+        else:
+            ending = done.result()
+        if execution.has_succeeded(end):
+            has_warning = bool(end.detail) and not end.finding  # matters more than a list of files
+            if ending.detail and not (has_warning and ending.finding):
+                end = replace(end, detail=ending.detail, finding=ending.finding)
+            end = replace(end, cause=ending.cause)
+        if ON_WORKER in ending.finding:  # also after a failure or a warning
+            end = replace(end, finding=ending.finding)
+        end = replace(end, artifacts=ending.artifacts, store_ms=ending.store_ms)
+        self._executions.on_ended(execution, end)
+
+
+def _unjudged(end: ProcessEnded, error: Exception) -> ProcessEnded:
+    """Nobody knows what it has left, so it cannot count as done."""
+    reason = reason_of(error, attempt=end.attempt, doing="the end")
+    return replace(end, cause=end.cause or NOT_STORED, detail=reason)

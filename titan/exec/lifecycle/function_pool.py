@@ -1,0 +1,222 @@
+"""Function processes as a resource of calls: an idle one is taken, or a new one is started.
+
+A process makes one call at a time, so no more are busy than there are slots and waiting tasks. It holds
+a workspace and an environment of its own, and is the warden's child like any job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from titan.exec.functions.measuring import SHORT_US
+from titan.exec.functions.orders import process_env
+from titan.exec.functions.protocol import next_output_file, value_file
+from titan.exec.handover.records import Record
+from titan.exec.handover.wardens import FUNCTION_KEYS_BELOW, Wardens
+from titan.exec.isolation.context import JobVariables
+from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.launch import env_vars, secret_env
+from titan.exec.launch.command_line import LIBRARY, PACKAGE_ROOT
+from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
+from titan.exec.lifecycle.function_process import FunctionProcess, process_of
+from titan.exec.lifecycle.idle_processes import IdleProcesses
+from titan.exec.logs.store import LogStore
+from titan.exec.python.environments import takes_time
+from titan.ids import AttemptId
+
+# Titan's part is imported before the bundle is in the way: a module `socket` of the user's is not ours.
+_PROGRAM: Final = (
+    "import sys; sys.path[:1] = []; sys.path.append(sys.argv[1]); "
+    "from titan.exec.functions.import_path import borrow; borrow(*sys.argv[1:]); "
+    "from titan.exec.functions.host import main; main()"
+)
+_SEPARATOR_BYTES: Final = 16
+_SWEEP_S: Final = 5.0
+_STOPPED: Final = "its call was cancelled or timed out"
+_OUT_OF_MEMORY: Final = "it ran out of memory"
+
+
+class FunctionPool(Resource[Execution]):
+    """All function processes of a worker. `folder` has their output files and large results."""
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        resources: Sequence[Resource[Holder]],
+        idle: IdleProcesses,
+        wardens: Wardens,
+        isolation: IsolationLauncher,
+        variables: JobVariables,
+        logs: LogStore,
+        wall_clock_ns: Callable[[], int],
+        kept: Sequence[Record],
+    ) -> None:
+        self.folder = folder
+        self.processes: dict[AttemptId, FunctionProcess] = {}  # by the warden's key
+        self.warm_starts = 0
+        self._resources = resources  # of each process
+        self._idle = idle
+        self._wardens = wardens
+        self._isolation = isolation
+        self._variables = variables
+        self._logs = logs
+        self._wall_clock_ns = wall_clock_ns
+        self._sweeping: asyncio.TimerHandle | None = None
+        self._is_closing = False
+        numbers = {str(-one.process.key) for one in kept if one.process and one.process.call}
+        values = {one.result.file for one in kept if one.result}
+        self._last_key = min([FUNCTION_KEYS_BELOW, *(-int(number) for number in numbers)])
+        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        for left in folder.iterdir():
+            if left.name.partition(".")[0] not in numbers and left.name not in values:
+                left.unlink(missing_ok=True)
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        """Take a process that can make the call."""
+        process = self._idle.take(execution.order, execution.gpus, cluster=self._variables.cluster)
+        if process is None:
+            return self._start(execution)
+        process.serve(execution)
+        return None
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        """Take over the process of a running call. It exits after that call."""
+        if record.process is not None and record.process.call is not None:
+            process = FunctionProcess(execution.order, key=record.process.key, folder=self.folder)
+            process.adopt(self._resources, record)
+            process.resume(record.process.call)
+            process.serve(execution)
+            self.processes[process.key] = process
+
+    def release(self, execution: Execution) -> None:
+        """Let the process wait for the next call, or exit."""
+        if execution.function_process is None:
+            return
+        process = process_of(execution)
+        reason = "" if process.is_adopted else _why_retired(process, execution)
+        process.finish_call()
+        if reason:
+            self._idle.retire(process, reason)
+        elif not (process.is_adopted or process.has_exited):
+            self._idle.put(process)
+            self._sweep_later()
+
+    # --- starting a process -------------------------------------------------------------------
+
+    async def _start(self, execution: Execution) -> None:
+        order = execution.order
+        self._last_key -= 1
+        process = FunctionProcess(order, key=AttemptId(self._last_key), folder=self.folder)
+        process.gpus, output = execution.gpus, process.log
+        reason = self._idle.take_reason(order)
+        try:
+            if takes_time(order.spec):  # a build prints to the log of the call that waits for it
+                process.log = self._logs.begin(order.run, order.spec.id, order.attempt)
+            await process.acquire(iter(self._resources))
+            process.log = output
+            if reason:
+                output.touch(mode=0o640)
+                note = f"titan: starting a new process; the previous one exited because {reason}\n"
+                output.write_text(note, errors="replace")
+            self._spawn(process, devices=execution.default_variables)
+        except BaseException:
+            self._logs.end(order.attempt, now_ms=self._wall_clock_ns() // 1_000_000, size_bytes=0)
+            process.release()
+            raise
+        self.processes[process.key] = process
+        self.warm_starts += process.is_warm
+        process.serve(execution)
+        self._idle.trim()
+
+    def _spawn(self, process: FunctionProcess, *, devices: dict[bytes, bytes]) -> None:
+        order, stem = process.order, process.stem
+        declared = process_env(order) | secret_env.variables(order)
+        env = self._variables.of_function_process(process, declared=declared) | devices
+        env[b"TITAN_CALL_LOGS"] = os.fsencode(stem)
+        env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(stem))
+        python = self._isolation.interpreter(process, env)
+        how = self._isolation.confine(process)
+        if hidden := secret_env.hidden(order):
+            separator = b"\0" + os.urandom(_SEPARATOR_BYTES)
+            env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
+            how |= {"hidden": hidden, "rotation": [separator, os.fsencode(next_output_file(stem))]}
+        argv = [os.fsencode(word) for word in (python, "-c", _PROGRAM, PACKAGE_ROOT, LIBRARY)]
+        cwd, (ours, theirs) = process.workspace.cwd, socket.socketpair()
+        with theirs:
+            self._wardens.own.spawn(
+                process.key, argv=argv, cwd=cwd, env=env, log=process.log, how=how, door=theirs
+            )
+        process.connect(ours, cluster=self._variables.cluster, on_hang_up=self._sweep_later)
+
+    # --- ends of processes --------------------------------------------------------------------
+
+    def note_exit(self, process: FunctionProcess, *, exit_code: int) -> None:
+        """Log why a process has exited, unless it was told to."""
+        if process.is_retired or process.is_adopted or self._is_closing:
+            return
+        if process.execution is not None and process.execution.is_signalled:
+            reason = _STOPPED
+        elif self._isolation.verdict(process, exit_code=exit_code).cause:
+            reason = _OUT_OF_MEMORY
+        else:
+            reason = f"it died with exit code {exit_code}"
+        self._idle.note_exit(process, reason)
+
+    def remove(self, process: FunctionProcess) -> None:
+        """The process is gone: release what it held."""
+        process.close()
+        del self.processes[process.key]
+        self._idle.discard(process)
+        process.release()
+        process.remove_files()
+
+    def _sweep_later(self) -> None:
+        if self._sweeping is None and not self._is_closing:
+            self._sweeping = asyncio.get_running_loop().call_later(_SWEEP_S, self._sweep)
+
+    def _sweep(self) -> None:
+        """Retire what has been idle too long; kill what was retired and has not exited."""
+        self._sweeping = None
+        own = [process for process in self.processes.values() if not process.is_adopted]
+        for process in own:
+            if process.is_closed:
+                self._wardens.kill(process.key)  # also in a call: it cannot report how that ends
+        self._idle.expire()
+        if any(process.is_closed or process.execution is None for process in own):
+            self._sweep_later()
+
+    def warm_counts(self) -> tuple[int, int]:
+        """How many processes of calls with `setup` or `keep_warm` there are, and how many are idle."""
+        alive = [one for one in self.processes.values() if one.is_warm and not one.is_closed]
+        return len(alive), sum(one.execution is None for one in alive)
+
+    def close(self) -> None:
+        """Disconnect from all processes: they are gone, or were handed over."""
+        self._is_closing = True
+        if self._sweeping is not None:
+            self._sweeping.cancel()
+        for process in self.processes.values():
+            process.close()
+
+
+def _why_retired(process: FunctionProcess, execution: Execution) -> str:
+    """Why the process must not make another call after this one; "" if it may."""
+    end = process.end
+    if end is None:
+        return ""  # it died, or was never sent the call
+    if execution.is_signalled:
+        return _STOPPED  # the signal would hit the next call
+    if execution.end is not None and execution.end.cause == "out_of_memory":
+        return _OUT_OF_MEMORY
+    if process.workspace.is_retired:
+        return "`titan exec` ran in its folder"
+    # No installer is faster than a short call.
+    if end.duration_us >= SHORT_US and process.python.has_installs():
+        return "a call installed or removed a package"
+    return end.last_because and secret_env.masked(execution.order, end.last_because)

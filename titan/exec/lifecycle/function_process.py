@@ -1,0 +1,214 @@
+"""The worker's end of one function process: orders out, results in, and what it is busy with."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, cast
+
+import msgspec
+
+from titan.exec.functions.orders import is_warm
+from titan.exec.functions.protocol import (
+    SPARE_ANSWER,
+    CallEnd,
+    CallOrder,
+    end_decoder,
+    end_file,
+    frame,
+    next_output_file,
+    output_file,
+    report_decoder,
+    spare_file,
+    take_frames,
+    value_file,
+)
+from titan.exec.handover.records import CallRecord, ProcessRecord
+from titan.exec.lifecycle.execution import Execution, Holder
+from titan.ids import AttemptId
+from titan.wire.messages import RunAttempt
+
+log = logging.getLogger(__name__)
+
+_READ_BYTES: Final = 1 << 16
+LendSpare = Callable[[Path, int], None]  # takes the spare file's path and the result's size
+OnEnd = Callable[[Execution, CallEnd], None]
+
+
+class FunctionProcess(Holder):
+    """One process. It makes one call at a time; `order` is that of the call that started it."""
+
+    def __init__(self, order: RunAttempt, *, key: AttemptId, folder: Path) -> None:
+        super().__init__(msgspec.structs.replace(order, results=()), key=key, user=None)
+        self.execution: Execution | None = None  # None while it waits for a call
+        self.end: CallEnd | None = None  # of that execution's call
+        self.stem = str(folder / str(-key))  # of the names of its files
+        self.log = Path(output_file(self.stem, 0))  # where its present call prints
+        self.kind: object = None  # processes of one kind can stand in for one another
+        self.cluster: tuple[str, ...] = ()  # as its environment describes it
+        self.cpu_us = 0  # of the calls that have ended
+        self.idle_since_s = 0.0
+        self.keep_warm_s = 0.0  # as its last call asked; 0: the default
+        self.is_warm = is_warm(order.spec)
+        self.is_up = False  # the warden has reported that it runs
+        self.is_closed = True  # it has no connection
+        self.is_adopted = False
+        self.is_retired = False  # the worker has told it to exit, and has logged why
+        self.has_exited = False
+        self._printed = 0
+        self._on_end: OnEnd | None = None
+        self._lend: LendSpare | None = None
+        self._inbox = bytearray()
+        self._outbox = bytearray()
+        self._loop = asyncio.get_running_loop()
+
+    def connect(
+        self, link: socket.socket, *, cluster: tuple[str, ...], on_hang_up: Callable[[], None]
+    ) -> None:
+        """It has been ordered from the warden, with the other end of `link`."""
+        self._link, self._on_hang_up, self.cluster, self.is_closed = (
+            link,
+            on_hang_up,
+            cluster,
+            False,
+        )
+        link.setblocking(False)
+        self._loop.add_reader(link.fileno(), self.receive)
+
+    def record(self) -> ProcessRecord | None:
+        """What the next worker process needs; None until the whole call has been sent."""
+        if self._outbox:
+            return None
+        return ProcessRecord(
+            key=self.key,
+            workspace=self.workspace.root.name,
+            isolation=self.python.record(),
+            call=CallRecord(printed=self._printed, cpu_us=self.cpu_us),
+        )
+
+    def resume(self, record: CallRecord) -> None:
+        """It is running a call from an earlier worker process, and exits after that call."""
+        self.is_adopted = self.is_up = True
+        self._printed, self.cpu_us = record.printed, record.cpu_us
+        self.log = Path(output_file(self.stem, self._printed))
+
+    def serve(self, execution: Execution) -> None:
+        """From now until `finish_call`, it belongs to this execution."""
+        assert self.execution is None
+        assert execution.order.spec.call is not None
+        self.execution = execution
+        self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
+        execution.function_process, execution.workspace = self, self.workspace
+
+    def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:
+        """Send the call of its execution."""
+        self._on_end, self._lend = on_end, lend
+        self._outbox += frame(order)
+        self._send()
+
+    def finish_call(self) -> None:
+        """Its execution needs it no more. After a call that printed, it prints to another file."""
+        assert self.execution is not None
+        if self.end is not None and self.end.log_bytes:
+            self._printed += 1
+            self.log = Path(output_file(self.stem, self._printed))
+        self.execution.function_process = None
+        self.execution = self.end = self._lend = None
+
+    def receive_last(self, *, on_end: OnEnd) -> None:
+        """The process has exited: read the end of its call, if there is one."""
+        self._on_end = on_end
+        if not self.is_adopted:
+            self.receive()
+            return
+        try:
+            end = end_decoder.decode(Path(end_file(self.stem)).read_bytes())
+        except (OSError, msgspec.DecodeError):
+            return  # it died during the call
+        self._ended(end)
+
+    def _ended(self, end: CallEnd) -> None:
+        if self._on_end and self.execution is not None and end.attempt == self.execution.key:
+            self.end = end
+            self.cpu_us += end.cpu_us
+            self._on_end(self.execution, end)
+
+    def receive(self) -> None:
+        """Take in what it has said."""
+        while not self.is_closed:
+            try:
+                data = self._link.recv(_READ_BYTES)
+            except BlockingIOError:
+                return
+            except OSError:
+                data = b""
+            if not data:
+                self._hang_up()  # its end is told by the warden
+                return
+            self._inbox += data
+            try:
+                reports = [report_decoder.decode(body) for body in take_frames(self._inbox)]
+            except (ValueError, msgspec.MsgspecError):
+                log.warning("function process %d sent an invalid message", self.key)
+                self._hang_up()
+                return
+            for report in reports:
+                if isinstance(report, int):
+                    self._offer_spare(report)
+                else:
+                    self._ended(report)
+            if len(data) < _READ_BYTES:
+                return
+
+    def _offer_spare(self, size: int) -> None:
+        if self._lend and self.execution is not None and not self.execution.is_signalled:
+            self._lend(Path(spare_file(self.stem)), size)
+        self._outbox += SPARE_ANSWER
+        self._send()
+
+    def _hang_up(self) -> None:
+        self.close()
+        self._on_hang_up()
+
+    def take_value(self) -> Path:
+        """The file with the result of its call; the next call writes another one."""
+        assert self.end is not None
+        value = Path(value_file(self.stem))
+        return value.rename(value.with_name(f"{value.name}.{self.end.attempt}"))
+
+    def remove_files(self) -> None:
+        """Delete what the exited process has left in the folder of calls."""
+        self.log.unlink(missing_ok=True)
+        for file in (value_file, spare_file, next_output_file, end_file):
+            Path(file(self.stem)).unlink(missing_ok=True)
+
+    def close(self) -> None:
+        """Hang up: it ends when it is done with what it does."""
+        if not self.is_closed:
+            self.is_closed = True
+            self._loop.remove_reader(self._link.fileno())
+            self._loop.remove_writer(self._link.fileno())
+            self._link.close()
+
+    def _send(self) -> None:
+        if self.is_closed:
+            return
+        try:
+            sent = self._link.send(self._outbox)
+            del self._outbox[:sent]
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._outbox.clear()  # it is dead, which the warden will tell
+        if self._outbox:
+            self._loop.add_writer(self._link.fileno(), self._send)
+        else:
+            self._loop.remove_writer(self._link.fileno())
+
+
+def process_of(execution: Execution) -> FunctionProcess:
+    """The process that a call holds."""
+    return cast("FunctionProcess", execution.function_process)

@@ -1,0 +1,164 @@
+"""Idle function processes: which calls they can make, and when they must exit.
+
+The scheduler counts an idle process as using nothing. So one that holds memory or a GPU exits as soon as
+an attempt needs that room.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable, Mapping
+
+from titan.exec.functions.orders import is_shared, process_env
+from titan.exec.lifecycle.function_process import FunctionProcess
+from titan.limits import (
+    CALL_KEEP_WARM_S_MAX,
+    CALL_PROCESS_IDLE_S,
+    CALL_PROCESSES_IDLE_MAX,
+    CALL_PROCESSES_WARM_MAX,
+)
+from titan.spec import namespaces
+from titan.spec.durations import in_words
+from titan.spec.warm_calls import setup_key
+from titan.wire.messages import RunAttempt
+
+log = logging.getLogger(__name__)
+
+Key = tuple[object, ...]
+
+
+def key_of(order: RunAttempt) -> Key:
+    """What calls must agree on to share a process, besides their GPUs."""
+    spec, call = order.spec, order.spec.call
+    assert call is not None
+    key = (
+        order.env.get(namespaces.VARIABLE),  # no memory across namespaces
+        order.bundle,
+        order.bundle_times,
+        spec.python,
+        spec.requirements,
+        spec.requirements_file,
+        (spec.environment, call.path) if spec.environment else None,
+        spec.setup,
+        frozenset(process_env(order).items()),
+    )
+    if not call.keep_warm_ms:
+        return key
+    secrets = frozenset(spec.secrets.items()), frozenset(order.secrets.items())
+    return (*key, setup_key(call), frozenset(spec.resources.items()), secrets)
+
+
+class IdleProcesses:
+    """The processes that wait for a call."""
+
+    def __init__(self) -> None:
+        # By key and GPUs, since a process is shown its GPUs before its imports; the longest idle first.
+        self._by_kind: dict[object, list[FunctionProcess]] = {}
+        self._reasons: dict[int, str] = {}  # why a warm process exited, by the hash of its key
+
+    def put(self, process: FunctionProcess) -> None:
+        """It waits for a call."""
+        process.kind = process.kind or _kind(process.order, dict(process.gpus))
+        process.idle_since_s = time.monotonic()
+        self._by_kind.setdefault(process.kind, []).append(process)
+
+    def take(
+        self, order: RunAttempt, gpus: Iterable[tuple[str, int]], *, cluster: tuple[str, ...]
+    ) -> FunctionProcess | None:
+        """A process that can make the order's call; it is idle no more."""
+        waiting = self._by_kind.get(_kind(order, dict(gpus)))
+        while waiting:
+            process = waiting.pop()  # the one used last is the warmest
+            if process.cluster != cluster:
+                self.retire(process, "the cluster's masters or certificates changed")
+            if not process.is_closed:
+                return process
+        return None
+
+    def discard(self, process: FunctionProcess) -> None:
+        """It has exited."""
+        waiting = self._by_kind.get(process.kind, [])
+        if process in waiting:
+            waiting.remove(process)
+        if not waiting:
+            self._by_kind.pop(process.kind, None)
+
+    def next_for(self, order: RunAttempt, cards: Iterable[str]) -> FunctionProcess | None:
+        """The idle process that would make the order's call, if it is one."""
+        waiting = self._by_kind.get(_kind(order, cards), []) if is_shared(order.spec) else []
+        return next((one for one in reversed(waiting) if not one.is_closed), None)
+
+    def cards_for(self, order: RunAttempt) -> set[str]:
+        """The GPUs of idle processes that could make the order's call, if it is one."""
+        if not is_shared(order.spec):
+            return set()
+        key, with_gpus = key_of(order), (one for one in self._oldest_first() if one.gpus)
+        return {card for one in with_gpus if key_of(one.order) == key for card, _ in one.gpus}
+
+    def retire(self, process: FunctionProcess, reason: str) -> None:
+        """Let a process exit, and log why."""
+        process.is_retired = True
+        process.close()
+        self.note_exit(process, reason)
+
+    def note_exit(self, process: FunctionProcess, reason: str) -> None:
+        """Log the reason now, and keep it for the log of the call that has to start a new process."""
+        assert process.order.spec.call is not None
+        log.info("a function process of %s exits: %s", process.order.spec.call.name, reason)
+        if process.is_warm:
+            self._reasons[hash(key_of(process.order))] = reason
+            if len(self._reasons) > CALL_PROCESSES_WARM_MAX:
+                del self._reasons[next(iter(self._reasons))]
+
+    def take_reason(self, order: RunAttempt) -> str:
+        """Why the last warm process for such calls exited, if that has not been reported yet."""
+        return self._reasons.pop(hash(key_of(order)), "")
+
+    def expire(self) -> None:
+        """Retire those that have been idle too long."""
+        now_s = time.monotonic()
+        for process in self._oldest_first():
+            kept_s = min(process.keep_warm_s, CALL_KEEP_WARM_S_MAX) or CALL_PROCESS_IDLE_S
+            if now_s - process.idle_since_s > kept_s:
+                self.retire(process, f"it was idle for {in_words(round(kept_s * 1000))}")
+
+    def trim(self) -> None:
+        """Retire the longest idle when there are too many."""
+        for warm, count_max in ((False, CALL_PROCESSES_IDLE_MAX), (True, CALL_PROCESSES_WARM_MAX)):
+            idle = [one for one in self._oldest_first() if one.is_warm == warm]
+            for process in idle[: max(0, len(idle) - count_max)]:
+                self.retire(process, f"the worker keeps at most {count_max} idle processes")
+
+    def make_room(
+        self, *, free_mb: int, free_shares: Mapping[str, int], spared: FunctionProcess | None
+    ) -> None:
+        """Retire idle processes until the others fit beside the running attempts.
+
+        `free_shares` covers the GPUs of the attempt that starts, and `spared` will make its call.
+        """
+        room = dict(free_shares)
+        for process in reversed(self._oldest_first()):
+            if process is spared:
+                continue
+            shares, memory_mb = dict(process.gpus), process.order.spec.resources.get("memory_mb", 0)
+            cards = room.keys() & shares.keys()
+            if process.is_warm:
+                is_in_the_way = any(shares[card] > room[card] for card in cards)
+            else:
+                is_in_the_way = bool(cards) and (spared is None or spared.kind != process.kind)
+            if is_in_the_way:
+                self.retire(process, "another job needed its GPU")
+            elif memory_mb > max(0, free_mb):
+                self.retire(process, "another job needed its memory")
+            else:
+                free_mb -= memory_mb
+                room.update({card: room[card] - shares[card] for card in cards})
+
+    def _oldest_first(self) -> list[FunctionProcess]:
+        idle = [one for kind in self._by_kind.values() for one in kind if not one.is_closed]
+        return sorted(idle, key=lambda one: one.idle_since_s)
+
+
+def _kind(order: RunAttempt, cards: Iterable[str]) -> tuple[Key, tuple[str, ...]]:
+    return key_of(order), tuple(cards)

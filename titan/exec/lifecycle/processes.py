@@ -1,0 +1,215 @@
+"""The executor of attempts that have a process of their own: commands, scripts, containers, services."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import logging
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.exec.attempt_errors import about
+from titan.exec.core_events import ProcessEnded
+from titan.exec.files.attempts import AttemptFiles, left_behind
+from titan.exec.functions.orders import call_of
+from titan.exec.functions.protocol import CALL_FAILED, FAILED_MARK, encode
+from titan.exec.handover.records import ProcessRecord
+from titan.exec.host.resources import in_mb
+from titan.exec.isolation.context import JobVariables
+from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.launch import secret_env
+from titan.exec.launch.command_line import CALL_FILE_NAME
+from titan.exec.launch.python_exceptions import exception_in
+from titan.exec.launch.script_remarks import remark_on
+from titan.exec.lifecycle.completion import Completion
+from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
+from titan.exec.services.monitor import ServiceMonitor
+from titan.exec.sessions.manager import Sessions
+from titan.exec.warden.client import WardenClient
+from titan.exec.warden.custody import Exit
+from titan.exec.warden.helpers import last_of
+from titan.ids import AttemptId
+from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.wire.attempt_details import LEFT_FILES
+from titan.wire.log_streams import MARKS, without_marks
+
+log = logging.getLogger(__name__)
+
+_DAEMONIZED: Final = (
+    "it daemonized, and background processes are killed when it exits; run it in the foreground"
+)
+_OF_THE_MACHINE: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC)
+_TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
+_UNCAUGHT: Final = 1  # Python's exit code after an uncaught exception
+
+
+@dataclass(kw_only=True, slots=True)
+class ProcessExecutor:
+    """An `Executor`, and the `ProcessOwner` of the warden's keys that are attempts."""
+
+    resources: Sequence[Resource[Execution]]
+    executions: Executions
+    completion: Completion
+    warden: WardenClient
+    isolation: IsolationLauncher
+    variables: JobVariables
+    files: AttemptFiles
+    sessions: Sessions
+    monitor: ServiceMonitor
+
+    def start(self, execution: Execution) -> None:
+        """Order its process from the warden."""
+        order, spec, workspace = execution.order, execution.order.spec, execution.workspace
+        env = self.variables.of_attempt(execution)
+        self.files.starts(order, workspace)
+        if spec.call is not None:
+            paths = self.files.values.paths(order.attempt)
+            (workspace.root / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
+            if self.isolation.user is not None:
+                for path in (workspace.root / CALL_FILE_NAME, *map(Path, paths.values())):
+                    path.chmod(0o644)  # only who knows their names gets there
+        launcher = self.sessions if spec.interactive else self.isolation
+        launch = launcher.launch(execution, env=env)
+        if execution.is_container:
+            self.warden.set_farewell(*self.isolation.farewell())
+        how = dict(launch.how, is_standby=execution.is_standby)
+        if spec.type == "service":
+            how["is_service"] = True
+        if spec.tells_files:
+            workspace.note_names()
+        if spec.stdin:
+            how["stdin"] = os.fsencode(spec.stdin)
+        if spec.tells_stderr:
+            how["marks"] = list(MARKS)
+        if order.secrets:
+            how["hidden"] = secret_env.hidden(order)
+        if execution.user is not None:  # a warm Python is the worker's user's
+            how |= {**execution.user.how(order.attempt), "is_script": False}
+        self.warden.spawn(
+            order.attempt,
+            argv=launch.argv,
+            cwd=workspace.cwd,
+            env=launch.env,
+            log=execution.log,
+            how=how,
+        )
+
+    def record(self, execution: Execution) -> ProcessRecord | None:
+        """None for an interactive job, whose standard streams end with this worker process."""
+        if execution.order.spec.interactive:
+            return None
+        return ProcessRecord(
+            key=execution.key,
+            workspace=execution.workspace.root.name,
+            names=execution.workspace.noted_names,
+            isolation=execution.python.record(),
+            health=next((one for one in self.monitor.health if one.attempt == execution.key), None),
+            exit=execution.exit,
+            pid=0 if execution.exit else execution.pid,
+        )
+
+    # --- the warden's reports -----------------------------------------------------------------
+
+    def on_started(self, key: AttemptId, pid: int) -> None:
+        """The process runs."""
+        log.debug("attempt %d is process %d", key, pid, extra=about(key))
+        execution = self.executions.by_id[key]
+        execution.pid = pid
+        self.executions.on_started(execution)
+        if execution.order.port:
+            self.monitor.began(execution)
+
+    def on_start_failed(self, key: AttemptId, error: OSError) -> None:
+        """The process could not be made."""
+        execution, cause = self.executions.by_id[key], "start_failed"
+        has_folders = execution.workspace.cwd.is_dir() and execution.log.parent.is_dir()
+        if error.errno in _OF_THE_MACHINE or (error.errno and not has_folders):
+            cause = self.executions.cause_of(error)
+        detail = f"the process could not be started: {error.strerror}"
+        self.executions.on_not_started(execution, detail, cause=cause)
+
+    def on_background(self, key: AttemptId) -> None:
+        """A service has gone to the background, or has crashed beside its helpers."""
+        self.executions.by_id[key].has_daemonized = True
+
+    def on_exited(self, key: AttemptId, exited: Exit) -> None:
+        """The process has ended, and what it left behind has been killed."""
+        execution = self.executions.by_id[key]
+        exit_code, duration_us, log_bytes, cpu_us, memory_kb = execution.exit = exited
+        exit_code = self.sessions.job_ended(key, exit_code=exit_code)
+        if execution.order.spec.interactive:  # its session has just completed the log
+            with contextlib.suppress(OSError):
+                log_bytes = execution.log.stat().st_size
+        cpu_us, memory_mb = execution.used(cpu_us=cpu_us, memory_mb=in_mb(memory_kb))
+        end = ProcessEnded(
+            attempt=key,
+            exit_code=exit_code,
+            duration_us=duration_us,
+            log_bytes=log_bytes,
+            cpu_us=cpu_us,
+            memory_mb=memory_mb,
+            detail=_DAEMONIZED if execution.has_daemonized and not exit_code else "",
+        )
+        self.completion.finish(execution, end)
+
+    # --- for the completion -------------------------------------------------------------------
+
+    def read_output(self, execution: Execution, end: ProcessEnded) -> tuple[ProcessEnded, Path]:
+        """The output is what the job wrote to `TITAN_OUTPUT`."""
+        output, problem = execution.workspace.read_output()
+        if output or problem:
+            end = replace(end, output=output, detail=problem or end.detail)
+        return end, execution.workspace.output
+
+    def conclude(
+        self, execution: Execution, end: ProcessEnded
+    ) -> tuple[ProcessEnded, Upload | None]:
+        """Artifacts, a large output and the checkpoint are stored."""
+        order, workspace = execution.order, execution.workspace
+        end = _explained(execution, end)
+        has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
+        went_well = execution.has_succeeded(end)
+        has_failed = not went_well and (has_timed_out or not execution.is_signalled)
+        how = {"went_well": went_well, "has_failed": has_failed}
+        if not self.files.needs_finishing(order, workspace, **how):
+            return end, None
+        say = partial(_add_to_log, execution)
+        return end, partial(self.files.finish, order, workspace, say=say, **how)
+
+
+def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
+    """The end with the first explanation that applies, unless it has one."""
+    spec, workspace, detail = execution.order.spec, execution.workspace, end.detail
+    if spec.call is not None and end.exit_code and end.output.startswith(FAILED_MARK):
+        reason = end.output.removeprefix(FAILED_MARK).decode(errors="replace")
+        return replace(end, output=b"", cause=CALL_FAILED, detail=reason)
+    if not detail and end.exit_code == _UNCAUGHT:
+        detail = exception_in(without_marks(last_of(execution.log)))
+    if not detail and (spec.shell or spec.file):
+        detail = remark_on(
+            spec, cwd=workspace.cwd, output=workspace.output, exit_code=end.exit_code
+        )
+    if not detail and spec.tells_files and not end.exit_code:
+        detail = left_behind(workspace.new_names())
+        end = replace(end, finding=(LEFT_FILES,) if detail else ())
+    return replace(end, detail=detail)
+
+
+def _add_to_log(execution: Execution, text: str) -> None:
+    """Append a line of the worker's to the log of an ended job, as standard error."""
+    end, line = execution.end, f"titan: {text}\n".encode(errors="replace")
+    assert end is not None
+    if execution.order.spec.tells_stderr:
+        line = line.join(MARKS)
+    with contextlib.suppress(OSError):
+        with execution.log.open("ab") as file:
+            file.write(line)
+        end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
+        is_small = end.log_bytes <= LOG_INLINE_BYTES_MAX
+        execution.end = end if is_small else replace(end, log=b"", log_times=b"")

@@ -1,0 +1,346 @@
+"""What attempts hold while they run. `titan/exec/parts.py` lists them in their order, for each executor.
+
+Each class connects one store of the worker to the lifecycle. Those over `Holder` also serve function
+processes, which outlive their calls.
+"""
+
+# ruff: noqa: D102 - `Resource` documents these methods
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from titan.exec.files.attempts import AttemptFiles
+from titan.exec.files.call_values import CallValues, large_values
+from titan.exec.handover.records import Record
+from titan.exec.host.gpu_cards import GpuCards
+from titan.exec.host.job_user import JobUser
+from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
+from titan.exec.lifecycle.idle_processes import IdleProcesses
+from titan.exec.logs.shipping import Finished, LogShipper
+from titan.exec.logs.store import LogStore
+from titan.exec.proxy.addresses import StableAddresses
+from titan.exec.python.environments import Environments, takes_time
+from titan.exec.services import ports
+from titan.exec.services.monitor import ServiceMonitor
+from titan.exec.sessions.manager import Sessions
+from titan.exec.volumes import mounts
+from titan.exec.volumes.store import VolumeStore
+from titan.exec.workspaces.pool import WorkspacePool
+from titan.exec.workspaces.working_copy import Tenant
+from titan.ids import Digest
+from titan.spec import gpu_shares, namespaces
+from titan.wire.in_threads import undisturbed
+from titan.wire.messages import RunAttempt
+
+_GPU_KEYS = frozenset((gpu_shares.GPUS, gpu_shares.MILLI, gpu_shares.MEMORY))
+
+
+@dataclass
+class GpuResource(Resource[Execution]):
+    """Whole GPUs or shares of one; preferably those on which a function process is waiting."""
+
+    cards: GpuCards
+    idle: IdleProcesses
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        order = execution.order
+        if _GPU_KEYS.isdisjoint(order.spec.resources):
+            return None
+        prefers = self.idle.cards_for(order)
+        if self.cards.take(order.attempt, order.spec, borrows=order.borrows_cards, prefers=prefers):
+            self._show(execution)
+            return None
+        return self._wait(execution)
+
+    async def _wait(self, execution: Execution) -> None:
+        order = execution.order
+        await self.cards.wait(order.attempt, order.spec, borrows=order.borrows_cards)
+        self._show(execution)
+
+    def _show(self, execution: Execution) -> None:
+        execution.gpus = self.cards.shares(execution.key)
+        execution.devices = self.cards.devices(execution.key)
+        execution.default_variables |= self.cards.env(execution.key)
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        self.cards.adopt(execution.key, record.gpus)
+        self._show(execution)
+
+    def release(self, execution: Execution) -> None:
+        self.cards.give_back(execution.key)
+
+
+@dataclass
+class AddressResource(Resource[Execution]):
+    """The stable addresses of the services that the job uses. They stay open after it."""
+
+    addresses: StableAddresses
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        return self._open(execution) if execution.order.services else None
+
+    async def _open(self, execution: Execution) -> None:
+        execution.order = await self.addresses.open(execution.order)
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        execution.order = self.addresses.applied(execution.order)
+
+
+@dataclass
+class MemoryResource(Resource[Execution]):
+    """Room for the job: idle function processes exit if it needs their memory or their GPUs."""
+
+    cards: GpuCards
+    idle: IdleProcesses
+    free_mb: int  # what the worker offers, less what attempts have declared
+
+    def acquire(self, execution: Execution) -> None:
+        order = execution.order
+        if "memory_mb" in order.spec.resources or execution.gpus:
+            self.free_mb -= order.spec.resources.get("memory_mb", 0)
+            self.idle.make_room(
+                free_mb=self.free_mb,
+                free_shares=self.cards.free_beside(order.attempt),
+                spared=self.idle.next_for(order, self.cards.of(order.attempt)),
+            )
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        self.free_mb -= execution.order.spec.resources.get("memory_mb", 0)
+
+    def release(self, execution: Execution) -> None:
+        self.free_mb += execution.order.spec.resources.get("memory_mb", 0)
+
+
+@dataclass
+class PortResource(Resource[Execution]):
+    """A service's port, and the health checks that run until it is released."""
+
+    monitor: ServiceMonitor
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        return ports.wait_free(execution.order.port) if execution.order.port else None
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        if execution.order.port and record.process is not None:
+            self.monitor.began(execution, health=record.process.health)
+
+    def release(self, execution: Execution) -> None:
+        if execution.order.port:
+            self.monitor.ended(execution.key)
+
+
+@dataclass
+class LogResource(Resource[Execution]):
+    """The log. A call's is the file that its function process prints to, which is acquired before."""
+
+    logs: LogStore
+    shipper: LogShipper
+    wall_clock_ns: Callable[[], int]
+
+    def acquire(self, execution: Execution) -> None:
+        order, shared = execution.order, execution.function_process
+        at = None if shared is None else shared.log
+        execution.log = self.logs.begin(order.run, order.spec.id, order.attempt, at=at)
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        order, shared = execution.order, execution.function_process
+        if record.process is not None:
+            at = None if shared is None else shared.log
+            execution.log = self.logs.resume(order.run, order.spec.id, order.attempt, at=at)
+
+    def release(self, execution: Execution) -> None:
+        order, end = execution.order, execution.end
+        if execution.is_standby and end is None:
+            self.logs.abandon(order.attempt)
+            return
+        # The end of an attempt that the leader killed is not reported. The leader asks for its log
+        # instead, even for an empty one.
+        is_wanted_later = execution.is_signalled
+        size_bytes = None if end is None else end.log_bytes or (None if is_wanted_later else 0)
+        now_ms = self.wall_clock_ns() // 1_000_000
+        path = self.logs.end(order.attempt, now_ms=now_ms, size_bytes=size_bytes)
+        if path and size_bytes and (is_wanted_later or not (end and end.log)):
+            self.shipper.add(Finished(order.run, order.spec.id, order.attempt, path, size_bytes))
+
+
+@dataclass
+class WorkspaceResource(Resource[Holder]):
+    """The private folder, with a working copy of the project."""
+
+    pool: WorkspacePool
+
+    def has_spare(self, order: RunAttempt, *, user: JobUser | None) -> bool:
+        """Whether a filled workspace is there for a queued attempt. If not, one may be filled now."""
+        if not self.pool.is_small(order.bundle, order.bundle_times):
+            return False
+        project = _project(order, user)
+        if self.pool.is_ready(*project):
+            return True
+        self.pool.fill_spare(*project)
+        return False
+
+    def acquire(self, holder: Holder) -> Wait | None:
+        project = _project(holder.order, holder.user)
+        has_spare = isinstance(holder, Execution) and holder.is_standby
+        is_ready = has_spare or self.pool.is_ready(*project)
+        holder.workspace = self.pool.take(*project)
+        return None if is_ready else self.pool.fill(holder.workspace, *project)
+
+    def adopt(self, holder: Holder, record: Record) -> None:
+        assert record.process is not None
+        holder.workspace = self.pool.adopt(record.process.workspace, names=record.process.names)
+
+    def release(self, holder: Holder) -> None:
+        # The engine may still be removing the container of a job that was killed.
+        is_in_use = holder.is_container and isinstance(holder, Execution) and holder.is_signalled
+        self.pool.give_back(holder.workspace, may_be_in_use=is_in_use)
+
+
+def _project(order: RunAttempt, user: JobUser | None) -> tuple[Digest, Digest, Tenant]:
+    """The job's files, and whose working copies it may inherit."""
+    # A job of another user can pass open files to an accomplice, so only its run may follow it.
+    if user is not None:
+        return order.bundle, order.bundle_times, Tenant(order.run, (user.uid, user.groups[0]))
+    return order.bundle, order.bundle_times, Tenant(order.env.get(namespaces.VARIABLE, ""))
+
+
+@dataclass
+class FileResource(Resource[Execution]):
+    """Input artifacts and the checkpoint in the workspace, and the watch for new checkpoints."""
+
+    files: AttemptFiles
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        order = execution.order
+        if order.spec.artifacts_in or order.checkpoint is not None:
+            return self.files.prepare(order, execution.workspace)
+        return None
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        self.files.starts(execution.order, execution.workspace)
+
+    def release(self, execution: Execution) -> None:
+        self.files.over(execution.key)
+
+
+@dataclass
+class ValueResource(Resource[Execution]):
+    """The files of a call's large arguments, and the file of its large result."""
+
+    values: CallValues
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        return self.values.bring(execution.order) if large_values(execution.order) else None
+
+    def release(self, execution: Execution) -> None:
+        self.values.let_go(execution.key)
+        if execution.value is not None:
+            execution.value.unlink(missing_ok=True)
+
+
+@dataclass
+class IsolationResource(Resource[Holder]):
+    """The image of a container, and the control group and files that a launch creates."""
+
+    isolation: IsolationLauncher
+
+    def acquire(self, holder: Holder) -> Wait | None:
+        return None if holder.order.spec.isolation == "process" else self.isolation.prepare(holder)
+
+    def adopt(self, holder: Holder, record: Record) -> None:
+        self.isolation.adopt(holder)
+
+    def release(self, holder: Holder) -> None:
+        self.isolation.release(holder)
+
+
+@dataclass
+class EnvironmentResource(Resource[Holder]):
+    """The Python environment with the job's layer over it, and the files of `setup`."""
+
+    environments: Environments
+    isolation: IsolationLauncher
+
+    def acquire(self, holder: Holder) -> Wait | None:
+        if not takes_time(holder.order.spec):
+            return None
+        return self.environments.prepare(
+            holder.python,
+            order=holder.order,
+            workspace=holder.workspace,
+            log_to=holder.log,
+            user=holder.user,
+            check_interpreter=partial(self.isolation.check_interpreter, holder),
+            command_for=partial(self.isolation.probe, holder),
+        )
+
+    def adopt(self, holder: Holder, record: Record) -> None:
+        assert record.process is not None
+        holder.python = self.environments.adopt(record.process.isolation)
+
+    def release(self, holder: Holder) -> None:
+        self.environments.release(holder.python)
+
+
+@dataclass
+class VolumeResource(Resource[Execution]):
+    """The job's volumes, linked into its workspace."""
+
+    volumes: VolumeStore
+    isolation: IsolationLauncher
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        return self._attach(execution) if execution.order.spec.volumes else None
+
+    async def _attach(self, execution: Execution) -> None:
+        order, cwd = execution.order, execution.workspace.cwd
+        is_open = self.isolation.has_image_user(order.spec)
+        await self.volumes.attach(order, cwd, user=execution.user, is_open=is_open)
+        self._show(execution)
+
+    def _show(self, execution: Execution) -> None:
+        execution.mounts = self.volumes.mounts_of(execution.key)
+        execution.variables |= mounts.variables(execution.mounts)
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        if execution.order.spec.volumes:
+            self.volumes.adopt(execution.order, user=execution.user)
+            self._show(execution)
+
+    def release(self, execution: Execution) -> None:
+        if execution.order.spec.volumes:
+            self.volumes.detach(execution.key)
+
+
+@dataclass
+class OwnershipResource(Resource[Execution]):
+    """Gives the workspace to the job's user. It comes after everything that the worker puts there."""
+
+    pool: WorkspacePool
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        order, user, workspace = execution.order, execution.user, execution.workspace
+        if user is None:
+            return None
+        has_only_project = execution.task is None  # anything else was waited for
+        if has_only_project and self.pool.is_small(order.bundle, order.bundle_times):
+            workspace.hand_over(user, order.attempt)
+            return None
+        return undisturbed(workspace.hand_over, user, order.attempt)
+
+
+@dataclass
+class SessionResource(Resource[Execution]):
+    """The client of an interactive job. Sessions of `titan exec` end when this is released."""
+
+    sessions: Sessions
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        is_interactive = execution.order.spec.interactive
+        return self.sessions.wait_for_client(execution.key) if is_interactive else None
+
+    def release(self, execution: Execution) -> None:
+        self.sessions.job_ended(execution.key)

@@ -1,0 +1,352 @@
+"""The worker's parts, put together and taken apart: its stores, and the lifecycle of attempts over them.
+
+Only wiring is here. A new resource of attempts is a class in `lifecycle/resources.py`, and an entry in the
+lists of `_open_lifecycle`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from titan.exec.blobs.cache import FileCache
+from titan.exec.blobs.master_links import MasterLinks
+from titan.exec.config import WorkerConfig
+from titan.exec.core import WorkerCore
+from titan.exec.core_events import Event
+from titan.exec.datadir import DataDir
+from titan.exec.files.attempts import AttemptFiles
+from titan.exec.files.left_files import LeftFiles
+from titan.exec.handover.inheritance import Inheritance
+from titan.exec.handover.wardens import Wardens
+from titan.exec.host import resources as host
+from titan.exec.host.disk_space import CacheEvictor
+from titan.exec.host.fitness import Fitness
+from titan.exec.host.gpu_cards import GpuCards
+from titan.exec.host.gpus import Cards, find_gpus
+from titan.exec.host.job_user import JobUser
+from titan.exec.host.skeleton import Skeleton
+from titan.exec.isolation.context import JobVariables
+from titan.exec.isolation.detect import IsolationCapabilities, detect
+from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.launch import env_vars
+from titan.exec.leader.outage_markers import OutageMarkers
+from titan.exec.leader.outbox import Outbox
+from titan.exec.leader.result_batching import ResultBatcher
+from titan.exec.leader.session import LeaderSession
+from titan.exec.lifecycle import resources
+from titan.exec.lifecycle.calls import CallExecutor
+from titan.exec.lifecycle.completion import Completion
+from titan.exec.lifecycle.execution import Executions, Stage
+from titan.exec.lifecycle.function_pool import FunctionPool
+from titan.exec.lifecycle.idle_processes import IdleProcesses
+from titan.exec.lifecycle.processes import ProcessExecutor
+from titan.exec.lifecycle.runner import Runner
+from titan.exec.logs.shipping import LogShipper
+from titan.exec.logs.store import LogStore
+from titan.exec.proxy.addresses import StableAddresses
+from titan.exec.proxy.client import ProxyClient
+from titan.exec.python.environments import Environments
+from titan.exec.services.monitor import ServiceMonitor
+from titan.exec.sessions.manager import Sessions
+from titan.exec.transient.results import TransientResults
+from titan.exec.volumes.store import VolumeStore
+from titan.exec.warden.helpers import HelperPrograms
+from titan.exec.workspaces.bundles import BundleCache
+from titan.exec.workspaces.pool import WorkspacePool
+from titan.exec.workspaces.shared_folder import open_shared
+
+if TYPE_CHECKING:
+    from titan.security.credentials import Credentials
+
+
+class WorkerParts:
+    """Opens everything below the data directory. `found` and `proxy` are an earlier worker process's."""
+
+    def __init__(
+        self,
+        config: WorkerConfig,
+        data: DataDir,
+        *,
+        session: LeaderSession,
+        credentials: Credentials | None,
+        user: JobUser | None,
+        found: Inheritance,
+        proxy: ProxyClient | None,
+        feed: Callable[[Event], None],
+        on_passing_stopped: Callable[[], None],
+        on_warden_lost: Callable[[], None],
+        on_broken: Callable[[BaseException], None],
+    ) -> None:
+        self.config, self.data, self.session = config, data, session
+        self.credentials, self._user, self._found = credentials, user, found
+        cards = find_gpus(os.environ) if config.resources.get("gpus") != 0 else Cards()
+        self.resources = host.detect_resources(config.resources, cards=cards)
+        self.cards = GpuCards(cards, count=self.resources.get("gpus", 0))
+        self.fitness = Fitness(data.root)
+        self.outbox = Outbox(data.outbox)
+        self.reports = ResultBatcher(session.send)
+        self.core = WorkerCore(
+            slots=config.slots, kill_grace_ms=config.kill_grace_ms, outbox=self.outbox.attempts
+        )
+        techniques = detect(config, worker=data.worker, data_dir=data.root, kept=found.attempts)
+        if user is not None and techniques.sandbox is not None:
+            techniques.sandbox.drop_root(user)
+        self.capabilities = (*config.offered, *techniques.offered())
+        self._open_stores()
+        self.addresses = StableAddresses(
+            config,
+            path=data.proxy,
+            leader=session,
+            engine=techniques.engine,
+            inherited=proxy,
+            orders=lambda: filter(None, map(self.core.order, self.core.holds())),
+        )
+        self.wardens = Wardens(
+            found, feed=feed, on_passing_stopped=on_passing_stopped, on_warden_lost=on_warden_lost
+        )
+        self._open_launching(techniques)
+        self._open_lifecycle(feed=feed, on_broken=on_broken)
+        if user is not None:
+            user.open_folder(data.root)
+            os.umask(0o077)  # of what this process writes from now on; jobs have their own
+        self._skeleton = Skeleton(data.root)
+
+    def _open_stores(self) -> None:
+        """What comes from the cluster for jobs, and what goes there."""
+        config, data, user, found = self.config, self.data, self._user, self._found
+        self.logs = LogStore(
+            data.logs,
+            bytes_max=config.logs_bytes_max,
+            files_max=config.logs_max,
+            kept=found.attempts,
+        )
+        links = self.links = MasterLinks(
+            lambda: self.session.masters,
+            worker=data.worker,
+            cluster_id=config.cluster_id,
+            tls=config.tls,
+        )
+        self._bundles = BundleCache(data.bundles, source=links, bytes_max=config.bundles_bytes_max)
+        self._cache = FileCache(data.files, source=links, bytes_max=config.files_bytes_max)
+        self.transient = TransientResults(
+            config, data, cache=self._cache, leader=self.session, credentials=self.credentials
+        )
+        self.left_files = LeftFiles(data.left)
+        self.files = AttemptFiles(
+            left=self.left_files,
+            links=links,
+            cache=self._cache,
+            transient=self.transient,
+            scratch=data.scratch,
+            user=user,
+        )
+        self.volumes = VolumeStore(
+            data.volumes, scratch=data.scratch, worker=data.worker, links=links, user=user
+        )
+        self.shipper = LogShipper(links, logs=data.logs, scratch=data.scratch)
+        self._workspaces = WorkspacePool(
+            data.work, bundles=self._bundles, files=self._cache, kept=found.workspaces
+        )
+
+    def _open_launching(self, techniques: IsolationCapabilities) -> None:
+        """What turns a job into a command line with its environment."""
+        config, data, user, credentials = self.config, self.data, self._user, self.credentials
+        of_user = {} if user is None else user.env
+        self._variables = JobVariables(
+            base=env_vars.base(
+                os.environ,
+                worker=data.worker,
+                data_dir=data.root,
+                capabilities=self.capabilities,
+                handed=config.env,
+                shared=open_shared(config.shared, user=user),
+                user=of_user,
+            ),
+            masters=lambda: self.session.masters,
+            roots=lambda: "" if credentials is None else credentials.roots.decode("ascii"),
+            shown_path=self._workspaces.told.of,
+        )
+        self._tools = HelperPrograms(self.wardens.own, folder=data.private / "tools", user=user)
+        self.environments = Environments(
+            data.environments,
+            private=data.private,
+            python=config.python,
+            tools=self._tools,
+            env=env_vars.of_helpers(os.environ, data_dir=data.root, user=of_user),
+            handed=config.env,
+            count_max=config.environments_max,
+            build_timeout_s=config.build_timeout_s,
+            kept=self._found.layers,
+        )
+        self._isolation = IsolationLauncher(
+            data.private / "told",
+            techniques=techniques,
+            environments=self.environments,
+            tools=self._tools,
+            handed=config.env,
+            marker=data.root / "containers",
+            kept=self._found.attempts,
+        )
+
+    def _open_lifecycle(
+        self, *, feed: Callable[[Event], None], on_broken: Callable[[BaseException], None]
+    ) -> None:
+        isolation, variables, clock = self._isolation, self._variables, self.config.wall_clock_ns
+        executions = self.executions = Executions(
+            feed=feed,
+            wardens=self.wardens,
+            variables=variables,
+            is_connected=self.session.presence.is_set,
+            on_unfit=self._restore_folders,
+        )
+        completion = Completion(
+            executions,
+            isolation=isolation,
+            logs=self.logs,
+            leader=self.session.presence,
+            wall_clock_ns=clock,
+        )
+        self.sessions = Sessions(executions, tools=self._tools, isolation=isolation)
+        self.monitor = ServiceMonitor(
+            tools=self._tools,
+            isolation=isolation,
+            host=self.config.advertise,
+            variables=variables,
+            feed=feed,
+            on_health=self.session.send,  # what nobody hears now is repeated after a registration
+            on_broken=on_broken,
+        )
+        idle = IdleProcesses()
+        reservations = (
+            resources.GpuResource(self.cards, idle),
+            resources.AddressResource(self.addresses),
+            resources.MemoryResource(self.cards, idle, self.resources.get("memory_mb", 0)),
+        )
+        log = resources.LogResource(self.logs, self.shipper, clock)
+        workspace = resources.WorkspaceResource(self._workspaces)
+        values = resources.ValueResource(self.files.values)
+        confinement = resources.IsolationResource(isolation)
+        environment = resources.EnvironmentResource(self.environments, isolation)
+        session = resources.SessionResource(self.sessions)
+        self.functions = FunctionPool(
+            self.data.private / "calls",
+            resources=(workspace, confinement, environment),
+            idle=idle,
+            wardens=self.wardens,
+            isolation=isolation,
+            variables=variables,
+            logs=self.logs,
+            wall_clock_ns=clock,
+            kept=self._found.records,
+        )
+        calls = CallExecutor(
+            resources=(*reservations, session, values, self.functions, log),
+            executions=executions,
+            completion=completion,
+            wardens=self.wardens,
+            pool=self.functions,
+            files=self.files,
+            feed=feed,
+        )
+        processes = ProcessExecutor(
+            resources=(
+                *reservations,
+                resources.PortResource(self.monitor),
+                log,
+                workspace,
+                resources.FileResource(self.files),
+                values,
+                confinement,
+                environment,
+                resources.VolumeResource(self.volumes, isolation),
+                resources.OwnershipResource(self._workspaces),
+                session,
+            ),
+            executions=executions,
+            completion=completion,
+            warden=self.wardens.own,
+            isolation=isolation,
+            variables=variables,
+            files=self.files,
+            sessions=self.sessions,
+            monitor=self.monitor,
+        )
+        self.wardens.report_to(jobs=processes, helpers=self._tools, functions=calls)
+        self.runner = Runner(
+            executions,
+            processes=processes,
+            calls=calls,
+            completion=completion,
+            workspaces=workspace,
+            isolation=isolation,
+            warden=self.wardens.own,
+        )
+        self.outage_markers = OutageMarkers(self._output_folders)
+
+    def _output_folders(self) -> list[Path]:
+        """The folders that contain the `TITAN_OUTPUT` files of running attempts."""
+        own = (one for one in self.executions.at(Stage.RUNNING) if one.function_process is None)
+        return [self.functions.folder, *(one.workspace.root for one in own)]
+
+    def _restore_folders(self) -> None:
+        """Something could not be started for want of a folder or of room: begin with what is there."""
+        self._skeleton.restore()
+        self.logs.look_again()
+        self._bundles.look_again()
+        self._workspaces.look_again()
+
+    def background_work(self) -> dict[str, Coroutine[Any, Any, None]]:
+        """What the parts do until it is cancelled, by the name of its task."""
+
+        async def evict_log() -> bool:
+            await asyncio.sleep(0)
+            return self.logs.evict(keeps=self.shipper.is_unsent)
+
+        evictor = CacheEvictor(
+            self.data.root,
+            cheap=(self._cache.evict, self._workspaces.evict, self._bundles.evict),
+            costly=(
+                evict_log,
+                self.environments.evict,
+                self.left_files.evict,
+                self.volumes.caches.evict,
+            ),
+            cached_bytes=lambda: self._cache.size_bytes + self._bundles.size_bytes,
+        )
+        return {
+            "checkpoints": self.files.checkpoints.run(period_s=self.config.checkpoint_s),
+            "finished logs": self.shipper.run(),
+            "transient results": self.transient.run(),
+            "left files": self.left_files.run(),
+            "service proxy": self.addresses.run(),
+            "cache eviction": evictor.run(wake=self._cache.grown),
+        }
+
+    async def close_attempts(self) -> None:
+        """Leave no preparation, no process and no folder being removed, except what was handed over."""
+        await self.executions.cancel_and_wait(Stage.PREPARING)
+        await self.sessions.close()
+        await self.executions.cancel_and_wait(Stage.JUDGING, Stage.STORING)
+        await self.monitor.close()
+        try:
+            await self.wardens.close()
+        finally:
+            self.functions.close()
+            await self.environments.close()
+            await self._isolation.close(is_handed_over=self.wardens.is_detached)
+            if not self.wardens.is_detached:
+                await self._workspaces.close()
+
+    async def close_stores(self, *, after: asyncio.Future[Any]) -> None:
+        """Close the rest. `after` is done when the cancelled background work has ended."""
+        await self.volumes.close()
+        await self._bundles.close()
+        await self._cache.close()
+        self.links.close()
+        await after
+        await self.addresses.close(is_handed_over=self.wardens.is_detached)
+        self.outbox.close()

@@ -1,0 +1,368 @@
+"""From a job's declaration to its Python: the shared environment, its layer, the project and `setup`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from titan.errors import InvalidSpec
+from titan.exec.attempt_errors import CannotStart, NotPrepared
+from titan.exec.handover.records import IsolationRecord
+from titan.exec.host.job_user import JobUser
+from titan.exec.launch import command_line
+from titan.exec.launch.command_line import Launch
+from titan.exec.python import installers
+from titan.exec.python import interpreters as pythons
+from titan.exec.python.builds import JobLog, Recipe, public_text
+from titan.exec.python.interpreters import Interpreter, Interpreters
+from titan.exec.python.layers import Layer, Layers
+from titan.exec.python.project_recipe import ProjectRecipe
+from titan.exec.python.provisioning import Provisioner, Target
+from titan.exec.python.requirements_recipe import RequirementsRecipe
+from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
+from titan.exec.warden.helpers import HelperPrograms
+from titan.exec.workspaces.workspace import Workspace, seen_at
+from titan.ids import AttemptId
+from titan.limits import PROJECT_BUILDS_MAX
+from titan.project import requirements
+from titan.project.environment import Declaration, find_declaration
+from titan.spec import environments, namespaces
+from titan.spec.isolation import needs_provisioning
+from titan.spec.model import JobSpec
+from titan.wire.messages import RunAttempt
+
+log = logging.getLogger(__name__)
+
+_SOURCE_PATH: Final = "titan_project.pth"
+_IN_SANDBOX: Final = ("HOME", "LANG", "LC_ALL", "PATH", "TZ", "TITAN_WORKER_DIR")
+_CERTIFICATES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NODE_EXTRA_CA_CERTS", "PIP_CERT")
+
+
+@dataclass(slots=True)
+class JobPython:
+    """The Python of one process. Empty until it is prepared; a plain job gets only a layer, at launch."""
+
+    interpreter: Interpreter | None = None
+    environment: Virtualenv | None = None
+    layer: Layer | None = None
+
+    @property
+    def has_project(self) -> bool:
+        """Whether it holds packages that a warm interpreter has not seen."""
+        return self.layer is not None and self.layer.has_project
+
+    def has_installs(self) -> bool:
+        """Whether the process has installed or removed a package."""
+        return self.layer is not None and self.layer.has_installs()
+
+    def record(self) -> IsolationRecord:
+        """What `Environments.adopt` needs."""
+        python = self.interpreter or Interpreter("")
+        return IsolationRecord(
+            python=os.fsencode(python.path),
+            prefixes=tuple(map(os.fsencode, python.prefixes)),
+            environment="" if self.environment is None else self.environment.digest,
+            layer=None if self.layer is None else self.layer.record(),
+        )
+
+
+class Environments:
+    """The Pythons of a worker whose own interpreter is `python`.
+
+    `private` is a folder that no job can read, `env` the environment of installers, `handed` the
+    variables of the worker that jobs get, and `kept` the layers of adopted processes.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        *,
+        private: Path,
+        python: str,
+        tools: HelperPrograms,
+        env: Mapping[str, str],
+        handed: tuple[str, ...],
+        count_max: int,
+        build_timeout_s: float,
+        kept: Collection[str],
+    ) -> None:
+        self.building: dict[AttemptId, str] = {}  # what attempts wait for before they start
+        self._env, self._handed = env, handed
+        self._search = env.get("PATH", os.defpath)
+        self._own, on_path = pythons.discover(python, env=env, user=tools.user)
+        self._interpreters = Interpreters(tools, env=env)
+        self._layers = Layers(
+            root.with_name("layers"),
+            on_path=on_path,
+            search=self._search,
+            user=tools.user,
+            kept=kept,
+        )
+        store = partial(Virtualenvs, tools=tools, env=env, build_s=build_timeout_s)
+        self.store = store(root, count_max=count_max, on_removed=self._layers.drop_clones)
+        projects = store(
+            private / "projects", count_max=PROJECT_BUILDS_MAX, on_removed=lambda _: None
+        )
+        self._provisioner = Provisioner(
+            setups=self.store, projects=projects, scratch=private / "setups"
+        )
+
+    async def prepare(
+        self,
+        python: JobPython,
+        *,
+        order: RunAttempt,
+        workspace: Workspace,
+        log_to: Path,
+        user: JobUser | None,
+        check_interpreter: Callable[[Path], None],
+        command_for: Callable[[JobSpec, dict[bytes, bytes]], Launch],
+    ) -> None:
+        """Fill in `python`, and run `setup`. Raises `CannotStart`, `NotPrepared`.
+
+        `command_for` launches a step as the job will run: in its folder, layer and sandbox, as its user.
+        """
+        spec = order.spec
+        target = Target(
+            order=order,
+            workspace=workspace,
+            log=JobLog(log_to, is_marked=spec.tells_stderr),
+            layer=None,
+            hand_over=lambda: workspace.hand_over(user, order.attempt) if user else None,
+            report=lambda text: self.building.update({order.attempt: public_text(text)}),
+        )
+        try:
+            if spec.python or spec.isolation == "sandbox" or _needs_environment(spec):
+                path = self._own.path
+                if spec.python and not environments.is_version(spec.python):
+                    path = pythons.find(spec.python, search=self._search)
+                    check_interpreter(Path(path))
+                await self._build(python, target, path=path, user=user)
+            if spec.setup is not None and spec.setup.run:
+                if user is not None:
+                    await asyncio.to_thread(target.hand_over)
+                step = JobSpec(id=spec.id, shell=os.fsencode(spec.setup.run), strict=True)
+                await self._set_up(python, target, command_for(step, self._setup_env(target)))
+        finally:
+            self.building.pop(order.attempt, None)
+
+    async def _build(
+        self, python: JobPython, target: Target, *, path: str, user: JobUser | None
+    ) -> None:
+        order, cwd = target.order, target.workspace.cwd
+        base = python.interpreter = await self._interpreters.ask(path)
+        recipe = await _recipe_for(order, cwd, python=base, interpreters=self._interpreters)
+        if recipe is None:
+            return
+        shared, layer = await self._layer_for(recipe, target, python=base, user=user)
+        python.environment, python.layer = shared, layer
+        if not isinstance(recipe, ProjectRecipe) or recipe.declaration is None:
+            return
+        # The project's own code must be importable in the layer.
+        if shared.contents.projects:
+            if user is not None:
+                user.admit(layer.root, order.attempt)
+            how = {} if user is None else user.how(order.attempt)
+            await self._provisioner.install_project(
+                replace(target, layer=layer), shared, settings=recipe.settings, how=how
+            )
+        if recipe.declaration.folder not in shared.contents.projects:
+            seen = seen_at("cwd") if order.spec.isolation == "sandbox" else cwd
+            _add_source_path(layer, recipe.declaration, cwd=cwd, seen=seen)
+
+    async def _layer_for(
+        self, recipe: Recipe, target: Target, *, python: Interpreter, user: JobUser | None
+    ) -> tuple[Virtualenv, Layer]:
+        """The environment, rebuilt if it was modified, and a layer over it. The caller releases both."""
+        store, layers = self.store, self._layers
+        is_sandboxed = target.order.spec.isolation == "sandbox"
+        for _ in range(2):
+            shared = store.take(recipe.digest)
+            if shared is None:
+                target.report(f"building its environment from {recipe.source}")
+                with store.remembering(recipe.digest, target.order):
+                    shared = await store.acquire(recipe, log=target.log)
+            try:
+                if shared.contents.kind != "conda":
+                    layer = await layers.clone(shared, is_sandboxed=is_sandboxed, user=user)
+                elif not shared.is_intact():
+                    layer = None
+                else:
+                    has_python = bool(shared.contents.python_version)
+                    own = await self._interpreters.ask(shared.python) if has_python else python
+                    layer = layers.over_conda(shared, own)
+            except BaseException:
+                store.release(shared)
+                raise
+            if layer is not None:
+                return shared, layer
+            log.warning("the environment %s was modified; rebuilding it", shared.root)
+            store.discard(shared)
+            store.release(shared)
+        raise NotPrepared("other jobs keep editing the files of its Python environment in place")
+
+    def _setup_env(self, target: Target) -> dict[bytes, bytes]:
+        """The environment of `setup`. A sandbox gets none of the worker's credentials for indexes."""
+        spec, env = target.order.spec, dict(self._env)
+        if spec.isolation == "sandbox":
+            env = {name: env[name] for name in (*_IN_SANDBOX, *_CERTIFICATES) if name in env}
+        env |= {name: os.environ[name] for name in self._handed if name in os.environ}
+        env |= {"TMPDIR": str(target.workspace.tmp), **_setup_variables(spec)}
+        return {os.fsencode(name): os.fsencode(value) for name, value in env.items()}
+
+    async def _set_up(self, python: JobPython, target: Target, launch: Launch) -> None:
+        order, spec = target.order, target.order.spec
+        await self._provisioner.set_up(
+            replace(target, layer=python.layer),
+            (launch.argv, launch.env, launch.how),
+            context=(
+                (order.env.get(namespaces.VARIABLE), spec.isolation, spec.network, spec.python),
+                (python.environment and python.environment.digest),
+                _setup_variables(spec),
+            ),
+        )
+
+    def activate(self, python: JobPython, spec: JobSpec, env: dict[bytes, bytes], cwd: Path) -> str:
+        """Point `env` at the job's layer, which is made if need be. Returns its interpreter's path."""
+        base, is_activated = self._own, False
+        if spec.python and python.interpreter and python.environment is None:
+            base = python.interpreter
+            is_activated = _activate(spec, base, env)
+        if python.layer is None:
+            if spec.isolation == "sandbox":
+                return base.path  # mounted read-only
+            python.layer = self._layers.overlay(base, is_activated=is_activated, env=env, cwd=cwd)
+        python.layer.activate(env)
+        return python.layer.python
+
+    def adopt(self, record: IsolationRecord) -> JobPython:
+        """The Python of a process that an earlier worker process started."""
+        prefixes = tuple(Path(os.fsdecode(one)) for one in record.prefixes)
+        return JobPython(
+            layer=None if record.layer is None else self._layers.adopt(record.layer),
+            environment=self.store.adopt(record.environment),
+            interpreter=Interpreter(os.fsdecode(record.python), "", prefixes)
+            if record.python
+            else None,
+        )
+
+    def release(self, python: JobPython) -> None:
+        """Its process is gone."""
+        if python.layer is not None:
+            self._layers.give_back(python.layer)
+        if python.environment is not None:
+            self.store.release(python.environment)
+
+    async def evict(self) -> bool:
+        """Delete one idle environment to free disk space. Returns whether there was one."""
+        found = await self.store.evict()
+        await self._layers.wait_removed()
+        return found
+
+    async def close(self) -> None:
+        """Stop building."""
+        await self._provisioner.close()
+        await self.store.close()
+        await self._layers.wait_removed()
+
+
+def takes_time(spec: JobSpec) -> bool:
+    """Whether the job needs `Environments.prepare`. A container brings its own Python."""
+    if spec.isolation != "process":
+        return spec.isolation == "sandbox"
+    return bool(spec.python or _needs_environment(spec) or needs_provisioning(spec))
+
+
+def _needs_environment(spec: JobSpec) -> bool:
+    """Whether the worker builds an environment for the job."""
+    is_declared = environments.wanted(spec.environment) or environments.is_version(spec.python)
+    return bool(is_declared or spec.requirements or spec.requirements_file)
+
+
+async def _recipe_for(
+    order: RunAttempt, cwd: Path, *, python: Interpreter, interpreters: Interpreters
+) -> Recipe | None:
+    """How to build the job's environment; None if it has none. Raises `CannotStart`."""
+    spec, job_env = order.spec, {**order.env, **order.spec.env}
+    lines, is_sandboxed = _lines(spec, cwd), spec.isolation == "sandbox"
+    wanted, is_version = environments.wanted(spec.environment), environments.is_version(spec.python)
+    if wanted is None and not is_version:
+        if not lines:
+            return None
+        return RequirementsRecipe(python, lines, job_env=job_env, wheels_only=is_sandboxed)
+
+    def read() -> ProjectRecipe:
+        script = spec.file or (spec.call.path if spec.call is not None else "")
+        try:
+            declaration = None if wanted is None else find_declaration(cwd, wanted, script=script)
+        except InvalidSpec as error:
+            raise CannotStart(str(error), hint=error.hint) from None
+        return ProjectRecipe(
+            declaration,
+            project=cwd,
+            wanted=wanted or environments.EnvironmentSpec(),
+            python=python,
+            is_python_named=bool(spec.python) and not is_version,
+            version=spec.python if is_version else "",
+            lines=lines,
+            settings=installers.job_settings(job_env, is_sandboxed=is_sandboxed),
+            is_sandboxed=is_sandboxed,
+            namespace=order.env.get(namespaces.VARIABLE, ""),
+            interpreters=interpreters,
+        )
+
+    return await asyncio.to_thread(read)
+
+
+def _add_source_path(layer: Layer, declaration: Declaration, *, cwd: Path, seen: Path) -> None:
+    """Make a project importable that no build backend installs. The job finds `cwd` at `seen`."""
+    source = cwd / declaration.folder / "src"
+    if not (source / "__init__.py").exists() and any(source.glob("*/*.py")):
+        path = seen / declaration.folder / "src"
+    elif declaration.is_package:
+        path = seen / declaration.folder
+    else:
+        return
+    with layer.adding() as place:
+        for packages in layer.folder.glob("lib/*/site-packages"):
+            file = place(f"{packages.relative_to(layer.folder)}/{_SOURCE_PATH}", False)
+            file.write_bytes(os.fsencode(path) + b"\n")
+            file.chmod(0o644)
+
+
+def _setup_variables(spec: JobSpec) -> dict[str, str]:
+    """The job's variables that its `setup` gets. Those of one run or instance would defeat the cache."""
+    return {name: value for name, value in spec.env.items() if not name.startswith("TITAN_")}
+
+
+def _activate(spec: JobSpec, python: Interpreter, env: dict[bytes, bytes]) -> bool:
+    """Put the environment that the job names first in its PATH. Returns whether it names one."""
+    folder = Path(python.path).parent.parent
+    if (folder / "pyvenv.cfg").exists():
+        env[b"VIRTUAL_ENV"] = os.fsencode(folder)
+    elif (folder / "conda-meta").is_dir():
+        env[b"CONDA_PREFIX"] = os.fsencode(folder)
+    elif Path(spec.python) != folder:
+        return False  # an interpreter by itself; those beside it were not asked for
+    env[b"PATH"] = os.fsencode(folder / "bin") + b":" + env.get(b"PATH", b"")
+    return True
+
+
+def _lines(spec: JobSpec, cwd: Path) -> tuple[str, ...]:
+    """The requirements of the job, from wherever they are written."""
+    lines = spec.requirements
+    try:
+        if spec.requirements_file:
+            lines = requirements.read(command_line.inside(cwd, spec.requirements_file))
+        requirements.check(lines)
+        if spec.isolation == "sandbox":
+            requirements.check_wheels_only(lines)
+    except (ValueError, InvalidSpec) as error:
+        raise CannotStart(str(error)) from None
+    return lines
