@@ -105,7 +105,7 @@ class Storage:
 
     def _on_delete(self, key: str) -> None:
         masters = [one.master for one in self._world.all_masters if one.master is not None]
-        state = max((one._replica.state for one in masters), key=lambda one: one.index)
+        state = max((one.replica.state for one in masters), key=lambda one: one.index)
         if key in self._bucket.objects and "titan-" not in key:
             self._world.happened("object deleted")
         if any(_key_of(state, blob) == key for blob in state.blobs.values() if blob.stored):
