@@ -11,7 +11,7 @@ import fcntl
 import gc
 import os
 import shutil
-import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -26,6 +26,8 @@ pytest_plugins = ["tests.cluster.fixtures"]
 
 os.environ.pop("PYTHON", None)  # it chooses make's interpreter, and also that of `titan checkout`
 os.environ.pop("PIP_QUIET", None)  # tests read what pip prints in a job's log
+# As in an activated environment. Each worker probes every other Python that comes first on its PATH.
+os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 
 settings.register_profile(
     "test", derandomize=True, database=None, max_examples=40, deadline=None, print_blob=True
@@ -50,14 +52,6 @@ def stat_indexes(tmp_path_factory, monkeypatch):
     cache = tmp_path_factory.mktemp("cache")
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache))
     return cache / "titan" / "projects-1"
-
-
-def pytest_sessionstart():
-    """Puts the Python behind a pyenv shim first on the PATH. Every worker runs it, and a shim is slow."""
-    shim = shutil.which("python3")
-    if shim and Path(shim).parent.name == "shims":
-        real = subprocess.check_output([shim, "-c", "import sys; print(sys.executable)"], text=True)
-        os.environ["PATH"] = f"{Path(real.strip()).parent}:{os.environ['PATH']}"
 
 
 @pytest.hookimpl(wrapper=True)
@@ -96,17 +90,14 @@ def pytest_configure(config):
 
 
 def pytest_collection_modifyitems(config, items):
-    """Orders the files of a parallel run from long to short. Those that run alone come last, when
-    the other processes have little left to wait for."""
+    """Orders the files of a parallel run. Those that run alone come last, when there is little to wait for.
+
+    Sorting the others by name mixes the folders, so files that compute run beside files that wait.
+    """
 
     def rank(item):
-        for place, prefix in enumerate(LONGEST):
-            if item.nodeid.startswith(prefix):
-                return place
-        if item.nodeid.startswith(ALONE):
-            return len(LONGEST) + 2
-        starts_processes = item.nodeid.startswith(("tests/cluster/", "tests/exec/"))
-        return len(LONGEST) + (not starts_processes)
+        places = (n for n, prefix in enumerate(LONGEST) if item.nodeid.startswith(prefix))
+        return item.nodeid.startswith(ALONE), next(places, len(LONGEST)), item.path.name
 
     if hasattr(config, "workerinput"):
         items.sort(key=rank)
