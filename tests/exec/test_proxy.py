@@ -14,7 +14,7 @@ import uvloop
 from msgspec.structs import replace
 
 from tests.cluster.cluster import wait_until
-from titan.exec.isolation.bridges import Bridge, find_bridge
+from titan.exec.isolation.container import Bridge, find_bridge
 from titan.exec.proxy import balancer, control
 from titan.exec.proxy.control import Config, Listener, ListenerId
 from titan.exec.proxy.main import Proxy

@@ -14,8 +14,7 @@ from tests.exec.running import StartWorker, bundle, result
 from tests.exec.support import order
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.launch.command_line import NotPrepared, command, command_elsewhere, is_script
-from titan.exec.launch.python_exceptions import exception_in
-from titan.exec.launch.script_remarks import remark_on, watch
+from titan.exec.launch.script_remarks import exception_in, remark_on, watch
 
 ENV = {b"PATH": os.fsencode(os.environ["PATH"])}
 PYTHON = sys.executable

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from titan.errors import Conflict, Unavailable
-from titan.exec.blobs.upload_groups import UploadGroups
+from titan.exec.blobs.master_links import UploadGroups
 from titan.limits import BLOB_GROUP_BYTES_MAX, BLOB_SMALL_BYTES
 
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tests.sim.loop import Life
 from titan.exec.functions import codec, host, protocol
-from titan.exec.functions.mapping import ValueFiles
+from titan.exec.functions.codec import ValueFiles
 from titan.exec.functions.output import forget, put_out_hashed
 from titan.exec.functions.protocol import CallEnd, CallOrder
 from titan.exec.warden.spawn import SpawnOrder

@@ -23,10 +23,9 @@ import titan.exec.app
 import titan.exec.handover.wardens
 import titan.exec.host.resources
 import titan.exec.proxy.addresses
-import titan.exec.proxy.placement
 import titan.exec.python.interpreters
+import titan.exec.services.monitor
 import titan.exec.services.ports
-import titan.exec.services.prober
 import titan.exec.services.usage
 import titan.master.app
 import titan.master.leader.last_inputs
@@ -95,11 +94,11 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     SimWarden.executions = executions
     titan.consensus.raft.ThreadPoolExecutor = _Threads  # type: ignore[assignment, misc]
     titan.exec.handover.wardens.WardenClient = SimWarden  # type: ignore[assignment, misc]
-    titan.exec.services.prober.Prober._question = probe  # type: ignore[method-assign, assignment]
+    titan.exec.services.monitor.ServiceMonitor._question = probe  # type: ignore[method-assign, assignment]
     titan.exec.services.ports.is_free = lambda _port: True
     titan.exec.services.usage._measure = lambda _pid: (0.0, 0)
     titan.exec.app.ProxyClient = titan.exec.proxy.addresses.ProxyClient = SimProxy
-    titan.exec.proxy.placement.reachable_host = lambda advertised, _: advertised
+    titan.exec.proxy.addresses.reachable_host = lambda advertised, _: advertised
     titan.exec.app.inherit = SimWarden.inherit
     titan.exec.handover.wardens.InheritedWarden = SimWarden.attach
     titan.exec.handover.wardens.listen = contextlib.nullcontext

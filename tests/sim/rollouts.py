@@ -19,13 +19,13 @@ from tests.sim.routes import stale_route
 from titan.api.base import ClientCommand
 from titan.api.services import DeployServices, RedeployService, ScaleService, ServiceStatus
 from titan.errors import NotFound, TitanError
+from titan.exec.isolation.context import ProcessContext
 from titan.exec.services.probes import ProbeFailed
 from titan.fsm.state.model import State
 from titan.ids import JobId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import JobSpec
 from titan.spec.service import HealthSpec, ReplicasSpec, RestartSpec
-from titan.wire.messages import RunAttempt
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -40,9 +40,9 @@ def is_service(execution: Execution) -> bool:
     return execution.job.partition(".")[0] in _NAMES
 
 
-async def probe(_prober: object, order: RunAttempt, _health: HealthSpec) -> None:
-    """Stands where `Prober._question` stands."""
-    if order.spec.env.get("VERSION") == "bad":
+async def probe(_monitor: object, context: ProcessContext, _health: HealthSpec) -> None:
+    """Stands where `ServiceMonitor._question` stands."""
+    if context.order.spec.env.get("VERSION") == "bad":
         raise ProbeFailed("it is the bad version")
 
 

@@ -16,8 +16,8 @@ import pytest
 
 from titan.calls import pickles
 from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
-from titan.exec.functions import mapping
-from titan.exec.functions.mapping import ValueFiles
+from titan.exec.functions import codec
+from titan.exec.functions.codec import ValueFiles
 from titan.sdk import task
 from titan.sdk.graph.values import Snapshots
 from titan.spec.call_buffers import ALIGNMENT, Buffers
@@ -82,7 +82,7 @@ def test_a_large_array_is_never_copied_and_changes_stay_private(
 
 
 def test_mappings_are_bounded_and_freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mapping, "CALL_MAPPINGS_MAX", 1)
+    monkeypatch.setattr(codec, "CALL_MAPPINGS_MAX", 1)
     file = tmp_path / "value"
     file.write_bytes(LARGE.tobytes())
     files = ValueFiles()

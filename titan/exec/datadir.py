@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import logging
 import os
+import stat
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,7 @@ WARDENS: Final = "wardens"
 _ID_FILE: Final = "worker-id"
 _LOCK_FILE: Final = "lock"
 _MASTER_FILE: Final = "identity.json"  # of titan.master: what tells that a directory is a master's
+_NESTED: Final = "private"  # the only one with folders of the worker's own below it
 
 
 class DataDir:
@@ -136,3 +138,29 @@ def _worker_id(path: Path) -> WorkerId:
     worker = new_worker_id()
     replace_file(path, f"{worker}\n".encode(), durable=True)
     return worker
+
+
+class Skeleton:
+    """The worker's own folders, made anew when somebody has removed them: cleaners of old files do.
+
+    The folders that are there when it is made.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self._modes = {root: stat.S_IMODE(root.stat().st_mode)}
+        self._note(root)
+        if (root / _NESTED).is_dir():
+            self._note(root / _NESTED)
+
+    def restore(self) -> None:
+        """Make those that are missing. Raises nothing: who needs them says it better."""
+        for folder, mode in self._modes.items():
+            try:
+                folder.mkdir(mode=mode, exist_ok=True)
+            except OSError:
+                return
+
+    def _note(self, folder: Path) -> None:
+        for path in folder.iterdir():
+            if path.is_dir() and not path.is_symlink():
+                self._modes[path] = stat.S_IMODE(path.stat().st_mode)

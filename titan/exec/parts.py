@@ -17,7 +17,7 @@ from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.config import WorkerConfig
 from titan.exec.core import WorkerCore
 from titan.exec.core_events import Event
-from titan.exec.datadir import DataDir
+from titan.exec.datadir import DataDir, Skeleton
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.left_files import LeftFiles
 from titan.exec.handover.inheritance import Inheritance
@@ -28,7 +28,6 @@ from titan.exec.host.fitness import Fitness
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.gpus import Cards, find_gpus
 from titan.exec.host.job_user import JobUser
-from titan.exec.host.skeleton import Skeleton
 from titan.exec.isolation.context import JobVariables
 from titan.exec.isolation.detect import IsolationCapabilities, detect
 from titan.exec.isolation.launcher import IsolationLauncher

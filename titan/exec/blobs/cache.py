@@ -8,26 +8,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import logging
 import os
 import shutil
+import signal
 import threading
+import weakref
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from titan.errors import Unavailable
 from titan.exec.attempt_errors import CannotStart
-from titan.exec.blobs import loans
 from titan.exec.blobs.download import BlobSource, download
 from titan.exec.blobs.single_flight import SingleFlight
 from titan.exec.lru import Lru
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
 from titan.ids import Digest, is_digest
-from titan.limits import LOANS_MAX, METADATA_BYTES_MAX
-from titan.wire.in_threads import remove_file, undisturbed
+from titan.limits import LARGE_FILE_BYTES, LOANS_MAX, METADATA_BYTES_MAX
+from titan.wire.in_threads import close_file, remove_file, undisturbed
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +47,7 @@ class FileCache:
         self._seen: dict[Digest, _Looks] = {}  # as they were when they were known to be right
         self._fetches = SingleFlight(self._fetch, what="blob")
         self._pins: Counter[Digest] = Counter()
-        self._loans: dict[Digest, loans.Loan] = {}  # entries whose file a job has taken
+        self._loans: dict[Digest, Loan] = {}  # entries whose file a job has taken
         self._recalls = SingleFlight(self._recall, what="lent blob")
         self.grown = asyncio.Event()  # set whenever a file is added
         # Asked first. It fills the file and returns True if the blob is not the masters'.
@@ -90,7 +92,7 @@ class FileCache:
             self.discard(next(filter(self._kept.is_idle, self._loans), digest))
         if len(self._loans) >= LOANS_MAX:
             return False
-        if loan := loans.move(self._root / digest, target, mode=mode):
+        if loan := move(self._root / digest, target, mode=mode):
             self._loans[digest] = loan
             self.distrust(digest)
         return loan is not None
@@ -257,3 +259,59 @@ def _take_over(path: Path, place: Path) -> None:
     else:
         shutil.copyfile(path, fresh)
     fresh.replace(place)
+
+
+class Loan:
+    """Moves a cached file into the folder of its last consumer, which saves a copy.
+
+    The job owns the file from then on and may change it. The cache keeps only a descriptor. If the blob
+    is needed again, it copies the content back and verifies it like any file that it does not trust.
+
+    A file that a job has taken. Its descriptor is closed with the last reference to this object.
+
+    That is an `O_PATH` descriptor, which does not count as open: the file can be lent again as a
+    result.
+    """
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._size = os.fstat(fd).st_size
+        weakref.finalize(self, close_file, fd).atexit = False
+
+    def open(self) -> BinaryIO:
+        """Opens the file for reading, wherever it is now."""
+        return Path(f"/proc/self/fd/{self._fd}").open("rb", buffering=0)
+
+    def copy_to(self, path: Path) -> None:
+        """Copies as many bytes as the file had; the job may still be writing. Blocks."""
+        with self.open() as file, path.open("wb") as copy:
+            at = 0
+            while sent := os.sendfile(
+                copy.fileno(), file.fileno(), at, min(self._size - at, LARGE_FILE_BYTES)
+            ):
+                at += sent
+
+
+def move(path: Path, target: Path, *, mode: int) -> Loan | None:
+    """Returns None, with the file in place, unless the job would get what a copy gives it."""
+    try:
+        loan = Loan(fd := os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC))
+        seen = os.fstat(fd)
+        if seen.st_nlink != 1 or seen.st_uid != os.geteuid() or os.path.lexists(target):
+            return None
+        with loan.open() as file:
+            _require_unopened(file.fileno())
+            os.fchmod(file.fileno(), mode)
+            path.rename(target)  # fails for an overlay, which is another file system
+            with contextlib.suppress(OSError):
+                os.utime(file.fileno())
+    except OSError:
+        return None
+    return loan
+
+
+def _require_unopened(fd: int) -> None:
+    """Raises `OSError` if any process has the file open or mapped: only then is a write lease refused."""
+    fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # a lease break must not send SIGIO, which kills
+    fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)

@@ -1,21 +1,25 @@
 """From a call's reference to the function, from its bytes to arguments, from its result to bytes.
 
 Part of a function's process. Knows the user's code only by what Python itself knows of it.
+It also runs the coroutines and generators that functions return, and maps large values from the cache.
 """
 
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import functools
 import importlib
 import importlib.util
+import mmap
 import operator
 import os
 import sys
 import typing
-from collections.abc import Callable, Sequence
+import weakref
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from types import AsyncGeneratorType, CoroutineType, GeneratorType, ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -24,13 +28,14 @@ from titan.calls.conversion import as_type, check_arrival, is_plain
 from titan.calls.parameters import IMPORTING, Parameters, as_received, hints_of
 from titan.calls.setup import run_once
 from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
-from titan.exec.functions.driving import drain, run_coroutine
-from titan.exec.functions.mapping import ValueFiles
 from titan.exec.functions.protocol import CallOrder
-from titan.limits import OUTPUT_BLOB_BYTES_MAX
+from titan.limits import CALL_MAPPED_BYTES_MIN, CALL_MAPPINGS_MAX, OUTPUT_BLOB_BYTES_MAX
 from titan.spec.call_buffers import Readable, Serialized, has_prefix
 from titan.spec.call_marks import BY_VALUE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
+
+if TYPE_CHECKING:
+    import asyncio
 
 
 class CallFailed(Exception):
@@ -261,3 +266,64 @@ def _encoded(result: Any, order: CallOrder) -> Serialized:
             f"{OUTPUT_BLOB_BYTES_MAX}: publish larger data as an artifact, and return its key"
         )
     return data
+
+
+T = TypeVar("T")
+
+
+def run_coroutine(work: Coroutine[Any, Any, T]) -> T:
+    """Like `asyncio.run`, but all calls of the process share one loop, so that clients in globals keep
+    working. Tasks that `work` leaves behind are cancelled: they would act as the next call."""
+    import asyncio
+
+    runner = _runner(os.getpid())
+    try:
+        return runner.run(work, context=contextvars.copy_context())
+    finally:
+        if left := asyncio.all_tasks(runner.get_loop()):
+            for task in left:
+                task.cancel()
+            runner.get_loop().run_until_complete(asyncio.gather(*left, return_exceptions=True))
+
+
+@functools.lru_cache(maxsize=1)
+def _runner(pid: int) -> asyncio.Runner:  # noqa: ARG001 - a fork needs its own
+    import asyncio
+
+    return asyncio.Runner(loop_factory=asyncio.new_event_loop)
+
+
+def drain(
+    items: Generator[Any, Any, Any] | AsyncGenerator[Any, Any], take: Callable[[Any], None]
+) -> None:
+    """Hand each item to `take` before the generator resumes."""
+    if isinstance(items, AsyncGenerator):
+        run_coroutine(_drain(items, take))
+        return
+    with contextlib.closing(items):
+        for item in items:
+            take(item)
+
+
+async def _drain(items: AsyncGenerator[Any, Any], take: Callable[[Any], None]) -> None:
+    async with contextlib.aclosing(items):
+        async for item in items:
+            take(item)
+
+
+class ValueFiles:
+    """Maps files copy-on-write: a function may change its arrays, and nobody else sees that."""
+
+    def __init__(self) -> None:
+        self._mapped: weakref.WeakSet[mmap.mmap] = weakref.WeakSet()  # each holds a descriptor
+
+    def read(self, path: str) -> memoryview:
+        """Returns the file's content, writable and private to the caller."""
+        with open(path, "rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            if size >= CALL_MAPPED_BYTES_MIN and len(self._mapped) < CALL_MAPPINGS_MAX:
+                mapped = mmap.mmap(file.fileno(), size, access=mmap.ACCESS_COPY)
+                self._mapped.add(mapped)
+                return memoryview(mapped)
+            content = memoryview(bytearray(size))
+            return content[: file.readinto(content)]

@@ -24,6 +24,8 @@ _NOTE_BYTES_MAX: Final = 4096
 _NUMBER: Final = re.compile(rb"\d+")
 _LOOKED_AT_BYTES: Final = 4096  # who saves one line with the line ends of Windows does so with all
 _WINDOWS: Final = b"\r\n"
+_EXCEPTION: Final = re.compile(r"[A-Za-z_][\w.]*(?:: .*)?")
+_FRAME: Final = '  File "'
 
 
 def watch(spec: JobSpec, env: dict[bytes, bytes], *, cwd: Path) -> None:
@@ -101,3 +103,18 @@ def _take_note(path: Path) -> tuple[int, int]:
         os.close(fd)
         with contextlib.suppress(OSError):
             path.unlink()
+
+
+def exception_in(log: str) -> str:
+    """The last line, when it is that of a traceback; "" of everything else."""
+    *above, last = log.splitlines() or [""]
+    if above and last.startswith("hint: "):  # the note of one of Titan's own errors
+        last = above.pop()
+    if _EXCEPTION.fullmatch(last) is None:
+        return ""  # also a message of several lines, which may be what was printed afterwards
+    for line in reversed(above):
+        if line.startswith(_FRAME):
+            return last
+        if not line.startswith(" "):
+            break
+    return ""

@@ -25,8 +25,7 @@ from titan.exec.isolation.context import JobVariables
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME
-from titan.exec.launch.python_exceptions import exception_in
-from titan.exec.launch.script_remarks import remark_on
+from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
 from titan.exec.services.monitor import ServiceMonitor

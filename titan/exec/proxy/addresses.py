@@ -7,19 +7,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 import logging
+import socket
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from titan.config import join_address
+from titan.config import is_loopback, join_address, split_address
 from titan.exec.attempt_errors import NotPrepared
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.container import Engine
 from titan.exec.leader.session import LeaderSession
-from titan.exec.proxy import control, placement
+from titan.exec.proxy import control
 from titan.exec.proxy.client import ProxyClient
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
 from titan.limits import PROXY_LISTENERS_MAX, PROXY_START_TIMEOUT_S
@@ -35,6 +37,7 @@ from titan.wire.messages.discovery import (
 log = logging.getLogger(__name__)
 
 _RESTART_DELAY_S: Final = 0.2
+LOOPBACK: Final = "127.0.0.1"
 
 
 class StableAddresses:
@@ -93,12 +96,12 @@ class StableAddresses:
             variable: ListenerId(route.key, scope)
             for variable, route in order.services.items()
             if not self._config.direct_addresses
-            and (scope := placement.scope_of(order, variable, engine=self._engine))
+            and (scope := scope_of(order, variable, engine=self._engine))
         }
 
     async def _listener(self, name: ListenerId) -> Listener | None:
         if name.scope == control.MACHINE:
-            return Listener(id=name, host=placement.LOOPBACK)
+            return Listener(id=name, host=LOOPBACK)
         if name.scope == control.CONTAINERS:
             assert self._engine is not None
             bridge = await self._engine.bridge()
@@ -106,7 +109,7 @@ class StableAddresses:
         if not self._host:
             link = self._leader.connection
             candidates = (self._config.advertise, "" if link is None else link.local_host)
-            self._host = await asyncio.to_thread(placement.reachable_host, *candidates)
+            self._host = await asyncio.to_thread(reachable_host, *candidates)
         return Listener(id=name, host=self._host)
 
     def _revive(self, route: ServiceRoute) -> None:
@@ -226,3 +229,35 @@ class StableAddresses:
         self._watch()
         self._changed.set()
         self._changed = asyncio.Event()
+
+
+def scope_of(order: RunAttempt, variable: str, *, engine: Engine | None) -> str:
+    """Where a stable address listens, so that it is reachable wherever the service's own address would
+    be.
+
+    A job may pass the address on to jobs on other machines, and a container has its own loopback.
+
+    Who needs to reach the address in this variable; "" if the job has no network.
+    """
+    spec, direct = order.spec, order.env.get(variable)
+    if spec.isolation != "process" and not spec.network:
+        return ""
+    if spec.isolation == "container" and engine is not None and not engine.shares_network():
+        return control.CONTAINERS
+    is_local = direct is not None and is_loopback(split_address(direct)[0])
+    return control.MACHINE if is_local else control.WORKERS
+
+
+def reachable_host(*candidates: str) -> str:
+    """The first that is an address of this machine other than loopback, as an IP address. Blocks."""
+    for host in filter(None, candidates):
+        try:
+            family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
+            with socket.socket(family, kind) as probe:
+                probe.bind(address)
+        except (OSError, UnicodeError):
+            continue
+        found = ipaddress.ip_address(address[0])
+        if not (found.is_loopback or found.is_unspecified or found.is_link_local):
+            return str(found)
+    return LOOPBACK

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import configparser
 import contextlib
 import functools
+import os
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
@@ -11,7 +13,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.exec.attempt_errors import NotPrepared
-from titan.exec.python import pip_config
 from titan.exec.python.builds import Builder
 from titan.project.environment import Declaration, requirement_lines, table
 
@@ -34,6 +35,7 @@ _NO_GIT: Final = dict.fromkeys(
     _UNKNOWN_VERSION,
 )
 _POETRY_RANGE: Final = re.compile(r"([\^~])(?!=) *(\d+)\.(\d+)(\.\d+)?")
+_OPTIONS: Final = ("index-url", "extra-index-url", "find-links", "trusted-host", "no-index", "cert")
 
 
 @functools.cache
@@ -68,7 +70,7 @@ def job_settings(job_env: Mapping[str, str], *, is_sandboxed: bool) -> dict[str,
 def uv_env(builder: Builder, settings: Mapping[str, str]) -> dict[str, str]:
     """The variables of every uv command."""
     with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
-        configured = pip_config.as_variables(builder.env)
+        configured = as_variables(builder.env)
     env = {**_NO_GIT, **configured, **builder.env, **settings}
     # A hard link would let a job that edits an installed file corrupt uv's cache.
     env |= {"UV_LINK_MODE": "copy", "UV_NO_PROGRESS": "1", "NO_COLOR": "1", "UV_NO_WRAP": "1"}
@@ -167,3 +169,32 @@ def _name_of(folder: Path) -> str:
         if found := re.search(r"""^name *= *["']([\w.-]+)""", text, re.MULTILINE):
             return found[1]
     return "unknown"
+
+
+def as_variables(env: Mapping[str, str]) -> dict[str, str]:
+    """The settings that pip would read under `env`, as its variables. Unreadable files are skipped."""
+    sections: dict[str, dict[str, str]] = {"global": {}, "install": {}}
+    for path in _files(env):
+        parser = configparser.RawConfigParser(strict=False)
+        with contextlib.suppress(OSError, ValueError, configparser.Error):
+            parser.read_string(path.read_text("utf-8-sig") if path.is_file() else "")
+        for name in sections.keys() & parser.sections():
+            for option, value in parser.items(name):
+                sections[name][option.replace("_", "-").removeprefix("--")] = value
+    found = sections["global"] | sections["install"]
+    return {
+        f"PIP_{option.upper().replace('-', '_')}": " ".join(found[option].split())
+        for option in _OPTIONS
+        if found.get(option)
+    }
+
+
+def _files(env: Mapping[str, str]) -> list[Path]:
+    """In pip's order: later ones override. Installers get no `XDG_*` variables."""
+    named, home = env.get("PIP_CONFIG_FILE", ""), Path(env.get("HOME", "/"))
+    if named == os.devnull:
+        return []
+    system = [Path("/etc/xdg/pip/pip.conf"), Path("/etc/pip.conf")]
+    if named and os.path.exists(named):  # noqa: PTH110 - never raises
+        return [*system, Path(named)]
+    return [*system, home / ".pip/pip.conf", home / ".config/pip/pip.conf"]

@@ -1,12 +1,15 @@
-"""The services that run here: who asks for their health, and how a probe by command is run.
+"""Health checks: one task for each running service reports changes, and services that stay unhealthy.
 
-Owns them between the start of their process and the end of their attempt.
+The last report is repeated after each registration, since a leader may have died with it. A check by
+command is a process of the warden, so it cannot outlive the worker.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -14,19 +17,27 @@ from titan.errors import TitanError
 from titan.exec.core_events import Event, UnhealthyTooLong
 from titan.exec.isolation.context import JobVariables, ProcessContext
 from titan.exec.isolation.launcher import IsolationLauncher
-from titan.exec.services.prober import Prober
+from titan.exec.services import probes
 from titan.exec.services.probes import ProbeFailed
+from titan.exec.services.thresholds import STARTING, HealthThresholds
+from titan.exec.warden.custody import now_ms
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.ids import AttemptId
+from titan.spec.durations import in_words
 from titan.spec.model import JobSpec
-from titan.spec.service import HealthSpec
+from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HealthSpec
 from titan.wire.messages import ServiceHealth
 
 _PROBE_MARGIN_S: Final = 1.0
+log = logging.getLogger(__name__)
+
+_DETAIL_CHARS_MAX: Final = 200
+_EXPLAIN_FIRST_MS: Final = 1_000  # most services have started by then
+_EXPLAIN_EVERY_MS: Final = 5_000  # each is an entry of the log
 
 
 class ServiceMonitor:
-    """The prober's `Owner`."""
+    """`on_broken` is told of a defect in a task: then nobody checks that service any more."""
 
     def __init__(
         self,
@@ -43,36 +54,97 @@ class ServiceMonitor:
         self._isolation = isolation
         self._variables = variables
         self._feed = feed
-        self.on_health = on_health
-        self.on_broken = on_broken
-        self._prober = Prober(self, host=host)
-        self._running: dict[AttemptId, ProcessContext] = {}
+        self._on_health = on_health
+        self._on_broken = on_broken
+        self._host = host
+        self._tasks: dict[AttemptId, asyncio.Task[None]] = {}
+        self._told: dict[AttemptId, ServiceHealth] = {}
 
     @property
     def health(self) -> tuple[ServiceHealth, ...]:
-        """What has been told of the services that run."""
-        return tuple(self._prober.told)
+        """What was last reported of each running service."""
+        return tuple(self._told.values())
 
     def began(self, context: ProcessContext, *, health: ServiceHealth | None = None) -> None:
         """A service's process runs. `health`: as the previous worker process last reported it."""
-        self._running[context.key] = context
-        self._prober.began(context.order, health=health)
+        if health is not None:
+            self._told[context.key] = health
+        task = asyncio.create_task(self._watch(context), name=f"health of attempt {context.key}")
+        self._tasks[context.key] = task
+        task.add_done_callback(self._over)
 
     def ended(self, attempt: AttemptId) -> None:
         """A service's attempt is over."""
-        self._running.pop(attempt, None)
-        self._prober.ended(attempt)
+        self._told.pop(attempt, None)
+        if (task := self._tasks.pop(attempt, None)) is not None:
+            task.cancel()
 
     async def close(self) -> None:
-        """Ask nobody any more."""
-        await self._prober.close()
+        """Stop all checks."""
+        tasks = list(self._tasks.values())
+        for attempt in list(self._tasks):
+            self.ended(attempt)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def run_probe(self, attempt: AttemptId, health: HealthSpec) -> int:
-        """Run a probe's command beside the service, as the service is run; its exit code.
+    async def _watch(self, context: ProcessContext) -> None:
+        order = context.order
+        health = order.spec.health or DEFAULT_HEALTH
+        judge = HealthThresholds(health, order.spec.restart or DEFAULT_RESTART, now_ms=now_ms())
+        if (known := self._told.get(order.attempt)) is not None and known.health != STARTING:
+            judge.health = known.health
+        told_ms = now_ms() - _EXPLAIN_EVERY_MS + _EXPLAIN_FIRST_MS
+        while True:
+            await asyncio.sleep(judge.next_in_ms(now_ms=now_ms()) / 1000)
+            why = await self._ask(context, health)
+            if judge.hear(ok=not why, now_ms=now_ms()):
+                self._tell(order.attempt, judge.health, why)
+            elif not judge.health and why:
+                told_ms = self._explain(order.attempt, why, told_ms=told_ms)
+            if judge.is_hopeless(now_ms=now_ms()):
+                self._feed(UnhealthyTooLong(attempt=order.attempt))
+                return
+
+    def _explain(self, attempt: AttemptId, why: str, *, told_ms: int) -> int:
+        """Say now and then why it is still starting; when that was last."""
+        known = self._told.get(attempt)
+        if now_ms() - told_ms < _EXPLAIN_EVERY_MS or (known and known.detail == why):
+            return told_ms
+        self._tell(attempt, STARTING, why)
+        return now_ms()
+
+    def _over(self, done: asyncio.Task[None]) -> None:
+        if not done.cancelled() and (error := done.exception()) is not None:
+            log.error("%s broke", done.get_name(), exc_info=error)
+            self._on_broken(error)
+
+    def _tell(self, attempt: AttemptId, health: str, why: str) -> None:
+        told = ServiceHealth(attempt=attempt, health=health, detail=why[:_DETAIL_CHARS_MAX])
+        self._told[attempt] = told
+        self._on_health(told)
+
+    async def _ask(self, context: ProcessContext, health: HealthSpec) -> str:
+        """One question; what is wrong, "" when nothing is."""
+        try:
+            async with asyncio.timeout(health.timeout_ms / 1000):
+                await self._question(context, health)
+        except TimeoutError:
+            return f"no response within {in_words(health.timeout_ms)}"
+        except ProbeFailed as error:
+            return str(error)
+        return ""
+
+    def _question(self, context: ProcessContext, health: HealthSpec) -> Awaitable[None]:
+        if health.kind == "http":
+            return probes.http(self._host, context.order.port, health.path)
+        if health.kind == "command":
+            return self._run_command(context, health)
+        return probes.tcp(self._host, context.order.port)
+
+    async def _run_command(self, context: ProcessContext, health: HealthSpec) -> None:
+        """Run a probe's command beside the service, as the service is run. Raises `ProbeFailed`.
 
         It is killed when the caller stops waiting. Its output goes nowhere.
         """
-        context = self._running[attempt]
         spec = JobSpec(id=context.order.spec.id, argv=health.argv, shell=health.shell)
         try:
             launch = self._isolation.probe(context, spec, self._variables.of_attempt(context))
@@ -80,7 +152,7 @@ class ServiceMonitor:
             raise ProbeFailed(f"the health command cannot run: {error}") from None
         timeout_s = health.timeout_ms / 1000 + _PROBE_MARGIN_S  # the asker gives up before
         try:
-            return await self._tools.run(
+            code = await self._tools.run(
                 launch.argv,
                 env=launch.env,
                 log=Path(os.devnull),
@@ -90,7 +162,5 @@ class ServiceMonitor:
             )
         except HelperFailed as error:
             raise ProbeFailed(str(error)) from None
-
-    def on_hopeless(self, attempt: AttemptId) -> None:
-        """A service has been unhealthy for too long."""
-        self._feed(UnhealthyTooLong(attempt=attempt))
+        if code != 0:
+            raise ProbeFailed(f"the health command ended with exit code {code}")
