@@ -80,8 +80,9 @@ async def test_folders_that_a_cleaner_took_are_made_anew(
     files = bundle(master, go_sh="echo fine")
     master.say(order(1, file="go.sh", bundle=files))
     assert (await result(master, 1)).exit_code == 0
+    await until(lambda: running.worker._parts._workspaces.is_ready(files))  # kept for the next job
     for folder in running.data.iterdir():
-        if folder.is_dir():  # moved first: the worker may still be cleaning up after the job
+        if folder.is_dir():  # moved first: the worker may still be writing there
             remove_tree(folder.rename(tmp_path / f"deleted-{folder.name}"))
     master.say(order(2, file="go.sh", bundle=files))
     await until(lambda: master.released == [2])

@@ -130,6 +130,8 @@ class WorkingCopy:
                 os.chown(path, *folder.identity[2:4], follow_symlinks=False)
             is_same = _identity(path) == folder.identity
         except FileNotFoundError:
+            if name == _TOP:
+                raise  # by its errno, the worker knows that its own folders are gone
             is_same = False
         if not is_same:
             if name == _TOP:
