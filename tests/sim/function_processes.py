@@ -106,6 +106,8 @@ class SimFunctionProcess:
                 code = await self._call_once(isolated)
         except Crash as crash:
             (code,) = crash.args
+            if isolated is not None:
+                code = code or 1  # with 0 it would complete: see the track record in README.md
         except OSError:  # its folder was emptied
             code = 1
         self._exit(code)
