@@ -13,6 +13,7 @@ import time
 from fractions import Fraction
 from pathlib import Path
 
+from titan import __version__
 from titan.sdk import CallFailed, TitanClient, TitanJob, pipeline, task
 
 ENDS_BETWEEN_WORKERS = ("early-command", "early-call")
@@ -29,6 +30,7 @@ touch {folder}/$TITAN_JOB_ID.ended
 
 
 def hold(folder: str, name: str) -> None:
+    assert __version__ == "0.3.0", "the process of the call must be the release's own"
     print("before", flush=True)
     with Path(folder, "starts").open("a") as starts:
         print(name, file=starts)

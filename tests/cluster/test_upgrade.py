@@ -302,12 +302,13 @@ async def held_jobs(
         env={**os.environ, **env, "TITAN_MASTERS": ",".join(cluster.addresses)},
     )  # fmt: skip
     report: dict[str, Any] = {}
+
+    async def started() -> set[str]:
+        assert process.returncode is None
+        return set((folder / "starts").read_text().split())
+
     try:
-        await wait_until(
-            lambda: asyncio.to_thread((folder / "starts").read_text),
-            lambda starts: starts.count("\n") == len(released_jobs.HELD),
-            timeout_s=2 * PATIENCE_S,
-        )
+        await wait_until(started, set(released_jobs.HELD).issubset, timeout_s=2 * PATIENCE_S)
         yield report
         out, _ = await asyncio.wait_for(process.communicate(), PATIENCE_S)
         assert process.returncode == 0
@@ -338,7 +339,9 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
     cluster = Cluster(tmp_path / "c", masters=3, workers=1, slots=len(released_jobs.HELD) + 3)
     masters, new_masters = cluster.masters, list(cluster.masters)
     masters[:] = [master.with_options(env=latest) for master in masters]
-    worker = cluster.workers[0] = cluster.workers[0].with_options(env=of_worker)
+    # Without the variable, its function processes would import this checkout's Titan.
+    worker = cluster.workers[0].with_options("--env", "PYTHONPATH", env=of_worker)
+    cluster.workers[0] = worker
     client = cluster.client
     try:
         cluster.processes.start()
