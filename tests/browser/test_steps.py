@@ -9,7 +9,7 @@ import pytest
 
 from tests.browser.test_dashboard import base, expect_text
 from tests.cluster.cluster import Cluster
-from titan.cli.display.steps import say_steps
+from titan.cli.monitor.jobs import say_steps
 from titan.sdk import TitanJob
 
 if TYPE_CHECKING:

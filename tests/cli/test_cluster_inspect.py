@@ -17,7 +17,7 @@ from tests.fsm.driver import MachineDriver, job
 from tests.golden.replay import FOLDER, entries_of, member_node
 from titan import limits
 from titan.api.coordination import KvPut
-from titan.cli.operate.cluster_inspect import inspect
+from titan.cli.operate.cluster import inspect
 from titan.consensus.digests import Digests, Diverged
 from titan.errors import UserError
 from titan.master.state.replica import Replica

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from titan.cli.servers.env_file import read_env_file
+from titan.cli.servers.up import read_env_file
 from titan.errors import UserError
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from titan.cli.log_writer import LogWriter
+from titan.cli.log_output import LogWriter
 from titan.limits import LOG_LINES_WAITING_MAX
 
 

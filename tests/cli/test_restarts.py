@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from titan.cli.servers.restarts import Restarts
+from titan.cli.servers.up import Restarts
 
 
 class Member:

@@ -9,7 +9,7 @@ import pytest
 
 from titan.cli import ask
 from titan.cli import main as cli_main
-from titan.cli.servers.env_file import read_env_file
+from titan.cli.servers.up import read_env_file
 from titan.cli.submit.many import items_of
 from titan.errors import UserError
 from titan.pipeline_file.loader import load_pipeline

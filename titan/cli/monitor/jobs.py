@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,11 +16,11 @@ from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
 from titan.api.runs import RunView
 from titan.api.states import AttemptRecord
+from titan.api.steps import StepView
 from titan.cli import ask, output
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.ranks import print_ranks
-from titan.cli.display.steps import say_steps
 from titan.cli.monitor.runs import labels_words
 from titan.cli.options import json_option, masters_option
 from titan.cli.targets import (
@@ -328,3 +330,48 @@ def retry(*, run: str, job: str, masters: ask.Masters) -> None:
 
     found = ask.run(masters, about(target, work))
     output.say(f"job {found.job} of run {found.run} will run again")
+
+
+# How the steps of a job are shown: as a tree, with time and what was spent.
+
+
+def say_steps(steps: Sequence[StepView], *, numbers: Mapping[int, int]) -> None:
+    """The table, if there are any. `numbers`: which of the job's attempts each id is."""
+    if steps:
+        spent = _spent(steps)
+        output.print_table(
+            ("step", "took", "spent", "#attempt"),
+            [
+                (
+                    "  " * depth + step.name,
+                    output.took(1, 1 + step.duration_ms),
+                    ", ".join(f"{amount:,} {unit}" for unit, amount in spent[step.key].items())
+                    or "-",
+                    str(numbers.get(step.attempt, "-")),
+                )
+                for depth, step in as_tree(steps)
+            ],
+            empty="",
+        )
+
+
+def _spent(steps: Sequence[StepView]) -> dict[str, Counter[str]]:
+    """By each step and those inside of it."""
+    spent = {step.key: Counter(step.units) for step in steps}
+    for depth, step in reversed(list(as_tree(steps))):
+        if depth:
+            spent[step.above].update(spent[step.key])
+    return spent
+
+
+def as_tree(steps: Sequence[StepView]) -> Iterator[tuple[int, StepView]]:
+    """Each step with its depth, before those inside of it; otherwise as they began."""
+    known = {step.key for step in steps}
+    inside: dict[str, list[StepView]] = {}
+    for step in sorted(steps, key=lambda one: one.ended_ms - one.duration_ms):
+        inside.setdefault(step.above if step.above in known else "", []).append(step)
+    waiting = [(0, step) for step in reversed(inside.get("", []))]
+    while waiting:
+        depth, step = waiting.pop()
+        yield depth, step
+        waiting += [(depth + 1, one) for one in reversed(inside.get(step.key, []))]

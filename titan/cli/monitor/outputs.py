@@ -9,13 +9,14 @@ import json
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+import msgspec
 
 from titan.cli import ask, output
-from titan.cli.monitor.items import print_items
 from titan.cli.options import json_option, masters_option
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled
 from titan.errors import TransientResult
+from titan.sdk.names import Target
 
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
@@ -118,3 +119,18 @@ def _text(value: Any) -> str:
     if isinstance(value, bytes):
         return f"{len(value)} bytes"
     return "" if value is None else json.dumps(value, ensure_ascii=False)
+
+
+# `titan output --stream`: the items of a generator task, as JSON lines.
+
+
+async def print_items(client: AsyncClient, *, target: Target) -> None:
+    """Until the job has finished. Bytes are base64, and arrays are lists."""
+    job = await found_job(client, target)
+    async for item in client.stream(job.run, job.id):
+        plain = msgspec.to_builtins(item, enc_hook=_plain, str_keys=True)
+        output.print_data(json.dumps(plain, ensure_ascii=False) + "\n")
+
+
+def _plain(value: object) -> object:
+    return value.tolist() if hasattr(value, "tolist") else str(value)

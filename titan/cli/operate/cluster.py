@@ -1,25 +1,30 @@
-"""`titan cluster`: the masters."""
+"""`titan cluster`: membership and leadership of the masters, retention, and inspection of their files."""
 
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
 
 from titan.api.backups import BackupPlanView
+from titan.api.cluster import Retention
 from titan.api.masters import masters_of, version_of
 from titan.api.printed import as_printed
+from titan.api.retention import PipelineRetention
 from titan.api.workers import WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import backup, recovery_key, scheduled_backups
-from titan.cli.operate.cluster_inspect import inspect
-from titan.cli.operate.retention import retention
 from titan.cli.options import json_option, masters_option
 from titan.config import split_address
+from titan.errors import UserError
+from titan.limits import BLOB_LEASE_MS_MIN
 from titan.sdk import caller
+from titan.spec.byte_sizes import format_size
+from titan.spec.durations import in_words, seconds_in
 from titan.spec.version_gates import Since
 from titan.wire.messages import (
     AddMaster,
@@ -32,6 +37,7 @@ from titan.wire.messages import (
 )
 
 if TYPE_CHECKING:
+    from titan.master.state.inspection import Comparison, Summary
     from titan.sdk import AsyncClient
 
 SNAPSHOT_TIMEOUT_S: Final = 150.0
@@ -170,6 +176,92 @@ def transfer(*, address: str, masters: ask.Masters) -> None:
     output.say(f"{answer.address} is the leader")
 
 
+def _seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> float | None:
+    """Those of a length of time."""
+    if text is None:
+        return None
+    found, least_s = seconds_in(text), BLOB_LEASE_MS_MIN / 1000 if param.name == "files_s" else 0.0
+    if found is None:
+        raise click.BadParameter(f"invalid duration {text!r}: use 7d, 12h or 3600")
+    if found < least_s:
+        raise click.BadParameter(f"{text} is less than {least_s:g} s")
+    return found
+
+
+@click.command()
+@click.option("--runs", type=click.IntRange(min=0), help="Maximum number of finished runs to keep.")
+@click.option(
+    "--jobs", type=click.IntRange(min=0), help="Maximum total number of jobs in retained runs."
+)
+@click.option("--for", "keep_s", metavar="TIME", callback=_seconds,
+              help="How long to keep a run after it finishes.")  # fmt: skip
+@click.option("--size", metavar="SIZE",
+              help="Maximum total size of the files of finished runs; 0 for no limit.")  # fmt: skip
+@click.option("--files-for", "files_s", metavar="TIME", callback=_seconds,
+              help="How long to keep unreferenced files after upload.")  # fmt: skip
+@click.option("--pipeline", metavar="NAME",
+              help="Set --runs, --for and --size for one pipeline; 0 removes a limit.")  # fmt: skip
+@masters_option()
+@json_option()
+def retention(
+    *, runs: int | None, jobs: int | None, keep_s: float | None, size: str | None,
+    files_s: float | None, pipeline: str | None, masters: ask.Masters, as_json: bool,
+) -> None:  # fmt: skip
+    """Show or set retention for finished runs and files.
+
+    Omitted settings are unchanged.
+
+    \b
+    Examples:
+      titan cluster retention --runs 1000 --jobs 100000 --for 7d
+      titan cluster retention --pipeline train --runs 20 --size 500GB
+    """
+    if pipeline is not None and {jobs, files_s} != {None}:
+        raise UserError("--jobs and --files-for apply to the cluster, not to one pipeline")
+
+    async def work(client: AsyncClient) -> tuple[Retention, list[PipelineRetention]]:
+        is_change = {runs, jobs, keep_s, size, files_s} != {None}
+        if is_change and pipeline is not None:
+            await client.set_pipeline_retention(pipeline, runs=runs, keep_s=keep_s, size=size)
+        elif is_change:
+            await client.set_retention(
+                runs=runs, jobs=jobs, keep_s=keep_s, files_s=files_s, size=size
+            )
+        has_own = version_of(await client.cluster_info()) >= Since.PIPELINE_RETENTION
+        own = await client.list_pipeline_retention() if has_own else []
+        return await client.get_retention(), [one for one in own if pipeline in (None, one.name)]
+
+    policy, pipelines = ask.run(masters, work)
+    if as_json:
+        output.print_json(
+            msgspec.to_builtins(policy) | {"pipelines": msgspec.to_builtins(pipelines)}
+        )
+    else:
+        _print(policy, pipelines)
+
+
+def _print(policy: Retention, pipelines: list[PipelineRetention]) -> None:
+    output.say(
+        f"finished runs      the latest {policy.runs_max}, up to {policy.jobs_max} jobs in total"
+    )
+    output.say(f"kept for           {in_words(policy.keep_ms)}")
+    if policy.bytes_max:
+        output.say(f"their files        up to {format_size(policy.bytes_max)}")
+    output.say(f"unreferenced files {in_words(policy.lease_ms)}")
+    rows = [
+        (
+            one.name,
+            str(one.runs_max or "-"),
+            in_words(one.keep_ms) if one.keep_ms else "-",
+            format_size(one.bytes_max) if one.bytes_max else "-",
+        )
+        for one in pipelines
+    ]
+    if rows:
+        output.say("")
+        output.print_table(("pipeline", "#runs", "kept for", "#size"), rows, empty="")
+
+
 for _command in (
     backup.snapshot,
     backup.snapshots,
@@ -178,6 +270,85 @@ for _command in (
     retention,
 ):
     cluster.add_command(_command)
+
+
+@click.command()
+@click.argument("path", metavar="DIR", type=click.Path(path_type=Path))
+@click.option("--diff", "other", metavar="DIR", type=click.Path(path_type=Path),
+              help="Compare with another master and name the tables that differ.")  # fmt: skip
+@json_option()
+def inspect(*, path: Path, other: Path | None, as_json: bool) -> None:
+    """Summarize a master's journal and snapshots, offline.
+
+    DIR is a master's data directory or a snapshot file; it is only read. The exit code is 1 if a file is
+    damaged or the states differ.
+
+    \b
+    titan cluster inspect master-1 --diff master-2
+    """
+    from titan.master.state import inspection
+
+    found = inspection.summarize(path) if other is None else inspection.compare(path, other)
+    if as_json:
+        output.print_json(msgspec.to_builtins(found))
+    elif isinstance(found, inspection.Summary):
+        _show_summary(found)
+    else:
+        _show_comparison(found)
+    if not found.is_clean:
+        raise click.exceptions.Exit(1)
+
+
+def _show_files(summary: Summary) -> None:
+    journal = "entries {} to {}".format(*summary.journal) if summary.journal else "none"
+    source = summary.replayed_from or "the start of the journal"
+    output.say(summary.path)
+    output.say(f"  cluster    {summary.cluster_id or 'unknown'}, version {summary.version}")
+    output.say(f"  journal    {journal}")
+    output.say(f"  snapshots  {', '.join(f'at {one}' for one in summary.snapshots) or 'none'}")
+    output.say(f"  state      at entry {summary.index}, from {source}")
+    output.say(f"  digest     {summary.digest[:16] or 'unknown'}")
+    for problem in summary.problems:
+        output.say(f"  problem    {problem}")
+    output.say("")
+
+
+def _show_summary(summary: Summary) -> None:
+    _show_files(summary)
+    tables = sorted(summary.tables.items(), key=lambda item: -item[1].size_bytes)
+    rows = [(name, f"{table.rows:,}", f"{table.size_bytes:,}") for name, table in tables]
+    output.print_table(("table", "#rows", "#bytes"), rows, empty="no readable tables")
+    if counts := [(tag, f"{count:,}") for tag, count in summary.commands.items()]:
+        output.say("")
+        output.print_table(("command", "#in journal"), counts, empty="")
+
+
+def _show_comparison(found: Comparison) -> None:
+    _show_files(found.left)
+    _show_files(found.right)
+    if found.left.cluster_id != found.right.cluster_id:
+        output.say("these are different clusters")
+    elif found.first_different_entry is not None:
+        output.say(
+            f"the journals differ from entry {found.first_different_entry}; "
+            "this is normal only for entries that were never committed"
+        )
+    if found.left.index != found.right.index:
+        output.say("the files have no entry in common: differences include ordinary changes")
+    rows = [
+        (name, f"{one.count:,}", ", ".join(one.keys) + (", …" if one.count > len(one.keys) else ""))
+        for name, one in found.different_tables.items()
+    ]
+    if rows:
+        output.print_table(("table", "#differing", "keys"), rows, empty="")
+    else:
+        output.say("no table differs")
+    if found.changed_later:
+        output.say(
+            f"later entries, which only one side has, change: {', '.join(found.changed_later)}"
+        )
+
+
 cluster.add_command(inspect)
 cluster.add_command(recovery_key.recovery_key)
 

@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
@@ -22,12 +22,11 @@ from titan.cli.options import json_option, masters_option
 from titan.cli.saved import pipeline_changes
 from titan.cli.submit.local_files import note
 from titan.errors import InvalidSpec, UserError
-from titan.files.text_files import read_stream
+from titan.files.text_files import read_stream, split_lines
 from titan.ids import Digest, JobId
 from titan.limits import CRONTAB_BYTES_MAX
-from titan.pipeline_file import crontab
 from titan.sdk.caller import owner
-from titan.spec.cron import zone_of
+from titan.spec.cron import Calendar, zone_of
 from titan.spec.model import JobSpec, PipelineSpec, ScheduleSpec
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ _NAME_CHARS: Final = 40
 
 class _Import(NamedTuple):
     name: str
-    entry: crontab.Entry
+    entry: Entry
     steps: tuple[Step, ...]
 
 
@@ -90,11 +89,11 @@ def import_crontab(
         has_users = path == Path("/etc/crontab") or path.parent.name == "cron.d"
     prefix = _slug(prefix or path.stem) or "crontab"
     text = read_stream(file, bytes_max=CRONTAB_BYTES_MAX)
-    lines = list(crontab.read(text, has_users=has_users, timezone=_zone(timezone)))
+    lines = list(read_crontab(text, has_users=has_users, timezone=_zone(timezone)))
     tags = tuple(filter(None, map(str.strip, requirement.split(",")))) or ("GENERAL",)
     found = list(_imports(lines, prefix=prefix, requirement=tags, paused=paused))
     imports = [one for one in found if isinstance(one, _Import)]
-    problems = [one for one in found if isinstance(one, crontab.Problem)]
+    problems = [one for one in found if isinstance(one, Problem)]
     if not found and not prune:
         raise UserError(f"{file.name} has no cron jobs")
     if prune and problems:
@@ -130,16 +129,16 @@ def _program(command: str) -> str:
 
 
 def _imports(
-    lines: Iterable[crontab.Entry | crontab.Problem],
+    lines: Iterable[Entry | Problem],
     *,
     prefix: str,
     requirement: tuple[str, ...],
     paused: bool,
-) -> Iterator[_Import | crontab.Problem]:
+) -> Iterator[_Import | Problem]:
     """A name depends on the command, so that it survives a change of the time or of other lines."""
     seen: Counter[str] = Counter()
     for entry in lines:
-        if isinstance(entry, crontab.Problem):
+        if isinstance(entry, Problem):
             yield entry
             continue
         digest = hashlib.sha256(
@@ -155,13 +154,13 @@ def _imports(
                 spec, name=name, bundle=Digest(""), labels={_LABEL: prefix}, owner=owner()
             )
         except UserError as error:
-            yield crontab.Problem(entry.line, str(error))
+            yield Problem(entry.line, str(error))
         else:
             schedule = SetSchedule(name=name, pipeline=name, spec=when, owner=owner())
             yield _Import(name, entry, (save, schedule))
 
 
-def _job(entry: crontab.Entry, requirement: tuple[str, ...]) -> JobSpec:
+def _job(entry: Entry, requirement: tuple[str, ...]) -> JobSpec:
     env = {name: value for name, value in entry.env.items() if name not in _FOR_CRON}
     if reserved := [name for name in env if name.startswith("TITAN_")]:
         raise UserError(f"the variable {reserved[0]} is reserved")
@@ -197,7 +196,7 @@ async def _apply(client: AsyncClient, imports: list[_Import], *, prefix: str, pr
 
 
 def _report(
-    imports: list[_Import], problems: list[crontab.Problem], *, dry_run: bool, as_json: bool
+    imports: list[_Import], problems: list[Problem], *, dry_run: bool, as_json: bool
 ) -> None:
     shown = ("line", "cron", "timezone", "user", "command", "stdin")
     if as_json:
@@ -223,3 +222,82 @@ def _report(
     if imports:
         done = "dry run: nothing was imported" if dry_run else "imported; now disable these in cron"
         output.say(done, err=True)
+
+
+# Reads a crontab as cron does: variables, `%`, aliases, `CRON_TZ` and the user column.
+
+
+_VARIABLE: Final = re.compile(r"([A-Za-z_][^\s=]*)\s*=\s*(.*?)\s*")
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_USER: Final = re.compile(r"[A-Za-z_][\w.-]*")
+_ESCAPE_OR_PERCENT: Final = re.compile(r"\\.|%", re.DOTALL)
+_TIME_FIELDS: Final = 5
+
+
+class Entry(NamedTuple):
+    """A line that schedules a command, with the variables above it."""
+
+    line: int
+    cron: str
+    timezone: str
+    user: str  # "" in a personal crontab
+    command: str
+    stdin: str
+    env: Mapping[str, str]
+
+
+class Problem(NamedTuple):
+    """A line that cannot be imported."""
+
+    line: int
+    why: str
+
+
+def read_crontab(text: str, *, has_users: bool, timezone: str) -> Iterator[Entry | Problem]:
+    """The entries and invalid lines, in order. `timezone` applies where `CRON_TZ` is not set."""
+    env: dict[str, str] = {}
+    for number, raw in enumerate(split_lines(text), start=1):
+        line = raw.lstrip(" \t")
+        if not line.strip() or line.startswith("#"):
+            continue
+        try:
+            if found := _VARIABLE.fullmatch(line):
+                if not _NAME.fullmatch(found[1]):
+                    raise ValueError(f"invalid variable name {found[1][:60]!r}")
+                env[found[1]] = _unquoted(found[2])
+            else:
+                zone = env.get("CRON_TZ") or timezone
+                yield _entry(number, line, has_users=has_users, timezone=zone, env=dict(env))
+        except ValueError as error:
+            yield Problem(number, str(error))
+
+
+def _unquoted(value: str) -> str:
+    is_quoted = len(value) > 1 and value[0] in "'\"" and value[0] == value[-1]
+    return value[1:-1] if is_quoted else value
+
+
+def _entry(
+    number: int, line: str, *, has_users: bool, timezone: str, env: Mapping[str, str]
+) -> Entry:
+    line = line.removeprefix("-")  # tells cronie not to log the command
+    count = 1 if line.startswith("@") else _TIME_FIELDS
+    *fields, rest = re.split(r"[ \t]+", line, maxsplit=count + has_users)
+    if len(fields) < count + has_users or not rest.strip():
+        columns = "a user and a command" if has_users else "a command"
+        raise ValueError(f"expected five time fields or an alias such as @daily, then {columns}")
+    cron, user = " ".join(fields[:count]), "".join(fields[count:])
+    Calendar(cron, timezone=timezone)
+    if has_users and not _USER.fullmatch(user):
+        raise ValueError(f"expected a user name after the time, not {user[:60]!r}")
+    command, *lines = _split_at_percent(rest)
+    stdin = "\n".join(lines)
+    if lines and not stdin.endswith("\n"):
+        stdin += "\n"
+    return Entry(number, cron, timezone, user, command, stdin, env)
+
+
+def _split_at_percent(text: str) -> list[str]:
+    """`%` ends a line, and `\\%` is a percent sign. Other escapes are left for the shell."""
+    marked = _ESCAPE_OR_PERCENT.sub(lambda one: {"%": "\n", "\\%": "%"}.get(one[0], one[0]), text)
+    return marked.split("\n")

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import itertools
 import json
 import os
 import time
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import click
+from dotenv.parser import Binding, parse_stream
+from dotenv.variables import Variable, parse_variables
 
+from titan.backoff import Backoff
 from titan.cli import ask, output
 from titan.cli.local import (
     HTTP_PORT,
@@ -26,12 +32,12 @@ from titan.cli.local import (
 from titan.cli.options import json_option, log_format_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import process
-from titan.cli.servers.env_file import read_env_file
-from titan.cli.servers.restarts import Restarts
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
 from titan.files import data_folders
+from titan.files.text_files import read_text
 from titan.polling import Poll
+from titan.spec.secrets import why_not_name
 
 READY_TIMEOUT_S: Final = 30.0
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
@@ -248,3 +254,124 @@ async def pause(stop: asyncio.Event, *, timeout_s: float) -> None:
             await stop.wait()
     except TimeoutError:
         return
+
+
+# `.env` files for `titan up --env-file`, parsed by python-dotenv. Messages never show a value.
+
+
+def read_env_file(path: Path, *, around: Mapping[str, str]) -> dict[str, str]:
+    """The variables of a file. Raises `UserError` for a line that `dotenv_values` would skip.
+
+    `around` is the environment: it has the value of a bare NAME, and of a `${NAME}` not set above.
+    """
+    found: dict[str, str] = {}
+    for binding in parse_stream(io.StringIO(read_text(path))):
+        where = f"{path}, line {_line_of(binding)}"
+        if binding.error:
+            raise UserError(
+                f"{where} cannot be parsed", hint="write NAME=value, and close all quotes"
+            )
+        if binding.key is not None:
+            _check_name(binding.key, where=where)
+            found[binding.key] = _value(binding, {**around, **found}, where=where)
+    return found
+
+
+def _line_of(binding: Binding) -> int:
+    """A binding includes the blank lines before it."""
+    text = binding.original.string
+    return binding.original.line + text.removesuffix(text.lstrip()).count("\n")
+
+
+def _check_name(name: str, *, where: str) -> None:
+    if name.startswith("TITAN_"):
+        raise UserError(
+            f"{where}: {name} cannot be passed to jobs, because Titan sets their TITAN_* variables",
+            hint="remove the line, and export the variable in your shell if the CLI needs it",
+        )
+    if why_not_name(name):
+        raise UserError(
+            f"{where}: invalid environment variable name", hint="use letters, digits and _"
+        )
+
+
+def _value(binding: Binding, known: Mapping[str, str], *, where: str) -> str:
+    if binding.value is None:
+        if binding.key is None or binding.key not in known:
+            raise UserError(f"{where}: {binding.key} is not set here")
+        return known[binding.key]
+    if binding.original.string.partition("=")[2].lstrip().startswith("'"):
+        return binding.value  # no expansion in single quotes, as in a shell
+    parts = list(parse_variables(binding.value))
+    if any(
+        isinstance(one, Variable) and one.default is None and one.name not in known for one in parts
+    ):
+        output.say(f"warning: {where} refers to an unset variable, which is left empty", err=True)
+    return "".join(one.resolve(known) for one in parts)
+
+
+# Which members of a local cluster are started again, and when: those that ended by a fault.
+#
+# Pure but for the members themselves: time is an argument. One that ends again and again waits longer.
+
+
+_BACKOFF_S: Final = Backoff(1.0, cap=30.0)
+_STEADY_S: Final = 60.0  # who lived so long begins with the shortest wait again
+
+
+class Process(Protocol):
+    """A member, as far as it is needed here."""
+
+    name: str
+
+    @property
+    def exit_code(self) -> int | None:
+        """None while it runs."""
+
+    def start(self) -> None:
+        """Start it once more."""
+
+
+@dataclass(slots=True)
+class _Life:
+    began_s: float
+    restarts: int = 0  # since it last ran steadily
+    due_s: float | None = None  # while it waits to be started again
+
+
+class Restarts:
+    """Restarts members that died, with backoff. All members run when it is made."""
+
+    def __init__(self, *, now_s: float) -> None:
+        self._now_s = now_s
+        self._lives: dict[str, _Life] = {}
+        self._left: set[str] = set()  # told to go, by whomever
+
+    def look(self, member: Process, *, now_s: float) -> str:
+        """Start the member if it is time to; what to say of it, "" when it was said."""
+        life = self._lives.setdefault(member.name, _Life(self._now_s))
+        code = member.exit_code
+        if code is None or member.name in self._left:
+            return ""
+        if code == 0:
+            self._left.add(member.name)
+            return "exited"
+        if life.due_s is None:
+            if now_s - life.began_s >= _STEADY_S:
+                life.restarts = 0
+            wait_s = _BACKOFF_S.delay(life.restarts)
+            life.due_s, life.restarts = now_s + wait_s, life.restarts + 1
+            how = f"signal {-code}" if code < 0 else f"exit code {code}"
+            return f"died ({how}); restarting in {wait_s:.0f} s"
+        if now_s >= life.due_s:
+            try:
+                member.start()
+            except OSError as error:  # no memory or no room: what took them may be what ended it
+                life.due_s = now_s + _BACKOFF_S.cap
+                return f"failed to start ({error.strerror}); retrying in {_BACKOFF_S.cap:.0f} s"
+            life.began_s, life.due_s = now_s, None
+        return ""
+
+    def has_left(self, member: Process) -> bool:
+        """Whether it ended in peace, and stays away."""
+        return member.name in self._left

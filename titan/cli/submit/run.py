@@ -1,10 +1,11 @@
-"""`titan run` and `titan deploy`: work for the cluster; the first one stays with it."""
+"""`titan run` and `titan deploy`: both submit work, and `run` waits for it."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -13,11 +14,10 @@ import click
 from msgspec.structs import replace
 
 from titan.cli import ask, output
-from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
-from titan.cli.saved.run_saved import run_saved, saved_pipeline
+from titan.cli.options import Decorator, json_option, labels_option, masters_option, no_cache_option
 from titan.cli.submit import local_files, streams
-from titan.cli.submit.run_debugging import Debugging, debugging_options
 from titan.cli.submit.work import (
+    PIPELINES,
     Asked,
     Words,
     WorkCommand,
@@ -28,8 +28,9 @@ from titan.cli.submit.work import (
     work_options,
 )
 from titan.cli.submit.work_environment import check_environment, missing_package_hint
+from titan.cli.targets import complete_run
 from titan.cli.text import Styled
-from titan.errors import InvalidSpec, UserError
+from titan.errors import InvalidSpec, Unavailable, UserError
 from titan.ids import JobId
 from titan.sdk.names import resolve_run
 from titan.sdk.runs import Parameter
@@ -38,6 +39,70 @@ from titan.sdk.transport.discovery import first_masters
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient, AsyncRunHandle
     from titan.spec.model import ScheduleSpec
+
+
+@dataclass(frozen=True, kw_only=True)
+class Debugging:
+    """The options of `titan run` for debugging: a terminal, and single jobs of a pipeline."""
+
+    tty: bool = False
+    reads_stdin: bool = False  # through the terminal, as it is typed
+    only: tuple[str, ...] = ()
+    inputs_from: str = ""
+
+    @classmethod
+    def take(cls, options: dict[str, Any]) -> Debugging:
+        """Remove these from the command's options."""
+        tty = options.pop("tty")
+        names = (name.strip() for text in options.pop("only") for name in text.split(","))
+        return cls(
+            tty=tty,
+            reads_stdin=tty and options.pop("stdin"),
+            only=tuple(dict.fromkeys(filter(None, names))),
+            inputs_from=options.pop("inputs_from"),
+        )
+
+    def check(self, words: Words, asked: Asked, *, is_attached: bool) -> None:
+        """Raise `UserError` for what does not go together."""
+        is_pipeline = words.pipeline is not None
+        if self.inputs_from and not self.only:
+            raise UserError("--inputs-from needs --only JOB")
+        if self.only and not is_pipeline:
+            raise UserError("--only is for pipelines")
+        if not self.tty:
+            return
+        if is_pipeline and len(self.only) != 1:
+            raise UserError("-t gives one job a terminal", hint="select it with --only JOB")
+        conflicts = {
+            "--detach or --json": not is_attached,
+            "--each or --array": asked.each or asked.array,
+            "--retries": asked.retries,
+            "a service": not is_pipeline and is_service(words, asked),
+        }
+        if conflict := next((name for name, is_given in conflicts.items() if is_given), ""):
+            raise UserError(f"-t cannot be combined with {conflict}")
+
+
+def debugging_options() -> Decorator:
+    """The options of `Debugging`."""
+    options = (
+        click.option("-t", "--tty", is_flag=True,
+                     help="Give the job a terminal. With -i it is interactive, so that "
+                     "breakpoint() works. The job ends when you leave."),
+        click.option("--only", multiple=True, metavar="JOB",
+                     help="Run only this job of the pipeline; may be repeated."),
+        click.option("--inputs-from", default="", metavar="RUN", shell_complete=complete_run,
+                     help="With --only, take the results of upstream jobs and the parameters "
+                     "from this run."),
+    )  # fmt: skip
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
 
 _PLAIN: Final = Debugging()
 _params = click.option(
@@ -445,3 +510,42 @@ def read_pairs(pairs: tuple[str, ...], *, option: str = "--param") -> dict[str, 
             raise UserError(f"{option} {pair!r} is not NAME=VALUE")
         given[name] = text
     return given
+
+
+# `titan run NAME` and `titan deploy NAME`, where NAME is a saved pipeline.
+
+
+def saved_pipeline(given: Words, masters: ask.Masters) -> str:
+    """The saved pipeline that the words name, or "". A file or program of that name comes first."""
+    file = given.pipeline
+    if file is None or file.suffix in PIPELINES or file.exists():
+        return ""
+    name = given.words[0]
+
+    async def is_saved(client: AsyncClient) -> bool:
+        return any(one.name == name for one in await client.list_saved_dags())
+
+    try:
+        if not ask.run(masters, is_saved):
+            return ""
+    except Unavailable:
+        if masters is not None:
+            raise
+        return ""  # without a cluster, the missing file is the error
+    if len(given.words) > 1:
+        raise UserError(
+            f"{name} is a saved pipeline and takes no argument {given.words[1]!r}",
+            hint="--param NAME=VALUE",
+        )
+    return name
+
+
+def run_saved(ctx: click.Context, name: str, *, unsupported: str, detach: bool) -> int:
+    """Do as `titan pipelines run`. `unsupported` is a given option that it lacks."""
+    from titan.cli.saved import pipelines
+
+    if unsupported:
+        raise UserError(f"{unsupported} cannot be used with the saved pipeline {name}")
+    shared = {key: ctx.params[key] for key in ("pairs", "labels", "no_cache", "masters", "as_json")}
+    code: int = ctx.invoke(pipelines.run, name=name, detach=detach, version=None, **shared)
+    return code

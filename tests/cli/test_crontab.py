@@ -2,11 +2,11 @@
 
 import pytest
 
-from titan.pipeline_file.crontab import Entry, Problem, read
+from titan.cli.saved.crontab import Entry, Problem, read_crontab
 
 
 def lines(text, has_users=False):
-    return list(read(text, has_users=has_users, timezone="UTC"))
+    return list(read_crontab(text, has_users=has_users, timezone="UTC"))
 
 
 def test_variables_and_the_time_zone_apply_to_later_lines():
