@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, overload
 
 from titan import limits
-from titan.consensus import segment, segment_files
+from titan.consensus import segment
 from titan.consensus.disk import Disk, File, read_whole
 from titan.consensus.hardstate import HardStateFile
 from titan.errors import Fatal
@@ -74,7 +74,7 @@ class Journal:
         """Lock the directory and read everything back. Raises `Fatal` for damage."""
         self._disk.make_dir(self._directory)
         self._take_lock()
-        paths = segment_files.paths_in(self._disk, self._directory)
+        paths = _segment_paths(self._disk, self._directory)
         self._hard.open(must_exist=bool(paths))
         for path in paths:
             self._read_segment(path, is_last=path == paths[-1])
@@ -87,7 +87,7 @@ class Journal:
 
     def read_only(self) -> None:
         """Instead of `open`, for inspection: read the entries and change nothing. Raises `Fatal`."""
-        paths = segment_files.paths_in(self._disk, self._directory)
+        paths = _segment_paths(self._disk, self._directory)
         for path in paths:
             self._read_segment(path, is_last=path == paths[-1], resume=False)
 
@@ -198,10 +198,8 @@ class Journal:
 
     def _start_segment(self) -> None:
         self._number += 1
-        self._path = segment_files.path_of(
-            self._directory, number=self._number, first_frame=self._frame
-        )
-        self._file = segment_files.create(self._disk, self._path)
+        self._path = _segment_path(self._directory, number=self._number, first_frame=self._frame)
+        self._file = _create_segment(self._disk, self._path)
         self._end = segment.HEADER_BYTES
         self._allocated = limits.SEGMENT_PREALLOCATE_BYTES
         self._segment_last = 0
@@ -213,7 +211,7 @@ class Journal:
         self._sealed.append(_Sealed(self._path, self._segment_last))
 
     def _read_segment(self, path: Path, *, is_last: bool, resume: bool = True) -> None:
-        number, first_frame = segment_files.numbers_of(path)
+        number, first_frame = _segment_numbers(path)
         if self._number and (number, first_frame) != (self._number + 1, self._frame):
             raise segment.damage(str(path), offset=0, what="a gap between segments")
         data = read_whole(self._disk, path)
@@ -424,3 +422,46 @@ class Journal:
 
     def onOneSecondTimer(self) -> None:  # noqa: N802
         """Nothing is done by time here."""
+
+
+# Segment files: listing, naming and creating them.
+
+
+_PREFIX: Final = "log-"
+_SUFFIX: Final = ".titan"
+
+
+def _segment_paths(disk: Disk, directory: Path) -> list[Path]:
+    """All segments, in the order of the log."""
+    names = [name for name in disk.names(directory) if name.startswith(_PREFIX)]
+    return [directory / name for name in names if name.endswith(_SUFFIX)]
+
+
+def _segment_path(directory: Path, *, number: int, first_frame: int) -> Path:
+    """Where the segment with this number is, whose first frame has that one."""
+    return directory / f"{_PREFIX}{number:016d}-{first_frame:016d}{_SUFFIX}"
+
+
+def _segment_numbers(path: Path) -> tuple[int, int]:
+    """The number of the segment, and that of its first frame."""
+    number, first_frame = path.stem.removeprefix(_PREFIX).split("-")
+    return int(number), int(first_frame)
+
+
+def _create_segment(disk: Disk, path: Path) -> File:
+    """A new segment without frames, durable. It is made whole under another name: a segment either exists
+    with its header or not at all."""
+    number, first_frame = _segment_numbers(path)
+    temporary = path.with_suffix(".tmp")
+    disk.unlink(temporary)
+    file = disk.open(temporary, create=True)
+    try:
+        file.allocate(offset=0, size=limits.SEGMENT_PREALLOCATE_BYTES)
+        file.pwrite(segment.encode_header(number=number, first_frame=first_frame), offset=0)
+        file.datasync()
+        disk.replace(temporary, path)
+        disk.fsync_dir(path.parent)
+    except BaseException:
+        file.close()
+        raise
+    return file

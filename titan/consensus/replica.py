@@ -12,28 +12,31 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Final, Protocol
 
+import msgspec
+
 from titan.consensus import codec
-from titan.consensus.api import RaftStatus, ReplicatedMachine
+from titan.consensus.api import RaftStatus, ReplicatedMachine, Role
 from titan.consensus.applier import Applier
-from titan.consensus.bootstrap import start_members
 from titan.consensus.codec import Message
 from titan.consensus.config import RaftConfig
-from titan.consensus.disk import Disk
+from titan.consensus.disk import Disk, read_whole, write_durably
+from titan.consensus.election import Elections
 from titan.consensus.guard import Guard
 from titan.consensus.installer import Installer
 from titan.consensus.journal import Entry, Journal
 from titan.consensus.leading import Leading
 from titan.consensus.library import LEADER, Core
-from titan.consensus.membership import NOBODY_MET, Membership, Roster
+from titan.consensus.membership import NOBODY_MET, Membership, Roster, bootstrap
 from titan.consensus.proposals import Waiter
 from titan.consensus.replication import Replication
 from titan.consensus.room import FreeSpace
 from titan.consensus.rules import ALL_RULES, Rule
-from titan.consensus.snapshots import SnapshotFiles
+from titan.consensus.snapshots import Place, SnapshotFiles
 from titan.consensus.snapshotter import Background, Snapshotter
-from titan.consensus.status import view
+from titan.errors import Fatal
 
 _AFTER_S: Final = 0.0005  # the library acts strictly after a deadline
 
@@ -339,7 +342,7 @@ class Replica:
     @property
     def status(self) -> RaftStatus:
         """The current view."""
-        return view(
+        return _status_of(
             self.core, elections=self.guard.elections, is_ready=self.is_ready,
             members=self.members, address=self.config.address,
         )  # fmt: skip
@@ -348,3 +351,74 @@ class Replica:
     def syncs(self) -> int:
         """How often the log was made durable."""
         return self._journal.syncs
+
+
+# The bootstrap list on disk: who founded the cluster, as this member was told when it was new.
+#
+# Written once. A restarted member uses what it has learnt and, before that, this file: another list on the
+# command line must not change a cluster that exists already.
+
+
+class _File(msgspec.Struct, frozen=True):
+    format: int
+    members: tuple[str, ...]
+
+
+def start_members(
+    members: Membership, *, disk: Disk, config: RaftConfig, place: Place | None
+) -> None:
+    """Begin with the list of the snapshot, or of the founders; the log's own entries stay."""
+    if place is not None and place.roster.members:
+        members.start(place.roster, index=place.index)
+        return
+    path = config.data_dir / "members.json"
+    members.start(founders(disk, path, members=config.members), index=0)
+
+
+def founders(disk: Disk, path: Path, *, members: tuple[str, ...]) -> Roster:
+    """The list in the file, which is made from `members` when there is none. Raises `Fatal`."""
+    if not disk.exists(path):
+        write_durably(disk, path, data=msgspec.json.encode(_File(1, members)))
+        return bootstrap(members)
+    try:
+        return bootstrap(msgspec.json.decode(read_whole(disk, path), type=_File).members)
+    except msgspec.MsgspecError as error:
+        raise Fatal(
+            f"{path} is damaged: {error}", hint="copy it from another member of the cluster"
+        ) from error
+
+
+# What a member says about itself: `api.RaftStatus` from the library's state.
+
+
+_ROLES: Final = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER)
+_NEVER_MS: Final = 10**12
+
+
+def _status_of(
+    core: Core, *, elections: Elections, is_ready: bool, members: Membership, address: str
+) -> RaftStatus:
+    """The view of the member at `address` at this moment."""
+    roster = members.roster
+    return RaftStatus(
+        role=_ROLES[core.role],
+        term=core.term,
+        leader=core.leader,
+        is_ready=is_ready,
+        commit_index=core.commit_index,
+        applied_index=core.applied_index,
+        last_index=core.log.last_index,
+        heard_ms_ago=_heard_ms_ago(core, elections),
+        peers_up=tuple(core.connected_peers),
+        voters=roster.voters,
+        learners=roster.learners,
+        is_member=members.at(core.applied_index).find(address) is not None,
+        held={each: core.match_index(each) for each in roster.addresses if core.is_leader},
+    )
+
+
+def _heard_ms_ago(core: Core, elections: Elections) -> int:
+    if core.is_leader and elections.quorum_is_fresh():
+        return 0
+    silence_s = elections.quorum_s_ago if core.is_leader else elections.heard_s_ago
+    return int(min(silence_s * 1000, _NEVER_MS))
