@@ -27,7 +27,7 @@ from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first
 from titan.fsm.kernel.request_dedup import encode_outcome
 from titan.fsm.machine import Machine, Result
-from titan.fsm.snapshot import frozen_runs
+from titan.fsm.snapshot import freeze
 from titan.fsm.state.model import is_ready
 from titan.fsm.state.propagation import Starting
 from titan.fsm.views import read
@@ -93,7 +93,7 @@ def test_a_long_life_leaves_a_sound_state_at_every_step(seed: int, steps: int) -
 def test_a_snapshot_and_the_entries_applied_while_it_is_drawn_do_not_notice_each_other(
     seed: int, steps: int, short_run_jobs: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(frozen_runs, "_SHORT_RUN_JOBS", short_run_jobs)
+    monkeypatch.setattr(freeze, "_SHORT_RUN_JOBS", short_run_jobs)
     machine, undisturbed = Machine(), Machine()
     with steps_at_most(steps):
         log = list(long_log(seed, steps=500, steps_each=steps))

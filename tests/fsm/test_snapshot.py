@@ -19,7 +19,7 @@ from titan.api.workers import ExpireWorker
 from titan.errors import Fatal
 from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
-from titan.fsm.snapshot import freeze, frozen_runs
+from titan.fsm.snapshot import freeze
 from titan.fsm.views import read
 from titan.ids import Digest, JobId, RunId, WorkerId
 
@@ -118,8 +118,8 @@ def test_what_has_been_drawn_of_a_frozen_state_is_let_go_of(busy: MachineDriver)
 def test_a_long_run_spreads_over_several_blocks(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(frozen_runs, "JOBS_PER_BLOCK", 3)
-    monkeypatch.setattr(frozen_runs, "_SHORT_RUN_JOBS", 3)
+    monkeypatch.setattr("titan.fsm.snapshot.freeze.JOBS_PER_BLOCK", 3)
+    monkeypatch.setattr("titan.fsm.snapshot.freeze._SHORT_RUN_JOBS", 3)
     machine.submit([job("first")])
     machine.submit(chain(*[f"j{i}" for i in range(10)]))
     machine.submit([job("last")])

@@ -54,7 +54,7 @@ REVIEWED = {
         spec.problems._composed:normalize spec.values.seconds:isdigit""",
     "it enters neither the state nor a result": """
         api.workers.SetPool:!r fsm.state.records.Pool:!r fsm.snapshot.codec.decode:!r
-        fsm.snapshot.frozen_runs.FrozenRuns:id spec.values.raw_bytes:os""",
+        fsm.snapshot.freeze.FrozenRuns:id spec.values.raw_bytes:os""",
     "msgspec has validated the input": "spec.typed_values.typed_json:json",
 }
 

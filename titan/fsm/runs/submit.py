@@ -14,8 +14,10 @@ from titan.fsm.budgets import debits as budgets
 from titan.fsm.channels import telling
 from titan.fsm.channels.handlers import why_not_notify
 from titan.fsm.effects import Draft, batchable
+from titan.fsm.files import blob_refs
 from titan.fsm.files import blob_refs as references
 from titan.fsm.gates import handlers as gates
+from titan.fsm.jobs import lifecycle
 from titan.fsm.jobs import lifecycle as jobs
 from titan.fsm.jobs.bulk import tell_ready
 from titan.fsm.jobs.filling import filled_labels
@@ -26,14 +28,14 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged, RunSubmitted
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.mutations import revisions
+from titan.fsm.mutations import edges, revisions
 from titan.fsm.mutations.followup import run_again
 from titan.fsm.propagation import pending as settling
-from titan.fsm.runs import added, open_runs, replacing
+from titan.fsm.runs import added, cancel, open_runs
 from titan.fsm.runs import staging as stages
 from titan.fsm.runs.admission import make_jobs
 from titan.fsm.runs.attach import grow
-from titan.fsm.runs.graph import why_not_graph
+from titan.fsm.runs.graph import why_not_asked, why_not_graph
 from titan.fsm.runs.run_state import is_over
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.sharing import claims
@@ -310,7 +312,7 @@ def _check_addition(
     refusal = why_not_graph(new, known=ChainMap(pad.jobs, run.jobs) if pad.jobs else run.jobs)
     if replaced and refusal is None:
         joining = pad.jobs | {job.id: job for job in new}
-        refusal = replacing.why_not(run, pad.replaced + replaced, at, new=joining)
+        refusal = _why_not_replace(run, pad.replaced + replaced, at, new=joining)
     return (
         refusal
         or why_not_jobs(
@@ -329,12 +331,12 @@ def apply_addition(
         return 0
     run = turn.state.runs[cmd.run]
     revisions.note(turn.state, run, _grown(turn, run, cmd, count=len(new), again=again))
-    replacing.stop(turn, run, replaced)
+    _stop_replaced(turn, run, replaced)
     grow(turn.state, run, new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in new)
     run.is_grown = run.is_grown or any(job.added is not None for job in new)
     if replaced:
-        replacing.replace(turn, run, replaced)
+        _replace_jobs(turn, run, replaced)
     jobs.place(turn, run, new)
     if again:
         run_again(turn, run, again, replaced={job.id for job in replaced})
@@ -401,3 +403,52 @@ def _grown(turn: Turn, run: Run, cmd: AddJobs, *, count: int, again: Sequence[Jo
         rerun=tuple(again[:REVISION_NAMES_MAX]),
         reruns=len(again),
     )
+
+
+# A task whose inputs have changed adds one of its jobs again, with another declaration.
+#
+# The job keeps its id, its history and its children. `added.py` decides when this is allowed.
+
+
+def _why_not_replace(
+    run: Run, made: list[Job], at: Stamp, *, new: Mapping[JobId, Job]
+) -> Rejected | None:
+    """Why the run's jobs cannot be replaced by `made`. `new` jobs join at the same time."""
+    by_id: dict[JobId, Job] = {}
+    for job in made:
+        if by_id.setdefault(job.id, job) is not job:
+            return Rejected("duplicate_job", f"duplicate job id '{job.id}'")
+    parents = _changed_parents(run, made)
+    return (
+        edges.why_not_edges(run, parents, new=new, budget=at.budget)
+        or why_not_asked(made, new={**new, **by_id}, known=run.jobs)
+        or edges.why_not_readers(run, parents, new=new, made=by_id)
+    )
+
+
+def _stop_replaced(turn: Turn, run: Run, made: list[Job]) -> None:
+    """Cancel those that are live, before new jobs count their parents. Their children keep waiting."""
+    for one in made:
+        if not (job := run.jobs[one.id]).state.is_over:
+            cancel.begin(turn, run, job)
+
+
+def _replace_jobs(turn: Turn, run: Run, made: list[Job]) -> None:
+    """Change the declarations of the stopped jobs. The caller must run them again."""
+    for one in made:
+        job = run.jobs[one.id]
+        blob_refs.hold(turn.state, blob_refs.of_jobs([one]))
+        blob_refs.release(turn, blob_refs.of_jobs([job]))
+        job.spec, job.demand, job.added = one.spec, one.demand, one.added
+        job.nodes = one.nodes
+        job.features = one.features
+        job.priority, job.affinity, job.trigger = one.priority, one.affinity, one.trigger
+    edges.relink(run, _changed_parents(run, made))
+    for one in made:
+        job = run.jobs[one.id]
+        job.waiting_for = lifecycle.waiting_for(run, job)
+
+
+def _changed_parents(run: Run, made: list[Job]) -> edges.Parents:
+    declared = {job.id: tuple(dict.fromkeys(job.parents)) for job in made}
+    return {name: ids for name, ids in declared.items() if ids != run.jobs[name].parents}

@@ -5,7 +5,7 @@ hold them until they end. Keys are taken one by one, the smallest limit first, t
 for all, claims on several keys neither deadlock nor starve. Ending whoever is over a limit reaches into
 another run, so it is left to a timer (`eviction.py`).
 
-A holder lends its place to one descendant at a time (`lineage.py`). A sub-run with its parent's key
+A holder lends its place to one descendant at a time (`holder_above`). A sub-run with its parent's key
 therefore starts, and its siblings still respect the limit.
 """
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left, insort
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -21,12 +21,11 @@ import msgspec
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.jobs.filling import filled_concurrency
-from titan.fsm.jobs.retry_policy import has_keys
+from titan.fsm.jobs.retry_policy import decode_spec, has_keys
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged, RunAdmitted
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.pauses.standing import pause_over
-from titan.fsm.sharing import lineage
 from titan.fsm.state.model import Job, Run, State, Timer
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, ConcurrencyKey, KeyClaim
 from titan.ids import JobId, RunId
@@ -139,9 +138,9 @@ def _in_order(wanted: Sequence[Concurrency], *, default: str) -> tuple[Concurren
 def _effective(state: State, run: Run, job: JobId, limit: Concurrency) -> Concurrency:
     """Reruns, backfills and descendants of the key's holder queue, whatever `on_limit` says."""
     if limit.on_limit != "queue" and (
-        lineage.is_rerun(state, run, job)
-        or lineage.is_backfill(state, run)
-        or lineage.holder_above(state, run, job, key=limit.key)
+        is_rerun(state, run, job)
+        or is_backfill(state, run)
+        or holder_above(state, run, job, key=limit.key)
     ):
         return msgspec.structs.replace(limit, on_limit="queue")
     return limit
@@ -190,7 +189,7 @@ def _cancel_oldest(turn: Turn, claim: KeyClaim) -> None:
         wanting = _key(state, claim, one).wanting
         for number in wanting[: bisect_left(wanting, claim.number) + 1][: -one.limit]:
             older = state.key_claims[number]
-            if not lineage.is_backfill(state, state.runs[older.run]):
+            if not is_backfill(state, state.runs[older.run]):
                 _evict(turn, older, to=JobState.CANCELLED, reason=reason)
 
 
@@ -239,7 +238,7 @@ def _advance(turn: Turn, key: ConcurrencyKey, claim: KeyClaim) -> None:
 
 
 def _lender(state: State, claim: KeyClaim, name: str) -> KeyClaim | None:
-    return lineage.holder_above(state, state.runs[claim.run], claim.job, key=name)
+    return holder_above(state, state.runs[claim.run], claim.job, key=name)
 
 
 def _borrow(state: State, claim: KeyClaim, limit: Concurrency, *, lender: KeyClaim) -> None:
@@ -334,3 +333,49 @@ def rebuild(state: State) -> None:
             _key(state, claim, one).wanting.append(number)
         for one in claim.limits[claim.held : claim.held + 1]:
             _key(state, claim, one).lines.setdefault(one.limit, []).append(number)
+
+
+# What a claim on concurrency keys inherits from the runs and jobs that enclose it. Read-only.
+
+
+def _scopes(state: State, run: Run, job: JobId) -> Iterator[tuple[Run, JobId]]:
+    """The job, its run, the job that is waiting for that sub-run, and so on to the top."""
+    while state.version >= Since.KEY_LINEAGE:
+        if job:
+            yield run, job
+        yield run, WHOLE_RUN
+        parent = state.job(run.parent_run, run.parent_job)
+        if parent is None or parent.state.is_over:
+            return
+        run, job = state.runs[run.parent_run], parent.id
+
+
+def holder_above(state: State, run: Run, job: JobId, *, key: str) -> KeyClaim | None:
+    """The nearest enclosing run or job that holds or has borrowed the key."""
+    for above, name in _scopes(state, run, job):
+        claim = state.claimants.get((above.id, name))
+        if claim is not None and (
+            key in claim.borrowed or any(one.key == key for one in claim.limits[: claim.held])
+        ):
+            return claim
+    return None
+
+
+def is_backfill(state: State, run: Run) -> bool:
+    """Whether the run, or one that encloses it, was started by a backfill."""
+    return any(above.is_backfill for above, _ in _scopes(state, run, WHOLE_RUN))
+
+
+def is_rerun(state: State, run: Run, job: JobId) -> bool:
+    """Whether the job or run, or one that encloses it, was reopened after it had ended."""
+    return any(
+        name in above.reopened or (name and _origin(above, name) in above.reopened)
+        for above, name in _scopes(state, run, job)
+        if above.reopened
+    )
+
+
+def _origin(run: Run, name: JobId) -> JobId:
+    """The `foreach` job or the task that created the job; otherwise the job itself."""
+    job = run.jobs[name]
+    return decode_spec(job).instance_of or (name if job.added is None else job.added.by)

@@ -1,7 +1,7 @@
 """A table that tells of each row before a handler gets it: copy-on-write for snapshots.
 
 While a snapshot is written, handlers find these in the place of `State.runs` and `Run.jobs`
-(`snapshot/frozen_runs.py`). They are no `dict`, so no way to a row leads around the telling.
+(`snapshot/freeze.py`). They are no `dict`, so no way to a row leads around the telling.
 """
 
 from __future__ import annotations
