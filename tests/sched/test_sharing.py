@@ -29,7 +29,7 @@ from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
 from titan.sched.pools.backlog import backlogs
 from titan.sched.why import explain
-from titan.sched.why.team_stats import teams
+from titan.sched.why.queue_stats import teams
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 CARD = {"gpus": 1}

@@ -18,8 +18,7 @@ from titan.fsm.state.model import State
 from titan.ids import RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
 from titan.sched.planner import Planner
-from titan.sched.why.queue_stats import queues
-from titan.sched.why.team_stats import teams
+from titan.sched.why.queue_stats import queues, teams
 from titan.wire.messages import CardUse, Heartbeat
 
 FRESH_MS: Final = 1000  # an answer is given again for so long, however many pages ask

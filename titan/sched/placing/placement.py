@@ -15,9 +15,9 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from titan.ids import WorkerId
+from titan.sched.demand import Need
 from titan.sched.hold import JobKey
 from titan.sched.placing.deep_prefill import DeepPrefill
-from titan.sched.placing.multi_node import choose_ranks
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
@@ -199,3 +199,26 @@ class Placement:
                     self.gave_way[other.number] = other
                     return True
         return bool(self._fleet.reserved) and self._reservations.is_for_another(load, lane, head)
+
+
+# Workers for a multi-node job: one for each rank, all with room now, or none. Never pre-filled.
+
+
+def choose_ranks(pool: Pool, need: Need, *, veto: Veto | None = None) -> list[WorkerLoad]:
+    """Return the least loaded workers in order of rank; empty when too few have room."""
+    if len(pool.members) < need.nodes:
+        return []
+    chosen: dict[WorkerLoad, None] = {}
+
+    def is_out(load: WorkerLoad) -> bool:
+        # A worker without services has told neither its host nor its ports.
+        return load in chosen or not load.offers_services or (veto is not None and veto(load))
+
+    below = FULL if need.slots else SATURATED + 1
+    while len(chosen) < need.nodes:
+        load = pool.pick(need, below=below, queued=False, veto=is_out)
+        if load is None:
+            break
+        chosen[load] = None
+    pool.restore()  # the next job of the lane may use the same workers
+    return list(chosen) if len(chosen) == need.nodes else []
