@@ -16,8 +16,8 @@ from tests.sdk.test_task import Make, begin, lose
 from titan.errors import UserError
 from titan.limits import STEP_PREVIEW_BYTES_MAX
 from titan.sdk import AsyncClient, TaskContext, TitanClient, TitanJob, step
-from titan.sdk.task import step_previews
-from titan.sdk.task.own_secrets import OwnSecrets
+from titan.sdk.task import steps
+from titan.sdk.task.steps import OwnSecrets
 from titan.testing import task_context
 
 SECRET = 'hunter2-"is"-secret'
@@ -131,7 +131,7 @@ class Request:
 
 def test_a_preview_is_bounded_and_shows_only_data() -> None:
     def shown(value: Any) -> str:
-        return step_previews.of_value(value, mask=lambda text: text.replace(SECRET, "***"))
+        return steps.preview_of_value(value, mask=lambda text: text.replace(SECRET, "***"))
 
     job = TitanJob("a", command="true")
     assert shown(Request("é", job)) == 'Request(text="é", client=<TitanJob>, api_key="***")'

@@ -8,7 +8,7 @@ import pytest
 
 from titan.ids import Digest
 from titan.limits import MIB
-from titan.sdk.packed_files import PackedFile, spans_of
+from titan.sdk.artifacts import PackedFile, spans_of
 
 A, B = Digest("a" * 64), Digest("b" * 64)
 

@@ -14,7 +14,7 @@ from titan.ids import RunId
 from titan.pipeline_file.loader import load_pipeline
 from titan.pipeline_file.service_plan import fingerprints
 from titan.pipeline_file.written_form import job_form
-from titan.sdk.service_plan import Plan, make_plan
+from titan.sdk.services import Plan, make_plan
 
 FILE = """
 name: shop

@@ -13,10 +13,11 @@ from mcp.types import CallToolResult, InputRequiredResult, TextContent, Tool, To
 
 from titan import __version__
 from titan.errors import TitanError
-from titan.mcp import changes, operations, prompts, resources, runs, saved, v1_tools, waiting
+from titan.mcp import changes, operations, resources, runs, saved, v1_tools, waiting
 from titan.mcp.service import Service, in_words
 
 if TYPE_CHECKING:
+    from mcp.server import MCPServer
     from mcp.server.mcpserver import Context
     from starlette.types import ASGIApp, Receive, Scope, Send
 
@@ -51,7 +52,7 @@ class TitanServer(MCPServer[Any]):
         if limits.may_approve and not limits.is_read_only:
             self._add(_STARTS, *v1_tools.GateTools(service))
         resources.add(self, service)
-        prompts.add(self)
+        _add_prompts(self)
 
     def _add(self, annotations: ToolAnnotations, *tools: Callable[..., Any]) -> None:
         for one in tools:
@@ -98,3 +99,36 @@ class OnlyWithKey:
                 await send({"type": "http.response.body", "body": b"this server wants its key\n"})
                 return
         await self._app(scope, receive, send)
+
+
+# Prompts for the usual questions: what a person picks from a menu instead of typing it.
+
+
+def _add_prompts(server: MCPServer[Any]) -> None:
+    """Put all of them on the server."""
+
+    @server.prompt(title="What failed last night?")
+    def last_night() -> str:
+        """Group the failures of the last 16 hours by cause."""
+        return (
+            'Call find_runs(state="FAILED", hours=16), then why_did_it_fail for each run. '
+            "Group the runs by cause and suggest a fix for each group. Do not change "
+            "anything."
+        )
+
+    @server.prompt(title="Why is my job not starting?")
+    def not_starting(job: str) -> str:
+        """Explain why a job is waiting."""
+        return (
+            f"Call why_does_it_wait for the job {job!r}. Explain in one sentence what it "
+            "is waiting for, and propose the smallest change that would start it."
+        )
+
+    @server.prompt(title="Repair a failed run")
+    def repair(run: str) -> str:
+        """Diagnose a failed run and propose a fix for confirmation."""
+        return (
+            f"Use why_did_it_fail to find out why {run} failed. Use plan_change to plan a "
+            "fix that reruns only the necessary jobs. Show me the plan, and apply it only "
+            "after I confirm."
+        )

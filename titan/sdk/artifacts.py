@@ -6,6 +6,7 @@ import asyncio
 import os
 import tempfile
 import time
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -21,6 +22,7 @@ from titan.api.files import (
     PublishCheckpoint,
 )
 from titan.api.transient import unreadable
+from titan.atomic_files import replacing
 from titan.errors import Conflict, NotFound, TransientResult, UserError
 from titan.files.file_metadata import (
     Listing,
@@ -33,11 +35,10 @@ from titan.files.file_metadata import (
 )
 from titan.files.fileset import all_found, hashed, look_at, store
 from titan.ids import Digest, RunId, is_digest
-from titan.limits import LIST_PAGE_MAX, PACK_SPAN_BYTES
+from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LIST_PAGE_MAX, PACK_SPAN_BYTES
 from titan.project.bundle import bundle_project
 from titan.sdk.blobs import BlobsApi
 from titan.sdk.left_files import LeftFilesApi
-from titan.sdk.packed_files import PackedFile, spans_of
 from titan.spec.file_names import readable, to_name, to_text
 from titan.spec.globs import clean, matches
 
@@ -382,3 +383,60 @@ def _target(save_path: str | os.PathLike[str] | None, name: str) -> Path:
         return Path(tempfile.gettempdir()) / name
     path = Path(save_path)
     return path / name if path.is_dir() else path
+
+
+# Small files that lie in one blob, brought here many at a time: a request for each would take longer than
+# its bytes, and the master checks a whole block for every request.
+
+
+class PackedFile(NamedTuple):
+    """Where a file is in its pack, and where it goes."""
+
+    pack: Digest
+    offset: int
+    size: int
+    mode: int
+    path: Path
+
+
+class Span:
+    """Neighbours in one pack: the bytes from `start` to `end` hold all of them."""
+
+    def __init__(self, first: PackedFile) -> None:
+        self.pack, self.start, self.end = first.pack, first.offset, first.offset + first.size
+        self._files = [first]
+
+    def take(self, file: PackedFile) -> bool:
+        """Grow by a file that begins no earlier than the others, if it is near and there is room."""
+        end = max(self.end, file.offset + file.size)
+        is_near = file.pack == self.pack and file.offset - self.end < BLOB_BLOCK_BYTES
+        if not is_near or end - self.start > PACK_SPAN_BYTES or len(self._files) >= FILES_AT_ONCE:
+            return False
+        self.end = end
+        self._files.append(file)
+        return True
+
+    def write(self, data: bytes) -> None:
+        """Make the files of the span's bytes; nobody sees half of one. Blocks. Raises `OSError`."""
+        made = None
+        for file in self._files:
+            if (folder := file.path.parent) != made:
+                folder.mkdir(parents=True, exist_ok=True)
+                made = folder
+            at = file.offset - self.start
+            with replacing(file.path, durable=False, mode=0o600, concurrent=True) as out:
+                out.write(data[at : at + file.size])
+                os.fchmod(out.fileno(), file.mode & 0o777)
+
+
+def spans_of(files: Iterable[PackedFile]) -> Iterator[Span]:
+    """Few spans that hold all of the files."""
+    span = None
+    for file in sorted(files, key=lambda one: (one.pack, one.offset)):
+        if span is None:
+            span = Span(file)
+        elif not span.take(file):
+            yield span
+            span = Span(file)
+    if span is not None:
+        yield span

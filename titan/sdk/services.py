@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
 
 from titan.api.pipeline_commands import deploy_command
 from titan.api.secrets import ListSecrets, SecretView
 from titan.api.services import (
+    DeployServices,
     GetService,
     GetServiceStatus,
     ListServiceRevisions,
@@ -24,13 +27,14 @@ from titan.api.services import (
     StopService,
 )
 from titan.api.volumes import ListVolumes, VolumeView
-from titan.errors import DeployFailed, NotFound
+from titan.errors import DeployFailed, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id, strip_v1_prefix
 from titan.polling import Poll
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import Parameter, RunsApi
-from titan.sdk.service_plan import Plan, make_plan
+from titan.spec.model import JobSpec
+from titan.spec.service import ReplicasSpec
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -306,3 +310,105 @@ async def _load(path: str | os.PathLike[str]) -> LoadedPipeline:
     from titan.pipeline_file.loader import load_pipeline
 
     return await asyncio.to_thread(load_pipeline, path)
+
+
+# The plan of a deploy: which services of a file start, and which keep running.
+
+
+class Plan(NamedTuple):
+    """`jobs` are those of the new run; none if nothing has to start."""
+
+    changes: list[ServiceChange]
+    jobs: tuple[JobSpec, ...]
+    fingerprints: dict[JobId, dict[str, str]]
+    kept: dict[JobId, RunId]
+    scales: dict[JobId, ReplicasSpec]
+    awaited: tuple[JobId, ...] = ()  # jobs that kept services depend on, such as migrations
+
+    def applied_to(self, command: DeployServices) -> DeployServices:
+        """The command for the whole file, reduced to this plan."""
+        return replace(
+            command,
+            action="deploy",
+            jobs=self.jobs,
+            fingerprints=self.fingerprints,
+            kept=self.kept,
+            scales=self.scales,
+        )
+
+
+def make_plan(
+    jobs: tuple[JobSpec, ...],
+    fingerprints: Mapping[JobId, dict[str, str]],
+    running: Mapping[JobId, ServiceStatus],
+    *,
+    only: Collection[str] = (),
+    force: bool = False,
+    volumes: Collection[str] = (),
+) -> Plan:
+    """Compare the file's services with the running ones. `volumes` exist already. Raises `UserError`."""
+    from titan.pipeline_file.service_plan import selected, without
+
+    jobs = selected(jobs, only) if only else jobs
+    plan = Plan([], (), {}, {}, {})
+    for spec in jobs:
+        if spec.id not in fingerprints:
+            continue
+        status = running.get(spec.id)
+        if only and spec.id not in only:
+            if status is None or not status.is_deployed:
+                why = f"service '{spec.id}' is needed, but not deployed"
+                raise UserError(why, hint=f"add --only {spec.id}")
+            change = ServiceChange(name=spec.id, action="keep", detail="not selected")
+        else:
+            change = _change(spec, fingerprints[spec.id], status, force=force)
+            change = _with_new_volumes(change, spec, existing=volumes)
+        plan.changes.append(change)
+        if status is None or change.action == "replace":
+            plan.fingerprints[spec.id] = fingerprints[spec.id]
+            continue
+        plan.kept[spec.id] = status.run
+        if change.action == "scale" and spec.replicas is not None:
+            plan.scales[spec.id] = spec.replicas
+    kept = [spec for spec in jobs if spec.id in plan.kept and spec.trigger == "all_success"]
+    services = {spec.id for spec in jobs if spec.type == "service"}
+    awaited = dict.fromkeys(one for spec in kept for one in spec.depends_on if one not in services)
+    return plan._replace(jobs=without(jobs, plan.kept), awaited=tuple(awaited))
+
+
+def _with_new_volumes(
+    change: ServiceChange, spec: JobSpec, *, existing: Collection[str]
+) -> ServiceChange:
+    """A mistyped name would otherwise start a database on an empty folder without a word."""
+    from titan.spec.volumes import persistent
+
+    notes = [f"volume '{name}' starts empty" for name in persistent(spec) if name not in existing]
+    return replace(change, detail="; ".join(filter(None, (change.detail, *notes))))
+
+
+def _change(
+    spec: JobSpec, fingerprint: dict[str, str], status: ServiceStatus | None, *, force: bool
+) -> ServiceChange:
+    from titan.pipeline_file.service_plan import FILES, differences
+    from titan.spec.replicas import in_words
+
+    if status is None:
+        detail = f"replicas: {in_words(spec.replicas)}" if spec.replicas else ""
+        return ServiceChange(name=spec.id, action="create", detail=detail)
+    changed = differences(fingerprint, status.fingerprint)
+    if not status.fingerprint or not status.is_deployed:
+        detail = f"started by run {status.run}"
+    elif changed == [FILES] and spec.watch is None:
+        detail = f"changed: {FILES} (without `watch`, every file in the project counts)"
+    elif changed:
+        detail = f"changed: {', '.join(changed)}"
+    elif force or not status.ready:
+        detail = "forced" if force else "no replica is healthy"
+    elif status.failed:
+        detail = f"{status.failed} of {status.wanted} replicas have failed"
+    elif spec.replicas not in (None, status.scale):
+        detail = f"replicas: {in_words(status.scale)} -> {in_words(spec.replicas)}"
+        return ServiceChange(name=spec.id, action="scale", detail=detail)
+    else:
+        return ServiceChange(name=spec.id, action="keep", detail="unchanged")
+    return ServiceChange(name=spec.id, action="replace", detail=detail)

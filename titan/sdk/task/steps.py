@@ -10,21 +10,28 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import dataclasses
+import datetime
+import decimal
+import enum
 import functools
 import hashlib
 import inspect
+import json
 import logging
 import os
+import re
 import textwrap
 import threading
 import time
 import typing
+import uuid
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from io import BytesIO
 from itertools import islice
-from pathlib import Path
+from pathlib import Path, PurePath
 from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,14 +54,14 @@ from titan.limits import (
 )
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
-from titan.sdk.task import step_previews
 from titan.sdk.task.context import shared_by
-from titan.sdk.task.own_secrets import OwnSecrets
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_streams import RecordedStream
 from titan.spec.call_values import CannotTravel
 from titan.spec.model import JobSpec
+from titan.spec.secret_forms import forms_of
+from titan.spec.secrets import values_in
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -230,7 +237,7 @@ class Steps:
             self._previews = await self._client._has_version(Since.STEP_PREVIEWS)
         if self._previews:
             mask, names = (await self.secrets()).masked, _parameters(doing.work)
-            doing.input = step_previews.of_call(*doing.call, names=names, mask=mask)
+            doing.input = preview_of_call(*doing.call, names=names, mask=mask)
 
     def _warn_of_unused(self, doing: Doing) -> None:
         """A retry that records a step before it has reused any has left its predecessor's path."""
@@ -294,9 +301,7 @@ class Steps:
             duration_ms=doing.duration_ms,
             units=dict(doing.units),
             input=doing.input or "",
-            result=""
-            if doing.input is None
-            else step_previews.of_value(shown, mask=secrets.masked),
+            result="" if doing.input is None else preview_of_value(shown, mask=secrets.masked),
         )
 
     async def secrets(self) -> OwnSecrets:
@@ -431,3 +436,134 @@ def _source_mark(code: CodeType) -> str:
     except (OSError, SyntaxError):
         return ""
     return "@" + digest(source.encode()).hex()[:8]
+
+
+# The running job's secrets, so that the SDK keeps them out of steps and progress notes.
+
+
+class OwnSecrets:
+    """`declared` is the job's `secrets` field: environment variables and their templates."""
+
+    def __init__(self, declared: Mapping[str, str]) -> None:
+        self._forms = {
+            variable: forms_of(values_in(os.environ.get(variable, ""), template=template))
+            for variable, template in declared.items()
+        }
+        every = [form for forms in self._forms.values() for form in forms]
+        every += forms_of([os.environ.get("TITAN_JOB_TOKEN", "")])
+        self._longest_first = [form.decode() for form in sorted(every, key=len, reverse=True)]
+
+    def found_in(self, data: bytes) -> str:
+        """Returns the variable whose secret occurs in `data`, or "" if there is none."""
+        found = (name for name, forms in self._forms.items() if any(one in data for one in forms))
+        return next(found, "")
+
+    def masked(self, text: str) -> str:
+        """Returns `text` with `***` in place of every secret."""
+        for form in self._longest_first:
+            text = text.replace(form, "***")
+        return text
+
+
+# The beginning of a step's input and result, as text for the dashboard.
+#
+# Everyone who can view the run reads it. So it shows only data: other objects appear as their class,
+# because a `repr` may contain credentials.
+
+
+Mask = Callable[[str], str]
+
+_SENSITIVE: Final = re.compile(
+    r"(secret|passw(or)?d|token|(api|access|private|secret)[-_]?key|authorization|credentials?|cookie)$",
+    re.IGNORECASE,
+)
+_PRINTABLE: Final = (
+    datetime.date,
+    datetime.timedelta,
+    decimal.Decimal,
+    enum.Enum,
+    uuid.UUID,
+    PurePath,
+)
+_DEPTH_MAX: Final = 12
+_CUT: Final = "…"
+
+
+def preview_of_call(
+    args: Sequence[Any], kwargs: Mapping[str, Any], *, names: Sequence[str], mask: Mask
+) -> str:
+    """The arguments as they would be written. `names`: those of the positional parameters."""
+    given = [
+        ("", "***" if n < len(names) and _SENSITIVE.search(names[n]) else one)
+        for n, one in enumerate(args)
+    ]
+    return _text(_entries([*given, *kwargs.items()], "=", mask, 0), mask)
+
+
+def preview_of_value(value: Any, *, mask: Mask) -> str:
+    """The value as it would be written."""
+    return _text(_pieces(value, mask, 0), mask)
+
+
+def _text(pieces: Iterator[str], mask: Mask) -> str:
+    """Reads only as many pieces as fit. Each is masked before it is cut."""
+    data = b""
+    try:
+        for piece in pieces:
+            data += mask(piece).encode(errors="replace")
+            if len(data) > STEP_PREVIEW_BYTES_MAX:
+                break
+        else:
+            return data.decode()
+    except Exception:  # noqa: S110 - proxies and lazy objects raise anything; the step still counts
+        pass
+    return data[: STEP_PREVIEW_BYTES_MAX - len(_CUT.encode())].decode(errors="ignore") + _CUT
+
+
+def _pieces(value: Any, mask: Mask, depth: int) -> Iterator[str]:
+    kind = type(value)
+    if isinstance(value, str):
+        yield json.dumps(mask(value)[:STEP_PREVIEW_BYTES_MAX], ensure_ascii=False)
+    elif value is None or isinstance(value, (int, float, *_PRINTABLE)):
+        yield str(value)
+    elif isinstance(value, bytes | bytearray):
+        yield f"<{len(value)} bytes>"
+    elif depth >= _DEPTH_MAX:
+        yield _CUT
+    elif isinstance(value, dict):
+        yield "{"
+        yield from _entries(value.items(), ": ", mask, depth + 1)
+        yield "}"
+    elif (fields := _field_names(value)) is not None:
+        yield f"{kind.__name__}("
+        named = ((name, getattr(value, name)) for name in fields if not name.startswith("_"))
+        yield from _entries((pair for pair in named if pair[1] is not None), "=", mask, depth + 1)
+        yield ")"
+    elif isinstance(value, list | tuple | set | frozenset):
+        yield "["
+        yield from _entries((("", one) for one in value), "", mask, depth + 1)
+        yield "]"
+    else:
+        yield f"<{kind.__name__}>"
+
+
+def _entries(pairs: Iterable[tuple[Any, Any]], sign: str, mask: Mask, depth: int) -> Iterator[str]:
+    for place, (name, value) in enumerate(pairs):
+        yield ", " if place else ""
+        if sign == ": ":
+            yield from _pieces(name, mask, depth)
+            yield sign
+        elif name:
+            yield name + sign
+        is_sensitive = isinstance(name, str) and _SENSITIVE.search(name)
+        yield from _pieces("***" if is_sensitive else value, mask, depth)
+
+
+def _field_names(value: Any) -> Iterable[str] | None:
+    """Of data classes, pydantic models, msgspec structs and named tuples; `repr=False` hides one."""
+    kind = type(value)
+    if dataclasses.is_dataclass(kind):
+        return [one.name for one in dataclasses.fields(kind) if one.repr]
+    if isinstance(fields := getattr(kind, "model_fields", None), dict):
+        return [name for name, one in fields.items() if one.repr]
+    return getattr(kind, "__struct_fields__", getattr(kind, "_fields", None))
