@@ -13,7 +13,7 @@ from titan.fsm.runs.submitted import submitted_jobs
 from titan.ids import JobId
 from titan.master.http.sources import _specs
 from titan.pipeline_file.loader import parse_pipeline
-from titan.pipeline_file.writer import to_yaml
+from titan.pipeline_file.written_form import to_yaml
 
 
 def test_instances_are_made_anew() -> None:

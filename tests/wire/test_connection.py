@@ -25,7 +25,7 @@ from titan.errors import (
 from titan.limits import CHANNEL_WINDOW_BYTES
 from titan.security import certificates
 from titan.security.credentials import Credentials
-from titan.wire import doors, endpoint
+from titan.wire import endpoint
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
@@ -329,7 +329,6 @@ async def test_greetings_of_tls_that_stop_half_way_leave_room_for_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(endpoint, "HELLO_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(doors, "HELLO_TIMEOUT_S", 0.1)
     monkeypatch.setattr(endpoint, "room", lambda: Room(cluster=3, http=1))
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     listener = await listen("127.0.0.1:0", Server().welcome, tls=tls)

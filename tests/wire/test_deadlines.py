@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from titan.errors import TimedOut
-from titan.wire.deadlines import Deadlines
+from titan.wire.connection import Deadlines
 
 
 def deadlines() -> Deadlines:

@@ -8,7 +8,7 @@ import ssl
 
 import pytest
 
-from titan.wire.doors import Door
+from titan.wire.endpoint import Door
 
 
 @pytest.mark.parametrize("turns", range(6))

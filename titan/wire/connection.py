@@ -1,6 +1,6 @@
 """One multiplexed connection: calls, channels and notes over a single socket.
 
-Owns the socket and the pending calls; the other side's requests are served by `answering.py`. Never
+Owns the socket and the pending calls; the other side's requests are served by `Answering`. Never
 decides what a message means: that is the `Handler`'s. `endpoint.py` makes connections (`dial`, `listen`).
 Frames of one loop turn leave in one write; a peer that does not read is cut off at a bound; a silent
 one is pinged and then given up.
@@ -9,17 +9,21 @@ one is pinged and then given up.
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
-from typing import Final, cast
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, cast
 
 import msgspec
 
 from titan.config import join_address
 from titan.errors import ConnectionLost, ProtocolError, TimedOut, TitanError, Unavailable
-from titan.limits import CHANNELS_PER_CONNECTION_MAX, SEND_BUFFER_BYTES_MAX
-from titan.wire.answering import Answering
+from titan.limits import (
+    CALLS_PER_CONNECTION_MAX,
+    CHANNELS_PER_CONNECTION_MAX,
+    SEND_BUFFER_BYTES_MAX,
+)
 from titan.wire.channel import Channel
-from titan.wire.deadlines import Deadlines
 from titan.wire.faults import decode_error, encode_error
 from titan.wire.framing import Frame, FrameDecoder, Kind, encode_frame, encode_head
 from titan.wire.handler import Handler
@@ -385,3 +389,142 @@ class Connection(asyncio.Protocol):
         ident = self._next_id
         self._next_id = ident + 2 if ident < 2**32 - 3 else ident % 2 or 2
         return ident
+
+
+# The deadlines of many futures with one timer, which is moved rarely: nearly all are answered in time.
+
+
+Waiting = asyncio.Future[Any]
+
+
+class Deadlines:
+    """Refuses futures that got no answer in time. Belongs to one loop."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, *, refusal: Callable[[float], Exception]
+    ) -> None:
+        self._loop = loop
+        self._refusal = refusal  # what to refuse with, by how many seconds were given
+        self._due: dict[Waiting, tuple[float, float]] = {}  # when, and after how many seconds
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due_s = 0.0
+
+    def set(self, future: Waiting, *, timeout_s: float) -> None:
+        """Refuse the future in so many seconds; whoever made it calls `forget` once it is done."""
+        due_s = self._loop.time() + timeout_s
+        self._due[future] = (due_s, timeout_s)
+        if self._timer is None or due_s < self._timer_due_s:
+            self._arm(due_s)
+
+    def forget(self, future: Waiting) -> None:
+        """It has been answered or given up."""
+        self._due.pop(future, None)
+
+    def close(self) -> None:
+        """Refuse nobody any more."""
+        self._due.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _arm(self, due_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_due_s = due_s
+        self._timer = self._loop.call_at(due_s, self._look)
+
+    def _look(self) -> None:
+        self._timer = None
+        now_s = self._loop.time()
+        for future, (due_s, timeout_s) in list(self._due.items()):
+            if due_s <= now_s:
+                del self._due[future]
+                if not future.done():
+                    future.set_exception(self._refusal(timeout_s))
+        if self._due:
+            self._arm(min(due_s for due_s, _ in self._due.values()))
+
+
+# Serving what the other side of a connection asks: calls and channels, a task for each that takes time.
+#
+# Owns those tasks, which end with the connection. The handler finds the answers; every asker hears one, if
+# it is only that something is wrong here.
+
+
+class Answering:
+    """The other side's requests on one connection."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self.serving: dict[int, tuple[Channel, asyncio.Task[None]]] = {}  # channels that are open
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def close(self, error: TitanError) -> None:
+        """The connection is gone: nobody waits for an answer."""
+        for channel, _ in self.serving.values():
+            channel.fail(error)
+        for task in self._tasks:
+            task.cancel()
+
+    def call(self, ident: int, message: Message, *, handler: Handler) -> None:
+        """Answer a call: at once, or when the handler's future or task has the reply."""
+        if len(self._tasks) >= CALLS_PER_CONNECTION_MAX:
+            self._send_error(ident, Unavailable("too many requests at once on one connection"))
+            return
+        try:
+            answer = handler.on_call(self._connection, message)
+        except TitanError as error:
+            self._send_error(ident, error)
+            return
+        if isinstance(answer, Message):
+            self._send_reply(ident, answer)
+        elif isinstance(answer, asyncio.Future):
+            answer.add_done_callback(lambda done: self._settle(ident, done))
+        else:
+            self._spawn(ident, answer, name=f"call {type(message).__name__}")
+
+    def _settle(self, ident: int, done: asyncio.Future[Any]) -> None:
+        if done.cancelled():
+            self._send_error(ident, Unavailable("the request was abandoned"))
+        elif (error := done.exception()) is not None:
+            self._send_error(ident, error)
+        else:
+            self._send_reply(ident, done.result())
+
+    def open(self, ident: int, message: Message, *, handler: Handler) -> None:
+        """Serve a channel. Raises `ProtocolError`."""
+        if ident in self.serving or len(self.serving) >= CHANNELS_PER_CONNECTION_MAX:
+            raise ProtocolError("too many open channels, or one id used twice")
+        channel = Channel(self._connection, ident, is_opener=False)
+        work = handler.on_channel(self._connection, message, channel)
+        task = self._spawn(ident, work, name=f"channel {type(message).__name__}")
+        self.serving[ident] = (channel, task)
+        task.add_done_callback(lambda _: self.serving.pop(ident, None))
+
+    def _spawn(self, ident: int, work: Awaitable[Message], *, name: str) -> asyncio.Task[None]:
+        task = asyncio.create_task(
+            self._serve(ident, work), name=f"{name} from {self._connection.remote}"
+        )
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        if inspect.iscoroutine(work):
+            # A task that is cancelled before its first step never touches what it was to await.
+            task.add_done_callback(lambda _: work.close())
+        return task
+
+    async def _serve(self, ident: int, work: Awaitable[Message]) -> None:
+        try:
+            self._send_reply(ident, await work)
+        except Exception as error:  # the asker must hear of it, whatever it is
+            self._send_error(ident, error)
+
+    def _send_reply(self, ident: int, message: Message) -> None:
+        if not self._connection.is_closed:
+            self._connection.send_frame(Kind.REPLY, ident, encode(message))
+
+    def _send_error(self, ident: int, error: BaseException) -> None:
+        if not isinstance(error, TitanError):
+            log.error("a request from %s failed", self._connection.remote, exc_info=error)
+            error = TitanError(f"internal error: {type(error).__name__}")
+        if not self._connection.is_closed:
+            self._connection.send_frame(Kind.ERROR, ident, encode_error(error))

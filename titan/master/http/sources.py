@@ -44,8 +44,7 @@ from titan.master.http.runs import ReadQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import SourceText, read_tree
-from titan.pipeline_file.writer import to_yaml
-from titan.pipeline_file.written_form import bundles_of, pipeline_form
+from titan.pipeline_file.written_form import bundles_of, pipeline_form, to_yaml
 from titan.project.bundle import Bundle
 from titan.project.bundle_entry import Entry
 from titan.project.bundle_parts import read_groups, read_times, write_tar
