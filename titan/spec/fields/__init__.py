@@ -1,4 +1,4 @@
-"""The one table of what a pipeline and its jobs may declare, in parts of one file per noun.
+"""The one table of what a pipeline (`root.py`) and its jobs (`jobs.py`) may declare.
 
 The YAML loader, the editors' JSON Schema and the SDK's job all read it; a field exists in all of them
 or in none. Values are turned into the model's by the functions of `values.py`.
@@ -9,16 +9,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from titan.spec.fields.attempts import ATTEMPTS
-from titan.spec.fields.environment import SURROUNDINGS
 from titan.spec.fields.field import Field
-from titan.spec.fields.gates import GATES
-from titan.spec.fields.order import ORDER
-from titan.spec.fields.placing import PLACING
+from titan.spec.fields.jobs import (
+    ATTEMPTS,
+    GATES,
+    ORDER,
+    PLACING,
+    SERVICES,
+    SUBRUNS,
+    SURROUNDINGS,
+    WORK,
+)
 from titan.spec.fields.root import ROOT_FIELDS
-from titan.spec.fields.services import SERVICES
-from titan.spec.fields.subruns import SUBRUNS
-from titan.spec.fields.work import WORK
 
 __all__ = [
     "DEFAULT_FIELD",

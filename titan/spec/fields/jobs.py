@@ -1,0 +1,543 @@
+"""The fields of a job, by topic: how each is written, read and described."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from titan.limits import DURATION_MS_MAX, NODES_MAX, RETRIES_MAX
+from titan.spec import (
+    cache,
+    conditions,
+    environment_values,
+    gates,
+    more_memory,
+    replicas,
+    secrets,
+    service_values,
+    sharing,
+    templates,
+    values,
+    volumes,
+)
+from titan.spec.fields.field import (
+    AMOUNT,
+    EXPRESSION,
+    INPUT,
+    INT_MAX,
+    LIST_OR_ONE,
+    PART_OF_CARD,
+    SCALAR_OR_NULL,
+    TYPES,
+    Field,
+    choice,
+    filled_in,
+    milliseconds,
+    seconds,
+    whole,
+)
+from titan.spec.model import ISOLATIONS, JOB_TYPES, LIMITS, TRIGGERS, V1_JOB_TYPES
+from titan.spec.service import LIFETIMES
+
+# What a job is, and what it runs.
+WORK: Final[tuple[Field, ...]] = (
+    Field(
+        "id",
+        "id",
+        values.job_id,
+        {"type": ["string", "integer"], "pattern": "^[A-Za-z0-9._-]{1,128}$"},
+        "Job ID, unique within the run.",
+        verbatim=True,
+        aliases=("job_id", "name"),
+        per_job=False,
+    ),
+    Field(
+        "type",
+        "type",
+        *choice("type", JOB_TYPES, V1_JOB_TYPES),
+        "Job type.",
+        aliases=("job_type",),
+    ),
+    Field(
+        "file",
+        "file",
+        values.text_of,
+        {"type": "string"},
+        "Script or executable: .py runs with Python, .sh with bash, and other files run directly.",
+        verbatim=True,
+        aliases=("filename", "script"),
+        per_job=False,
+    ),
+    Field(
+        "command",
+        "",
+        values.command,
+        LIST_OR_ONE,
+        "Command to run instead of a file: an argument list or a bash command line.",
+        verbatim=True,
+    ),
+    Field(
+        "shell",
+        "strict",
+        values.strictness,
+        {"enum": ["bash", "strict"]},
+        "strict stops a multi-line command at the first failure, including failures in a pipe.",
+    ),
+    Field(
+        "args",
+        "args",
+        values.words,
+        LIST_OR_ONE,
+        "Arguments: a list, or a string that is split using shell rules.",
+        verbatim=True,
+    ),
+    Field(
+        "env",
+        "env",
+        values.environment,
+        {
+            "type": ["object", "array"],
+            "additionalProperties": {"type": ["string", "number", "boolean", "null"]},
+        },
+        "Environment variables: a mapping, or a list of NAME=value.",
+        verbatim=True,
+    ),
+)
+
+
+# Which jobs come before a job, and whether it runs then.
+ORDER: Final[tuple[Field, ...]] = (
+    Field(
+        "depends_on",
+        "depends_on",
+        values.parents,
+        LIST_OR_ONE,
+        "IDs of the jobs that this job depends on.",
+        verbatim=True,
+        aliases=("parents",),
+        per_job=False,
+    ),
+    Field(
+        "trigger",
+        "trigger",
+        *choice("trigger", TRIGGERS),
+        "Trigger rule: the parent outcomes that allow the job to run.",
+    ),
+    Field(
+        "when",
+        "when",
+        conditions.when,
+        {"type": "string"},
+        "Condition on outputs, states and params, evaluated after the trigger rule. False skips the job.",
+        verbatim=True,
+        per_job=False,
+    ),
+    Field(
+        "foreach",
+        "",
+        conditions.foreach,
+        {"type": ["string", "array"]},
+        "Run one instance per element of a list, a list expression or an upstream foreach job.",
+        per_job=False,
+    ),
+)
+
+
+# Where a job runs, and before which others.
+_read_nodes, _NODES = whole(1, NODES_MAX)
+
+PLACING: Final[tuple[Field, ...]] = (
+    Field(
+        "requirement",
+        "requirement",
+        values.tags,
+        LIST_OR_ONE,
+        "Capability tag that the worker must have. A list requires all of its tags.",
+        verbatim=True,
+        aliases=("capability",),
+    ),
+    Field(
+        "resources",
+        "resources",
+        values.resources,
+        {
+            "type": "object",
+            "properties": {"gpus": {"anyOf": [AMOUNT, EXPRESSION, PART_OF_CARD]}},
+            "additionalProperties": {"anyOf": [AMOUNT, EXPRESSION]},
+        },
+        "Resources to reserve: slots, cpus, memory_mb, gpus (fractions allowed) or custom resources.",
+    ),
+    Field(
+        "nodes",
+        "nodes",
+        filled_in(_read_nodes),
+        {"anyOf": [_NODES, EXPRESSION]},
+        "Number of workers that run the job together, one rank each. `resources` are per node.",
+    ),
+    Field(
+        "priority",
+        "priority",
+        *whole(-INT_MAX, INT_MAX),
+        "Scheduling priority. Higher values run first.",
+    ),
+    Field(
+        "preemptible",
+        "preemptible",
+        values.flag,
+        {"type": "boolean"},
+        "Allow a higher-priority job to preempt this job, which then runs again later.",
+    ),
+    Field(
+        "concurrency",
+        "concurrency",
+        sharing.read_concurrency,
+        sharing.CONCURRENCY_SCHEMA,
+        "Concurrency limit for jobs that share a key, across runs: a number, or {key, limit, on_limit}.",
+        verbatim=True,
+    ),
+    Field(
+        "rate",
+        "rates",
+        sharing.read_rates,
+        sharing.RATE_SCHEMA,
+        "Named rate limits on job starts, shared across runs: {openai: 60/m}.",
+    ),
+    Field(
+        "delay", "delay_ms", *seconds(), "Delay after the job's dependencies are met, in seconds."
+    ),
+    Field(
+        "affinity",
+        "affinity",
+        values.flag,
+        {"type": "boolean"},
+        "Run on the same worker as a parent, if that worker is still available.",
+    ),
+)
+
+
+# How often a job is tried, and how long it may take.
+_TIMEOUT: Final = seconds(low_ms=1)
+_STOP_TIMEOUT: Final = seconds()
+
+ATTEMPTS: Final[tuple[Field, ...]] = (
+    Field(
+        "retries", "retries", *whole(0, RETRIES_MAX), "Number of retries after the first attempt."
+    ),
+    Field(
+        "retry_backoff_ms",
+        "retry_backoff_ms",
+        *milliseconds(0, DURATION_MS_MAX),
+        "Backoff before the first retry, in milliseconds. Doubles with each retry.",
+    ),
+    Field(
+        "retry_backoff_cap_ms",
+        "retry_backoff_cap_ms",
+        *milliseconds(0, DURATION_MS_MAX),
+        "Maximum retry backoff, in milliseconds.",
+    ),
+    Field(
+        "no_retry_exit_codes",
+        "no_retry_exit_codes",
+        values.exit_codes,
+        {"type": "array", "items": {"type": "integer", "minimum": 0, "maximum": 255}},
+        "Exit codes that fail the job without a retry.",
+    ),
+    Field(
+        "cache",
+        "",
+        cache.read_cache,
+        cache.SCHEMA,
+        "How long the result is cached for the same inputs: 7d, or {for: 7d, files: [uv.lock]}.",
+    ),
+    Field(
+        "transient",
+        "transient",
+        values.flag,
+        {"type": "boolean"},
+        "Keep the result on the worker until its consumers finish, and recompute it if it is lost.",
+    ),
+    Field(
+        "on_oom",
+        "on_oom",
+        more_memory.read_more_memory,
+        more_memory.SCHEMA,
+        "Memory increase for a retry after the job runs out of memory: {memory_mb: x2, max: 64000}.",
+    ),
+    Field(
+        "timeout",
+        "timeout_ms",
+        filled_in(_TIMEOUT[0]),
+        _TIMEOUT[1],
+        "Timeout per attempt, in seconds. The process group is killed when it expires.",
+    ),
+    Field(
+        "stop_timeout",
+        "stop_timeout_ms",
+        filled_in(_STOP_TIMEOUT[0]),
+        _STOP_TIMEOUT[1],
+        "Grace period for the job to exit when stopped, in seconds. 0 uses the worker's setting.",
+    ),
+    Field(
+        "lost_after",
+        "lost_after_ms",
+        *seconds(),
+        "Seconds to wait for a disconnected worker before the job reruns elsewhere.",
+    ),
+    Field(
+        "queue_timeout",
+        "queue_timeout_ms",
+        *seconds(),
+        "Seconds to wait for a worker before the job fails. 0 waits indefinitely.",
+    ),
+)
+
+
+# What is around a job while it runs: fences, Python, files from other jobs.
+_OPTIONAL_PATTERN: Final = {
+    "type": "object",
+    "properties": {"path": {"type": "string"}, "optional": {"type": "boolean"}},
+    "required": ["path"],
+    "additionalProperties": False,
+}
+_PATTERNS: Final = {
+    "anyOf": [
+        LIST_OR_ONE,
+        _OPTIONAL_PATTERN,
+        {"type": "array", "items": {"anyOf": [{"type": "string"}, _OPTIONAL_PATTERN]}},
+    ]
+}
+
+SURROUNDINGS: Final[tuple[Field, ...]] = (
+    Field("isolation", "isolation", *choice("isolation", ISOLATIONS), "Isolation mode of the job."),
+    Field(
+        "image",
+        "image",
+        values.text_of,
+        {"type": "string"},
+        "Container image.",
+        verbatim=True,
+    ),
+    Field(
+        "network",
+        "network",
+        values.flag,
+        {"type": "boolean"},
+        "Allow network access from a sandbox or container. Disabled by default.",
+    ),
+    Field(
+        "limits",
+        "limits",
+        values.limits,
+        {
+            "type": "object",
+            "properties": {
+                name: {"anyOf": [{"type": "integer", "minimum": 1}, EXPRESSION]} for name in LIMITS
+            },
+            "additionalProperties": False,
+        },
+        "Process limits: open_files, output_mb, processes. Set cpus and memory_mb in resources.",
+    ),
+    Field(
+        "python",
+        "python",
+        values.text_of,
+        {"type": "string"},
+        "A Python version such as 3.12, or an interpreter or virtual environment on the worker.",
+        verbatim=True,
+    ),
+    Field(
+        "requirements",
+        "",
+        values.requirements,
+        LIST_OR_ONE,
+        "Python packages: a list of lines, or the path of a requirements file in the bundle.",
+        verbatim=True,
+    ),
+    Field(
+        "environment",
+        "environment",
+        environment_values.read_environment,
+        environment_values.ENVIRONMENT_SCHEMA,
+        "Install the project and its dependencies: auto, none, or a file such as uv.lock.",
+        verbatim=True,
+    ),
+    Field(
+        "setup",
+        "setup",
+        environment_values.read_setup,
+        environment_values.SETUP_SCHEMA,
+        "A command that prepares the job's folder, such as npm ci. Its files are cached.",
+        verbatim=True,
+    ),
+    Field(
+        "volumes",
+        "volumes",
+        volumes.read,
+        volumes.SCHEMA,
+        "Named folders that outlive the job: {name: path}, or {name: {path, cache}} for a cache.",
+    ),
+    Field(
+        "artifacts",
+        "",
+        values.artifacts,
+        {
+            "type": "object",
+            "properties": {"out": _PATTERNS, "in": _PATTERNS, "optional": {"type": "boolean"}},
+            "additionalProperties": False,
+        },
+        "Files passed between jobs: out lists patterns to upload, in lists 'job:pattern' to download.",
+        verbatim=True,
+    ),
+    Field(
+        "secrets",
+        "secrets",
+        secrets.by_name,
+        LIST_OR_ONE,
+        "Secrets to set as environment variables of the same name. Values are masked in the job's log.",
+        verbatim=True,
+    ),
+)
+
+
+# What a gate asks people.
+_APPROVERS: Final[Mapping[str, Any]] = {
+    "type": "object",
+    "properties": {
+        "count": {"type": "integer", "minimum": 1},
+        "users": LIST_OR_ONE,
+        "roles": LIST_OR_ONE,
+    },
+    "additionalProperties": False,
+}
+
+GATES: Final[tuple[Field, ...]] = (
+    Field(
+        "hitl_message",
+        "hitl_message",
+        values.line,
+        {"type": "string"},
+        "Message shown to approvers. On a job that is not a gate, adds an approval gate after it.",
+        verbatim=True,
+        aliases=("message",),
+    ),
+    Field(
+        "max_wait_seconds",
+        "max_wait_ms",
+        *seconds(low_ms=1),
+        "Approval timeout, in seconds. The gate fails when it expires.",
+    ),
+    Field(
+        "approvers",
+        "approvers",
+        gates.approvers,
+        {"anyOf": [{"type": "integer", "minimum": 1}, _APPROVERS]},
+        "Number of approvals required, and the users or roles who can approve.",
+        verbatim=True,
+    ),
+    Field(
+        "form",
+        "form",
+        gates.form,
+        {"type": "object", "additionalProperties": {"anyOf": [INPUT, {"enum": TYPES}]}},
+        "Form that approvers fill in. The submitted values become the gate's output.",
+    ),
+)
+
+
+# What a job of type pipeline runs.
+SUBRUNS: Final[tuple[Field, ...]] = (
+    Field(
+        "pipeline",
+        "pipeline",
+        values.name,
+        {"type": "string"},
+        "The saved pipeline that a job of type pipeline runs.",
+        verbatim=True,
+        per_job=False,
+    ),
+    Field(
+        "version",
+        "pipeline_version",
+        *whole(0, INT_MAX),
+        "Version of the saved pipeline; 0 is the latest when the job starts.",
+        per_job=False,
+    ),
+    Field(
+        "with",
+        "parameters",
+        templates.declared,
+        {"type": "object", "additionalProperties": {"type": SCALAR_OR_NULL}},
+        "Parameters for the saved pipeline; `${{ … }}` is an expression over outputs and parameters.",
+        aliases=("parameters",),
+        per_job=False,
+    ),
+)
+
+
+# What a service declares.
+SERVICES: Final[tuple[Field, ...]] = (
+    Field(
+        "uses",
+        "uses",
+        service_values.uses,
+        LIST_OR_ONE,
+        "Services of the namespace whose stable addresses the job gets as $TITAN_SERVICE_<NAME>.",
+        verbatim=True,
+        per_job=False,
+    ),
+    Field(
+        "port",
+        "port",
+        service_values.port,
+        service_values.PORT_SCHEMA,
+        "Port that a service listens on, passed as $TITAN_PORT. 0 assigns one automatically.",
+        per_job=False,
+    ),
+    Field(
+        "health",
+        "health",
+        service_values.health,
+        service_values.HEALTH_SCHEMA,
+        "Service health check: tcp, http: /path or command; interval, timeout, start_period, thresholds.",
+        verbatim=True,
+        per_job=False,
+    ),
+    Field(
+        "restart",
+        "restart",
+        service_values.restart,
+        service_values.RESTART_SCHEMA,
+        "Service restart policy: limit, backoff, backoff_cap, unhealthy, in seconds.",
+        per_job=False,
+    ),
+    Field(
+        "replicas",
+        "replicas",
+        replicas.read_replicas,
+        replicas.SCHEMA,
+        "Number of instances of a service, or min and max with a cpu (percent) or connections target.",
+        per_job=False,
+    ),
+    Field(
+        "drain",
+        "drain_ms",
+        *seconds(),
+        "Seconds that a replica keeps running for its open connections before it is stopped.",
+        per_job=False,
+    ),
+    Field(
+        "lifetime",
+        "lifetime",
+        *choice("lifetime", LIFETIMES),
+        "With run, a service stops once all other jobs of its run, except services, have ended.",
+        per_job=False,
+    ),
+    Field(
+        "watch",
+        "watch",
+        replicas.read_watch,
+        {"type": ["array", "string"], "items": {"type": "string"}},
+        "Project files whose changes make a deploy replace the service. By default, all.",
+        per_job=False,
+    ),
+)
