@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from tests.fsm.invariants import validate
 from titan.api.base import Command
 from titan.api.cluster import AdvanceTime, OpenEpoch, RaiseVersion
 from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, Proposal, encode_entry
 from titan.api.jobs import AssignAttempt, FinishAttempt, GetJob, JobView
 from titan.api.runs import GetRun, RunView, SubmitRun
 from titan.api.workers import DescribeWorker, JoinWorker
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.machine import Machine

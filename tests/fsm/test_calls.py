@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from tests.fsm import logs
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.invariants import validate
 from titan.api.calls import EmitItems, GetStream, ItemBatch, KeepRunOpen
 from titan.api.commands import Proposal
 from titan.api.effects import ReportProgress, SetOutput
 from titan.api.jobs import FinishAttempt, GetResults, ReleaseAttempt
 from titan.api.runs import AddJobs, CancelRun, RetryJob, StageJobs, SubmitRun
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import RunChanged
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import State

@@ -8,10 +8,10 @@ import msgspec
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.invariants import validate
 from titan.api.mutations import CountDead, DeadView, ListDead, MutateRun, Rerun
 from titan.api.runs import CancelRun, RetryJob
 from titan.errors import NotFound
-from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 from titan.fsm.views import read
 from titan.ids import JobId, RunId

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.invariants import validate
 from tests.fsm.logs import steps_at_most
 from titan import limits
 from titan.api.coordination import (
@@ -28,7 +29,6 @@ from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob
 from titan.api.workers import ExpireWorker
 from titan.fsm import effects as batch
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import KeyChanged, ProgressReported
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.state.model import is_ready

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.invariants import validate
 from titan.api.coordination import KvPut
 from titan.api.jobs import FinishAttempt
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.workers import DisconnectWorker, ExpireWorker, ListWorkers, SetWorkerMode
-from titan.fsm.invariants import validate
 from titan.fsm.views import read
 from titan.spec.worker_policy import WorkerPolicy
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, call, job
 from tests.fsm.furniture import furniture
+from tests.fsm.invariants import validate
 from tests.fsm.logs import shared_log
 from tests.security.samples import sample
 from titan import limits
@@ -29,7 +30,6 @@ from titan.api.schedules import TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.waits import SuspendAttempt, Wait
 from titan.errors import TitanError
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.machine import Machine
 from titan.fsm.namespaces import events, writing

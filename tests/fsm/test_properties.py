@@ -15,13 +15,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.fsm.invariants import validate
 from tests.fsm.logs import encoded, entry_logs, long_log, steps_at_most
 from titan.api.commands import Entry, Proposal
 from titan.api.jobs import ListJobs
 from titan.api.runs import ListRuns
 from titan.api.states import JobState
 from titan.api.workers import ListWorkers
-from titan.fsm.invariants import validate
 from titan.fsm.jobs import bulk
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 
 from tests.fsm.driver import START_MS, MachineDriver, chain, job
+from tests.fsm.invariants import validate
 from tests.fsm.logs import entry_logs, long_log, steps_at_most
 from tests.fsm.test_properties import slowly
 from titan import limits
@@ -26,7 +27,6 @@ from titan.api.secrets import KeepSecret, RemoveSecret
 from titan.api.states import JobState
 from titan.api.teams import SetTeam
 from titan.api.workers import ExpireWorker, JoinWorker
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.events import JobReady, RunChanged, RunSettled
 from titan.fsm.kernel.outcomes import SETTLING, Applied, Outcome, Rejected
 from titan.fsm.kernel.timers import counts

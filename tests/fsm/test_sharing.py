@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.fsm.driver import MachineDriver, call, gate, job
+from tests.fsm.invariants import validate
 from tests.fsm.logs import long_log, steps_at_most
 from titan import limits
 from titan.api.budgets import Spend
@@ -14,7 +15,6 @@ from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun, RetryJob, SubmitRun
 from titan.api.teams import RemoveTeam, SetTeam
-from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId, RunId, WorkerId

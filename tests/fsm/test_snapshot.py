@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.fsm.driver import MachineDriver, chain, job
+from tests.fsm.invariants import validate
 from titan import limits
 from titan.api import commands
 from titan.api.commands import Entry, Proposal, encode_entry
@@ -17,7 +18,6 @@ from titan.api.files import GetBlob, PublishBlob
 from titan.api.runs import CancelJob, CancelRun, GetRun, StageJobs
 from titan.api.workers import ExpireWorker
 from titan.errors import Fatal
-from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 from titan.fsm.snapshot import freeze
 from titan.fsm.views import read

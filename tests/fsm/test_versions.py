@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.fsm.driver import MachineDriver
+from tests.fsm.invariants import validate
 from tests.fsm.logs import long_log
 from titan.api import commands
 from titan.api.base import Command
@@ -18,7 +19,6 @@ from titan.api.jobs import FinishAttempt
 from titan.api.runs import SubmitRun
 from titan.api.workers import JoinWorker
 from titan.errors import Fatal, Unavailable
-from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.master.leader.dispatch import run_message

@@ -1,10 +1,10 @@
 """Volumes keep their invariants in random logs. Scenarios are in `tests/sched/test_volumes.py`."""
 
+from tests.fsm.invariants import validate
 from tests.fsm.logs import encoded
 from tests.fsm.volume_logs import volume_log
 from tests.golden.replay import took_effect
 from titan.api.commands import KINDS
-from titan.fsm.invariants import validate
 from titan.fsm.machine import Machine
 
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.fsm.driver import MachineDriver
+from tests.fsm.invariants import validate
 from tests.fsm.logs import steps_at_most
 from tests.reference.generator import NEUTRAL, Generator
 from tests.reference.interpreter import Interpreter, World, call_results
@@ -27,7 +28,6 @@ from titan.api.secrets import KeepSecret
 from titan.api.services import SetServiceHealth, StopService
 from titan.api.submission import addition
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import is_ready

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.fsm.invariants import validate
 from tests.sched.test_waiting import Tasks
 from tests.sched.world import job
 from titan import limits
@@ -19,7 +20,6 @@ from titan.api.pauses import PauseStarts
 from titan.api.states import JobState
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, SuspendAttempt, Wait
-from titan.fsm.invariants import validate
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read
 from titan.master.leader.deadlock_monitor import DeadlockMonitor

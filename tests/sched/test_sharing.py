@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.fsm.invariants import validate
 from tests.sched.test_properties import (
     candidates,
     has_room,
@@ -22,7 +23,6 @@ from titan.api.jobs import FinishAttempt
 from titan.api.runs import AddJobs, CancelRun
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
-from titan.fsm.invariants import validate
 from titan.fsm.sharing import claims, quotas, rates
 from titan.ids import AttemptId, RunId
 from titan.sched.explain_types import Why

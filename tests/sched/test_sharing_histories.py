@@ -5,13 +5,13 @@ import random
 
 import pytest
 
+from tests.fsm.invariants import validate
 from tests.sched.world import World, job
 from titan.api.coordination import KvPut, SendSignal
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.runs import AddJobs, CancelRun
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, SuspendAttempt, Wait
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.waits.awaited import has_happened, suspension_of
 from titan.sched.why.explain import why

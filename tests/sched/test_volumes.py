@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.fsm.invariants import validate
 from tests.sched.agreement import disagreement
 from tests.sched.test_deadlocks import Cycles
 from tests.sched.world import World, job
@@ -24,7 +25,6 @@ from titan.api.volumes import (
 )
 from titan.api.waits import LendSlot, Wait
 from titan.api.workers import DescribeWorker, DisconnectWorker, JoinWorker
-from titan.fsm.invariants import validate
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.views import read

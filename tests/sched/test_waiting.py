@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.fsm.invariants import validate
 from tests.sched.world import World, job
 from titan.api.coordination import AcquireLock, KvPut, SendSignal
 from titan.api.jobs import AssignAttempt
@@ -13,7 +14,6 @@ from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wa
 from titan.api.workers import DescribeWorker
 from titan.exec.host.gpu_cards import GpuCards
 from titan.exec.host.gpus import Cards
-from titan.fsm.invariants import validate
 from titan.fsm.kernel.outcomes import Applied
 from titan.limits import LENDERS_PER_SLOT_MAX
 from titan.sched.why.explain import why

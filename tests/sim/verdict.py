@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 from chaos.checkers.linear import check_keys
 from chaos.checkers.locks import check_locks
 from chaos.checkers.order import check_order
+from tests.fsm.invariants import validate
 from tests.sim.children import Execution, Executions, SimWarden
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.files.blob_refs import with_parts
-from titan.fsm.invariants import validate
 from titan.fsm.jobs.ranks import record_of
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.namespaces.reading import seen_from

@@ -1,7 +1,7 @@
 """The replicated state: plain records, one container per noun. Only handlers change it.
 
 Everything here is the same on every master at the same index. Fields under "index" are derived:
-they are not in snapshots, are rebuilt by `snapshot.restore` and checked by `invariants.validate`.
+they are not in snapshots, are rebuilt by `snapshot.restore` and checked by `tests/fsm/invariants.py`.
 """
 
 from __future__ import annotations

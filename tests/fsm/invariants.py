@@ -1,6 +1,5 @@
 """What must be true of every state: recomputes each index from the records and compares.
 
-For tests and for masters that are told to check themselves; far too slow for every entry in production.
 An `AssertionError` names the object, says what is wrong with it and tells its history.
 """
 
@@ -11,31 +10,36 @@ from typing import Any
 
 import msgspec
 
+from tests.fsm.feature_invariants import (
+    validate_budgets,
+    validate_channels,
+    validate_dead,
+    validate_files,
+    validate_histories,
+    validate_locks,
+    validate_mail,
+    validate_pauses,
+    validate_services,
+    validate_sharing,
+    validate_triggers,
+)
 from titan import limits
 from titan.api import commands
 from titan.api.states import JobState
 from titan.fsm.audit import validate_orders
-from titan.fsm.budgets.invariants import validate_budgets
-from titan.fsm.channels.invariants import validate_channels
-from titan.fsm.coordination.invariants import validate_locks, validate_mail
-from titan.fsm.files.invariants import validate_files
 from titan.fsm.inputs import scans
 from titan.fsm.jobs import ranks, steps
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, decode_spec, policy_of
 from titan.fsm.jobs.triggers import TriggerVerdict, as_parent, assess, fires_early, has_settled
 from titan.fsm.kernel import timers
-from titan.fsm.mutations.invariants import validate_dead, validate_histories
 from titan.fsm.namespaces.handlers import validate_namespaces
-from titan.fsm.pauses.invariants import validate_pauses
 from titan.fsm.pipelines import capacity
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import retention
 from titan.fsm.runs.notes import validate_notes
 from titan.fsm.runs.run_state import is_over, run_state
 from titan.fsm.runs.subrun_links import subrun_of
-from titan.fsm.services.invariants import validate_services
-from titan.fsm.sharing.invariants import validate_sharing
 from titan.fsm.snapshot.codec import decode_rows
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.features import UNKNOWN, features_of
@@ -44,7 +48,6 @@ from titan.fsm.state.propagation import CancellingJob
 from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS
-from titan.fsm.triggers.invariants import validate_triggers
 from titan.fsm.volumes.views import validate_volumes
 from titan.fsm.workers.handlers import MODES
 from titan.fsm.workers.resources import count_anew
