@@ -59,7 +59,7 @@ def _describe_retention(cmd: SetRetention, _: object) -> str:
 
 
 class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"):
-    """Change how long what has ended is kept; None leaves it. Handler: `cluster.py`."""
+    """Change how long what has ended is kept; None leaves it."""
 
     growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("cluster", "retention", _describe_retention))

@@ -1,4 +1,4 @@
-"""Reading the state: the answer to every query, in the shapes of `queries/`.
+"""Reading the state: the answer to every query, in the shapes of `titan/api`.
 
 Changes nothing. Times are as committed; what a view says is true at `State.index`.
 """

@@ -2,7 +2,7 @@
 
 Everything else of it is in `sync_client.py`, which `tools/generate_sync.py` writes from the asyncio
 classes. Every call is handed over to one asyncio object, which lives in the event loop of a background
-thread (`thread_loop.py`). What talks to the network is imported when the first client is made.
+thread (`transport/thread_loop.py`). What talks to the network is imported when the first client is made.
 """
 
 from __future__ import annotations

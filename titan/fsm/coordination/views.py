@@ -1,4 +1,4 @@
-"""Reading locks and signals; part of `views.py`."""
+"""Reading locks and signals; part of `titan/fsm/views.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people see of files: artifact keys and what jobs leave. See `views.py`."""
+"""What people see of files: artifact keys and what jobs leave. See `titan/fsm/views.py`."""
 
 from __future__ import annotations
 

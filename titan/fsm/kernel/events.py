@@ -1,7 +1,7 @@
 """Facts that apply produces, in the past tense. They are hints: losing all of them costs latency only.
 
 The planner, the dispatcher, watchers and the dashboard listen. Nothing durable may depend on one.
-Where one command changes more than a few jobs of a run alike, one event names them all (`bulk.py`):
+Where one command changes more than a few jobs of a run alike, one event names them all (`jobs/bulk.py`):
 100,000 events would cost more than the change itself.
 """
 

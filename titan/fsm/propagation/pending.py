@@ -11,7 +11,7 @@ Two kinds, so that the end is always what an unbounded budget would have led to 
   more may end meanwhile: each joins the end of the line, and everything is stamped with the time at which
   it began. Nothing is refused, which matters where a thousand jobs end in front of a thousand children.
 - *Operations*: starting a run whose jobs have delays, cancelling a run or a job, retrying one, changing
-  a run (`apply.py`). Each is
+  a run (`mutations/apply.py`). Each is
   alone at its run, from a settled start to a settled end. What the run looked like halfway has no meaning
   that people or commands could build on.
 
@@ -22,7 +22,7 @@ Whatever needs the run settled is refused with `settling`, an answer for the lea
 command back and proposes it again when the run is settled. Of a lock inside the log and a queue of
 commands inside the state, the first needs no second kind of outcome and no order of its own.
 
-Owns the bookkeeping. What the work does is in `lifecycle.py`, `cancel.py`, `retry.py` and `apply.py`;
+Owns the bookkeeping. What the work does is in `jobs/lifecycle.py`, `cancel.py`, `retry.py` and `apply.py`;
 `resume.py` goes on with it.
 """
 

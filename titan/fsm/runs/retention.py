@@ -2,7 +2,7 @@
 
 Kept are the newest finished runs, with at most so many jobs together, for some time after their end, as
 `State.retention` says. A live run is never forgotten. One timer looks after all of them and
-forgets a few at a time. Blobs that no run refers to any more go as `blob_refs.py` says.
+forgets a few at a time. Blobs that no run refers to any more go as `files/blob_refs.py` says.
 A sub-run goes with the run at the top of its family: until then it is not in `over` but in `under`.
 The leader enforces limits by size and per pipeline with `ExpireRuns`; the timer only passes over the runs
 that their pipeline keeps longer.

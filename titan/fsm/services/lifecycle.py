@@ -1,6 +1,6 @@
 """Restarts and crash loops of services: what follows when an attempt begins or ends.
 
-No handlers: `attempts.py` decides, this module carries out.
+No handlers: `jobs/attempts.py` decides, this module carries out.
 
 An attempt that ends without an order to stop is followed by another one after a back-off: attempts are
 fenced, and the planner may move the service. The back-off grows only while ends come soon after starts.

@@ -1,4 +1,4 @@
-"""Reading what the state knows of services; part of `views.py`, which lists the readers."""
+"""Reading what the state knows of services; part of `titan/fsm/views.py`, which lists the readers."""
 
 from __future__ import annotations
 

@@ -366,7 +366,7 @@ class Timer(NamedTuple):
 
     due_ms: int
     seq: int
-    kind: str  # one of those in `timers.py`
+    kind: str  # one of those in `kernel/timers.py`
     key: tuple[str, ...]
 
 
@@ -410,7 +410,7 @@ class State(msgspec.Struct, kw_only=True):
     pipeline_batches: Annotated[dict[str, PipelineBatch], Table(ROWS, HIDDEN)] = {}
     schedules: Annotated[dict[str, Schedule], Table(ROWS, BY_NAME, ("name", "pipeline"))] = {}
     triggers: Annotated[dict[str, Trigger], Table(CUSTOM, BY_NAME, ("name", "pipeline"))] = {}
-    # sub-runs to look at (`subrun_links.py`)
+    # sub-runs to look at (`runs/subrun_links.py`)
     kin: Annotated[dict[RunId, SubrunLink], Table(ROWS, BY_RUN)] = {}
     pools: Annotated[dict[str, Pool], Table(ROWS, SHARED)] = {}
     launches: Annotated[dict[str, Launch], Table(ROWS, SHARED)] = {}  # oldest first
@@ -418,7 +418,7 @@ class State(msgspec.Struct, kw_only=True):
     pipeline_retention: Annotated[
         dict[str, PipelineRetention], Table(ROWS, BY_NAME, ("name",))
     ] = {}
-    forget_due_ms: int = 0  # when `retention.py` looks at them again; 0: never
+    forget_due_ms: int = 0  # when `runs/retention.py` looks at them again; 0: never
     services: Annotated[dict[str, Deployment], Table(ROWS, BY_NAME)] = {}  # by name
     timers: Annotated[list[Timer], Table(CUSTOM, HIDDEN)] = []  # a heap; stale ones are skipped
     timers_sweep_at: int = 1024  # stale timers are swept out when the heap is this long
@@ -479,7 +479,7 @@ class State(msgspec.Struct, kw_only=True):
     mail_bytes: int = 0  # of all unread signals
     # machine → port → the live attempt that holds it
     ports: Annotated[dict[str, dict[int, AttemptId]], Table(DERIVED, SHARED)] = {}
-    # `blob_refs.py`; no zeroes
+    # `files/blob_refs.py`; no zeroes
     blob_refs: Annotated[dict[Digest, int], Table(DERIVED, HIDDEN)] = {}
     log_tail_bytes: int = 0
     # retained runs only
