@@ -76,8 +76,8 @@ class Machines:
         last = ""
         try:
             async with asyncio.timeout(30):
-                while says not in last:
-                    _, last = await self.titan(*words, person=person)
+                while says not in (last := (await self.titan(*words, person=person))[1]):
+                    await asyncio.sleep(0.1)
         except TimeoutError:
             pytest.fail(f"{words} never said {says!r}; last: {last}")
         return last

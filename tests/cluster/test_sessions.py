@@ -77,7 +77,7 @@ class Three:
         assert (await self.machines.titan(*login))[0] == 0
         async with asyncio.timeout(30):
             while sorted(await self.roles()) != ["follower", "follower", "leader"]:
-                pass
+                await asyncio.sleep(0.1)
 
     async def roles(self) -> list[str]:
         """Of those that count."""
