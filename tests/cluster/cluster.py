@@ -31,11 +31,6 @@ Look = Callable[[], Awaitable[Any]]
 NO_ENGINE = ("--container-engine", "none")  # a worker begins by asking its engine for leftovers
 
 
-def own_python() -> dict[str, str]:
-    """A worker examines the `python` and `python3` on its PATH, which is slow for pyenv's shims."""
-    return {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-
-
 def _service_ports() -> str:
     """Clusters know nothing of each other's services, so each parallel test process has its own range."""
     first = 30_000 + 100 * (
@@ -66,7 +61,7 @@ class Cluster:
         for member in self.processes.members:
             member.__class__ = Member
         options = ("--service-ports", _service_ports(), *NO_ENGINE)
-        self.workers[:] = [one.with_options(*options, env=own_python()) for one in self.workers]
+        self.workers[:] = [one.with_options(*options) for one in self.workers]
         self.client = AsyncClient(masters=self.addresses)
 
     def in_namespace(self, namespace: str) -> Cluster:

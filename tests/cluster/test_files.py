@@ -6,14 +6,13 @@ import asyncio
 import hashlib
 import os
 import signal
-import subprocess
-import sys
 import time
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import Cluster, kill, wait_until
+from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
 from titan.cli.local import Member
 from titan.sdk import AsyncClient, TitanJob
 
@@ -153,37 +152,46 @@ time.sleep(600)
 """
 
 
+@pytest.fixture
+async def impatient(tmp_path: Path) -> AsyncIterator[Cluster]:
+    """Two workers that stop their jobs soon after SIGTERM."""
+    made = Cluster(tmp_path / "cluster", masters=1, workers=2, slots=4)
+    made.workers[:] = [one.with_options("--drain-timeout", "0.2") for one in made.workers]
+    async with running(made, has_failed=lambda: True) as ready:
+        yield ready
+
+
 async def test_a_checkpoint_outlives_a_killed_worker_and_a_stopped_one(
-    two_workers: Cluster, tmp_path: Path
+    impatient: Cluster, tmp_path: Path
 ) -> None:
-    run = await two_workers.client.submit_job(TitanJob("train", script_content=CHECKPOINTED))
+    run = await impatient.client.submit_job(TitanJob("train", script_content=CHECKPOINTED))
 
     async def where(number: int) -> Member:
         async def look() -> tuple[str, int]:
-            job = (await two_workers.jobs(run.id))["train"]
-            text = await two_workers.client.fetch_logs("train", run) if job.live else ""
+            job = (await impatient.jobs(run.id))["train"]
+            text = await impatient.client.fetch_logs("train", run) if job.live else ""
             return text, job.attempts
 
         await wait_until(
             look, lambda seen: seen[0].endswith("waits\n") and seen[1] >= number, timeout_s=40
         )
-        workers = {worker.id: worker.name for worker in await two_workers.list_workers()}
-        job = (await two_workers.jobs(run.id))["train"]
-        return next(one for one in two_workers.workers if one.name == workers[job.worker])
+        workers = {worker.id: worker.name for worker in await impatient.list_workers()}
+        job = (await impatient.jobs(run.id))["train"]
+        return next(one for one in impatient.workers if one.name == workers[job.worker])
 
     first = await where(1)
-    assert await two_workers.client.get_artifact("model", tmp_path / "model") is not None
+    assert await impatient.client.get_artifact("model", tmp_path / "model") is not None
     assert (tmp_path / "model").read_text() == "1"
     kill(first)
     second = await where(2)
     assert second is not first
     first.start()
     second.send(signal.SIGTERM)
-    view = await two_workers.wait_over(run.id, timeout_s=60)
+    view = await impatient.wait_over(run.id, timeout_s=60)
     assert view.state == "COMPLETED"
     deadline = time.monotonic() + 30
     assert await asyncio.to_thread(second.wait, deadline), "it leaves once its job has left"
-    history = (await two_workers.jobs(run.id))["train"].history
+    history = (await impatient.jobs(run.id))["train"].history
     assert await run.logs("train") == f"attempt {len(history)} found 2\n"
 
 
@@ -210,16 +218,8 @@ async def test_thousands_of_files_and_a_log_of_many_pieces_arrive_whole(
     assert (here / "large").read_text().split() == [str(n) for n in range(1, 1_300_001)]
     assert ((here / "empty").read_text(), (here / "empty").stat().st_mode & 0o777) == ("", 0o751)
 
-    command = [
-        sys.executable,
-        "-m",
-        "titan",
-        "logs",
-        run.id,
-        "--masters",
-        cluster.masters[0].address,
-    ]
-    printed = await asyncio.to_thread(subprocess.check_output, command, text=True)
+    code, printed, err = await titan("logs", run.id, "--masters", cluster.masters[0].address)
+    assert code == 0, err
     assert printed.splitlines() == [
         *(f"make: {line}" for line in (*range(1, 200_001), "end")),
         *(f"count: {line}" for line in (2502, 499, 1_300_000)),

@@ -59,7 +59,8 @@ async def test_load_starts_local_workers_and_idleness_retires_them(
         single, "pools", "set", "here", "--slots", "2", "--max", "2", "--idle", "1",
         "--cooldown", "0.2", "--resource", "disk=5",
     )  # fmt: skip
-    jobs = [{"id": f"j{n}", "command": "sleep 1.5"} for n in range(12)]
+    wait = f"until test -e {tmp_path}/go; do sleep 0.05; done"
+    jobs = [{"id": f"j{n}", "command": wait} for n in range(12)]
     run = await submit(single, tmp_path, *jobs)
     most = 0
 
@@ -71,6 +72,8 @@ async def test_load_starts_local_workers_and_idleness_retires_them(
 
     first, _ = await single.wait_until(look, lambda seen: len(seen) == 2, timeout_s=30)
     assert (first.slots, first.ephemeral, first.resources["disk"]) == (2, True, 5)
+    await single.wait_until(look, lambda seen: all(one.running for one in seen), timeout_s=30)
+    (tmp_path / "go").touch()
     await single.wait_over(run, timeout_s=40)
     used = {job.worker for job in (await single.jobs(run)).values()}
     assert len(used) == 3
