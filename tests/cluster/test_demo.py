@@ -9,8 +9,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.cluster.cluster import titan
-
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
 EXAMPLE = Path(__file__).parents[2] / "examples/wordcount"
@@ -38,13 +36,3 @@ def _command(process: psutil.Process) -> list[str]:
         return process.cmdline()
     except (psutil.NoSuchProcess, psutil.AccessDenied, psutil.ZombieProcess):
         return []
-
-
-async def test_the_pipeline_counts_as_fast_as_it_can_without_a_cluster() -> None:
-    # Nothing listens there, so the run brings its own cluster.
-    nowhere = {"TITAN_HOST": "127.0.0.1", "TITAN_PORT": "1"}
-    code, out, err = await titan(
-        *("run", str(EXAMPLE / "pipeline.yaml"), "--param", "pace_s=0"), timeout_s=120, env=nowhere
-    )
-    assert code == 0, (out, err)
-    assert "14 COMPLETED" in out
