@@ -331,6 +331,8 @@ async def test_only_a_return_is_success(
     start: StartWorker, do: Caller, name: str, args: tuple[int, ...], code: int
 ) -> None:
     running = await start(slots=1)
+    isolated = await do(name, *args, isolated=True)
+    assert (isolated.exit_code, isolated.cause) == (code, "")
     ended = await do(name, *args)
     assert (ended.exit_code, ended.cause) == (code, "")
     assert ended.detail

@@ -75,6 +75,7 @@ class SimFunctionProcess:
         self._functions = codec.Functions(os.fsdecode(order.cwd))
         self._inbox = bytearray()
         self._calls = self._printed = 0
+        self._has_crashed = False
         self._output = self.log.open("ab", buffering=0)
         self.world.loop.spawn(self.life, self._live(call_file(order)), name=f"process {self.life}")
 
@@ -88,7 +89,7 @@ class SimFunctionProcess:
             self._door.close()
         if code is None:
             return
-        if self._door is not None:
+        if self._door is not None or self._has_crashed:
             code = code or 1  # a call that it has not answered has failed
         if self.execution is not None:
             self.execution.ended_s, self.execution.exit_code = world.loop.now, code
@@ -105,9 +106,7 @@ class SimFunctionProcess:
             else:
                 code = await self._call_once(isolated)
         except Crash as crash:
-            (code,) = crash.args
-            if isolated is not None:
-                code = code or 1  # with 0 it would complete: see the track record in README.md
+            (code,), self._has_crashed = crash.args, True
         except OSError:  # its folder was emptied
             code = 1
         self._exit(code)
@@ -118,10 +117,13 @@ class SimFunctionProcess:
         self._begin(is_shared=False)
         order = protocol.order_decoder.decode(path.read_bytes())
         path.unlink()
+        unfinished = path.with_name(protocol.UNFINISHED_FILE_NAME)
+        unfinished.touch()
         target = self.life.environ["TITAN_OUTPUT"]
         end = await self._perform(order, target)
         if end.output:
             Path(target).write_bytes(end.output)
+        unfinished.unlink()
         return end.exit_code
 
     # --- a shared process ------------------------------------------------------------------

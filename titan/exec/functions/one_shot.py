@@ -14,14 +14,17 @@ def run(path: str) -> int:
     """Make the call; the exit code."""
     from titan.exec.functions.codec import CallFailed, Functions
     from titan.exec.functions.host import _report
-    from titan.exec.functions.output import put_out
-    from titan.exec.functions.protocol import FAILED_MARK, order_decoder
+    from titan.exec.functions.output import forget, put_out
+    from titan.exec.functions.protocol import FAILED_MARK, UNFINISHED_FILE_NAME, order_decoder
     from titan.project import import_roots
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())
+    pid, unfinished = os.getpid(), ""
     if "TITAN_COMMAND" not in os.environ:  # in a reconstruction, it is called again and again
         os.unlink(path)  # noqa: PTH108 - it may hold secrets, and the function need not see it
+        unfinished = os.path.join(os.path.dirname(path), UNFINISHED_FILE_NAME)  # noqa: PTH118, PTH120
+        open(unfinished, "wb").close()
     folder = import_roots.enter(os.getcwd())  # noqa: PTH109 - few imports
     sys.argv = [""]
     if order.workspace:
@@ -37,6 +40,8 @@ def run(path: str) -> int:
     if output:
         with open(target, "wb") as file:
             file.write(output)
+    if unfinished and os.getpid() == pid:  # a fork that returns does not finish the call
+        forget(unfinished)
     return exit_code
 
 

@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,7 +17,7 @@ from titan.exec.core_events import Event, ProcessEnded, SlotPassed
 from titan.exec.files.attempts import NOT_STORED, AttemptFiles, is_small
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import call_of
-from titan.exec.functions.protocol import CallEnd, value_file
+from titan.exec.functions.protocol import ENDED_MID_CALL, NO_RESULT, CallEnd, value_file
 from titan.exec.handover.records import ProcessRecord, ResultRecord
 from titan.exec.handover.wardens import Wardens
 from titan.exec.host.resources import in_mb
@@ -29,8 +28,6 @@ from titan.exec.lifecycle.function_pool import FunctionPool
 from titan.exec.lifecycle.function_process import FunctionProcess, process_of
 from titan.exec.warden.custody import Exit
 from titan.ids import AttemptId
-
-_NO_RESULT: Final = 1  # the exit code of a call whose process exited with 0 in the middle of it
 
 
 @dataclass(kw_only=True, slots=True)
@@ -115,12 +112,12 @@ class CallExecutor:
         if (execution := process.execution) is not None:
             end = ProcessEnded(
                 attempt=execution.key,
-                exit_code=exit_code or _NO_RESULT,
+                exit_code=exit_code or NO_RESULT,
                 duration_us=duration_us,
                 cpu_us=max(0, cpu_us - process.cpu_us),
                 memory_mb=in_mb(memory_kb),
                 log_bytes=process.log.stat().st_size if process.log.exists() else 0,
-                detail="the process ended in the middle of the call",
+                detail=ENDED_MID_CALL,
             )
             self.completion.finish(execution, end)
         self.pool.remove(process)

@@ -18,7 +18,14 @@ from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import AttemptFiles, left_behind
 from titan.exec.functions.orders import call_of
-from titan.exec.functions.protocol import CALL_FAILED, FAILED_MARK, encode
+from titan.exec.functions.protocol import (
+    CALL_FAILED,
+    ENDED_MID_CALL,
+    FAILED_MARK,
+    NO_RESULT,
+    UNFINISHED_FILE_NAME,
+    encode,
+)
 from titan.exec.handover.records import ProcessRecord
 from titan.exec.host.resources import in_mb
 from titan.exec.isolation.context import JobVariables
@@ -188,6 +195,9 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     if spec.call is not None and end.exit_code and end.output.startswith(FAILED_MARK):
         reason = end.output.removeprefix(FAILED_MARK).decode(errors="replace")
         return replace(end, output=b"", cause=CALL_FAILED, detail=reason)
+    has_call_ended_well = spec.call is not None and execution.has_succeeded(end)
+    if has_call_ended_well and (workspace.root / UNFINISHED_FILE_NAME).exists():
+        return replace(end, exit_code=NO_RESULT, output=b"", detail=ENDED_MID_CALL)
     if not detail and end.exit_code == _UNCAUGHT:
         detail = exception_in(without_marks(last_of(execution.log)))
     if not detail and (spec.shell or spec.file):
