@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
+import hashlib
 import logging
 import os
 import stat
@@ -11,12 +13,17 @@ from typing import Final
 
 from titan.atomic_files import replace_file
 from titan.errors import Fatal
+from titan.exec.host.trees import remove_tree
 from titan.files import data_folders
 from titan.ids import WorkerId, new_worker_id
 
 log = logging.getLogger(__name__)
 
 WARDENS: Final = "wardens"
+_WORK: Final = "work"
+_OUTSIDE: Final = "titan-work-"
+_LOCAL_CLUSTER: Final = ".titan"  # `titan up` makes it in the folder in which the user works
+_PROJECT_SIGNS: Final = (".git", ".hg", "pyproject.toml", "setup.py", "package.json", "Cargo.toml")
 _ID_FILE: Final = "worker-id"
 _LOCK_FILE: Final = "lock"
 _MASTER_FILE: Final = "identity.json"  # of titan.master: what tells that a directory is a master's
@@ -47,10 +54,30 @@ class DataDir:
         """The folder of the jobs' output."""
         return self.root / "logs"
 
-    @property
-    def work(self) -> Path:
-        """The folder of the attempts' private folders; emptied when the worker starts."""
-        return self.root / "work"
+    def open_work(self, *, is_in_use: bool, is_for_other_users: bool) -> Path:
+        """The folder of the attempts' private folders, which the worker empties.
+
+        Git, test runners and package managers search the folders above theirs, so jobs must not run below
+        a project. There, `work` becomes a link to a folder elsewhere, unless adopted jobs run in it.
+        """
+        work = self.root / _WORK
+        if not is_in_use:
+            self.close_work()
+            if is_in_project(self.root) and not work.is_symlink():
+                outside = _folder_outside(self.root, is_for_other_users=is_for_other_users)
+                if outside is not None:
+                    remove_tree(work)
+                    work.symlink_to(outside)
+        return work.resolve()
+
+    def close_work(self) -> None:
+        """Remove a `work` that `open_work` has put elsewhere: deleting the data directory would miss it."""
+        work = self.root / _WORK
+        if work.is_symlink() and work.readlink().name.startswith(_OUTSIDE):
+            # A copy of the data directory has a link to the original's folder.
+            if work.readlink().name == _name_outside(self.root):
+                remove_tree(work.readlink())
+            work.unlink()
 
     @property
     def bundles(self) -> Path:
@@ -107,6 +134,37 @@ class DataDir:
         os.close(self._lock_fd)
 
 
+def is_in_project(folder: Path) -> bool:
+    """Whether a program in this folder would find a project of the user by searching upward."""
+    above = (folder, *folder.parents)
+    return any(one.name == _LOCAL_CLUSTER for one in above) or any(
+        os.path.lexists(one / sign) for one in above for sign in _PROJECT_SIGNS
+    )
+
+
+def _name_outside(root: Path) -> str:
+    return f"{_OUTSIDE}{hashlib.sha256(os.fsencode(root)).hexdigest()[:16]}"
+
+
+def _folder_outside(root: Path, *, is_for_other_users: bool) -> Path | None:
+    """A private folder in no project. Files move to it by renaming, so it is on the same file system."""
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")  # noqa: PTH111
+    above = [one for one in root.parents if not is_in_project(one)]
+    own = () if is_for_other_users else (Path(cache),)
+    parents: list[Path] = [*own, Path("/var/tmp"), *above[:1]]  # noqa: S108
+    for parent in parents:
+        folder = parent.resolve() / _name_outside(root)
+        with contextlib.suppress(OSError):
+            parent.mkdir(exist_ok=True, mode=0o700)
+            if parent.stat().st_dev == root.stat().st_dev and not is_in_project(folder.parent):
+                with contextlib.suppress(FileExistsError):
+                    folder.mkdir(0o700)
+                if folder.lstat().st_uid == os.geteuid() and not folder.is_symlink():
+                    folder.chmod(0o711 if is_for_other_users else 0o700)
+                    return folder
+    return None
+
+
 def _lock(path: Path) -> int:
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
     try:
@@ -141,13 +199,10 @@ def _worker_id(path: Path) -> WorkerId:
 
 
 class Skeleton:
-    """The worker's own folders, made anew when somebody has removed them: cleaners of old files do.
+    """The folders that a worker has at its start, made anew when a cleanup tool has removed them."""
 
-    The folders that are there when it is made.
-    """
-
-    def __init__(self, root: Path) -> None:
-        self._modes = {root: stat.S_IMODE(root.stat().st_mode)}
+    def __init__(self, root: Path, *, work: Path) -> None:
+        self._modes = {one: stat.S_IMODE(one.stat().st_mode) for one in (root, work)}
         self._note(root)
         if (root / _NESTED).is_dir():
             self._note(root / _NESTED)
@@ -156,7 +211,7 @@ class Skeleton:
         """Make those that are missing. Raises nothing: who needs them says it better."""
         for folder, mode in self._modes.items():
             try:
-                folder.mkdir(mode=mode, exist_ok=True)
+                folder.mkdir(mode=mode, parents=True, exist_ok=True)
             except OSError:
                 return
 

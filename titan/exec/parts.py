@@ -7,6 +7,7 @@ lists of `_open_lifecycle`.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -17,7 +18,7 @@ from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.config import WorkerConfig
 from titan.exec.core import WorkerCore
 from titan.exec.core_events import Event
-from titan.exec.datadir import DataDir, Skeleton
+from titan.exec.datadir import DataDir, Skeleton, is_in_project
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.left_files import LeftFiles
 from titan.exec.handover.inheritance import Inheritance
@@ -61,6 +62,8 @@ from titan.exec.workspaces.shared_folder import open_shared
 if TYPE_CHECKING:
     from titan.security.credentials import Credentials
 
+log = logging.getLogger(__name__)
+
 
 class WorkerParts:
     """Opens everything below the data directory. `found` and `proxy` are an earlier worker process's."""
@@ -95,6 +98,9 @@ class WorkerParts:
         if user is not None and techniques.sandbox is not None:
             techniques.sandbox.drop_root(user)
         self.capabilities = (*config.offered, *techniques.offered())
+        self._work = data.open_work(
+            is_in_use=bool(found.workspaces), is_for_other_users=user is not None
+        )
         self._open_stores()
         self.addresses = StableAddresses(
             config,
@@ -112,7 +118,7 @@ class WorkerParts:
         if user is not None:
             user.open_folder(data.root)
             os.umask(0o077)  # of what this process writes from now on; jobs have their own
-        self._skeleton = Skeleton(data.root)
+        self._skeleton = Skeleton(data.root, work=self._work)
 
     def _open_stores(self) -> None:
         """What comes from the cluster for jobs, and what goes there."""
@@ -148,7 +154,7 @@ class WorkerParts:
         )
         self.shipper = LogShipper(links, logs=data.logs, scratch=data.scratch)
         self._workspaces = WorkspacePool(
-            data.work, bundles=self._bundles, files=self._cache, kept=found.workspaces
+            self._work, bundles=self._bundles, files=self._cache, kept=found.workspaces
         )
 
     def _open_launching(self, techniques: IsolationCapabilities) -> None:
@@ -169,6 +175,9 @@ class WorkerParts:
             roots=lambda: "" if credentials is None else credentials.roots.decode("ascii"),
             shown_path=self._workspaces.told.of,
         )
+        if is_in_project(self._work):
+            log.warning("jobs can see the project above %s; choose another --data", self._work)
+            self._variables.base["GIT_CEILING_DIRECTORIES"] = str(self._work)
         self._tools = HelperPrograms(self.wardens.own, folder=data.private / "tools", user=user)
         self.environments = Environments(
             data.environments,
@@ -225,7 +234,7 @@ class WorkerParts:
             resources.AddressResource(self.addresses),
             resources.MemoryResource(self.cards, idle, self.resources.get("memory_mb", 0)),
         )
-        log = resources.LogResource(self.logs, self.shipper, clock)
+        output = resources.LogResource(self.logs, self.shipper, clock)
         workspace = resources.WorkspaceResource(self._workspaces)
         values = resources.ValueResource(self.files.values)
         confinement = resources.IsolationResource(isolation)
@@ -243,7 +252,7 @@ class WorkerParts:
             kept=self._found.records,
         )
         calls = CallExecutor(
-            resources=(*reservations, session, values, self.functions, log),
+            resources=(*reservations, session, values, self.functions, output),
             executions=executions,
             completion=completion,
             wardens=self.wardens,
@@ -255,7 +264,7 @@ class WorkerParts:
             resources=(
                 *reservations,
                 resources.PortResource(self.monitor),
-                log,
+                output,
                 workspace,
                 resources.FileResource(self.files),
                 values,
@@ -339,6 +348,7 @@ class WorkerParts:
             await self._isolation.close(is_handed_over=self.wardens.is_detached)
             if not self.wardens.is_detached:
                 await self._workspaces.close()
+                await asyncio.to_thread(self.data.close_work)
 
     async def close_stores(self, *, after: asyncio.Future[Any]) -> None:
         """Close the rest. `after` is done when the cancelled background work has ended."""

@@ -262,15 +262,10 @@ def _take_over(path: Path, place: Path) -> None:
 
 
 class Loan:
-    """Moves a cached file into the folder of its last consumer, which saves a copy.
+    """A cached file that was moved into the folder of its last consumer, which saves a copy.
 
-    The job owns the file from then on and may change it. The cache keeps only a descriptor. If the blob
-    is needed again, it copies the content back and verifies it like any file that it does not trust.
-
-    A file that a job has taken. Its descriptor is closed with the last reference to this object.
-
-    That is an `O_PATH` descriptor, which does not count as open: the file can be lent again as a
-    result.
+    The job may change it. If the blob is needed again, the cache copies it back and verifies it. Only an
+    `O_PATH` descriptor is kept, which does not count as open: the file can be lent again as a result.
     """
 
     def __init__(self, fd: int) -> None:

@@ -60,7 +60,7 @@ class WorkspacePool:
         self._spare: asyncio.Task[None] | None = None
         self._cleaning: dict[asyncio.Task[None], tuple[Project, Tenant]] = {}
         self._leaving: set[asyncio.Task[None]] = set()
-        for path in root.glob("*") if kept else (root,):  # adopted attempts run in `kept`
+        for path in root.glob("*"):  # adopted attempts run in `kept`
             if path.name not in kept and path.is_dir():
                 remove_tree(path)
         root.mkdir(parents=True, exist_ok=True)

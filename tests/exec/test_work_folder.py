@@ -1,0 +1,54 @@
+"""Jobs never run below the project in which the worker's data directory lies."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.exec.fake_master import FakeMaster
+from tests.exec.running import StartWorker, result
+from tests.exec.support import order
+
+GIT = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org"]
+
+
+def commit_all(project: Path) -> None:
+    for words in (["init"], ["add", "."], ["commit", "-m", "first"]):
+        subprocess.run([*GIT, *words], cwd=project, check=True, capture_output=True)
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (tmp_path / "project").mkdir()
+    return tmp_path / "project"
+
+
+@pytest.mark.parametrize("data", [".titan/worker-1", "build/worker"])
+async def test_a_job_cannot_reset_the_repository_of_its_user(
+    master: FakeMaster, start: StartWorker, project: Path, data: str
+) -> None:
+    (project / "notes.txt").write_text("committed")
+    commit_all(project)
+    (project / "notes.txt").write_text("uncommitted")
+    (project / data / "work" / "1").mkdir(parents=True)  # as an earlier release has left it
+    await start(data_dir=project / data)
+    master.say(order(1, shell=b"env -i git reset --hard"))
+    assert (await result(master, 1)).exit_code == 128
+    assert (project / "notes.txt").read_text() == "uncommitted"
+
+
+async def test_job_folders_of_a_local_cluster_lie_elsewhere_and_end_with_the_worker(
+    master: FakeMaster, start: StartWorker, project: Path
+) -> None:
+    for attempt in (1, 2):
+        running = await start(data_dir=project / ".titan" / "worker-1")
+        master.say(order(attempt, shell=b"pwd -P; touch a", artifacts_out=("a",)))
+        ended = await result(master, attempt)
+        cwd = Path(ended.log.decode().strip())
+        assert ended.exit_code == 0
+        assert not cwd.is_relative_to(project)
+        await running.stop()
+        assert not cwd.parents[1].exists()
