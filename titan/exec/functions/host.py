@@ -47,6 +47,7 @@ from titan.spec.call_marks import BY_VALUE
 _READ_BYTES: Final = 1 << 16
 _LOOK_EVERY_CALLS: Final = 64  # how often the memory is looked at …
 _LONG_US: Final = 5_000  # … and after each call that took so long
+_TICK_WAITS_MAX: Final = 20  # of a millisecond each; ticks are at most 10 apart
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -64,6 +65,7 @@ class Host:
         self._rss_first = 0
         self._functions = Functions(import_roots.enter(os.getcwd()))  # noqa: PTH109
         self._folder = os.getcwd()  # noqa: PTH109 - few imports
+        self._tmp = os.environ["TMPDIR"]
         self._use = Use()
 
     def serve(self) -> None:
@@ -89,10 +91,11 @@ class Host:
         started_ns = time.perf_counter_ns()
         undo = _enter(order)
         exit_code, output, detail, cause, is_large = 0, b"", "", "", False
-        digest = ""
+        digest, loaded_ns = "", 0
         before: set[threading.Thread] = set()
         try:
             target = self._functions.find(order)
+            loaded_ns = 0 if self._calls else _next_file_time_ns(self._tmp)
             before = set(threading.enumerate())
             output, is_large, digest = self._put_out(self._functions.call(target, order), order)
         except BaseException as error:
@@ -120,6 +123,7 @@ class Host:
             cpu_us=cpu_us,
             memory_kb=memory_kb,
             digest=digest,
+            loaded_ns=loaded_ns,
         )
 
     def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
@@ -166,6 +170,19 @@ class Host:
         gc.collect()
         grown = _rss_bytes() - self._rss_first
         return f"it has grown by {grown // MIB} MiB since its first call" if grown > allowed else ""
+
+
+def _next_file_time_ns(folder: str) -> int:
+    """A change time that no file has yet. File systems have clocks of their own, which tick slowly."""
+    times: list[int] = []
+    with contextlib.suppress(OSError):
+        while len(times) < _TICK_WAITS_MAX:
+            os.utime(folder)
+            times.append(os.stat(folder).st_ctime_ns)  # noqa: PTH116 - few imports
+            if times[-1] > times[0]:
+                break
+            time.sleep(0.001)
+    return max(times, default=0)
 
 
 def _enter(order: CallOrder) -> dict[str, str | None]:

@@ -77,6 +77,9 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     memory_kb: int = 0  # the most that the process had during the call
     digest: str = ""  # of the value file, if the process has written and closed that itself
     last_because: str = ""  # with `is_last`
+    loaded_ns: int = (
+        0  # of the first call: files changed before then are those of imports and `setup`
+    )
 
 
 encode = msgspec.msgpack.Encoder().encode

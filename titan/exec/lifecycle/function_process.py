@@ -50,6 +50,8 @@ class FunctionProcess(Holder):
         self.kind: object = None  # processes of one kind can stand in for one another
         self.cluster: tuple[str, ...] = ()  # as its environment describes it
         self.cpu_us = 0  # of the calls that have ended
+        self.run = order.run  # of its last call
+        self._loaded_ns = 0  # see `CallEnd`
         self.idle_since_s = 0.0
         self.keep_warm_s = 0.0  # as its last call asked; 0: the default
         self.is_warm = is_warm(order.spec)
@@ -99,7 +101,7 @@ class FunctionProcess(Holder):
         """From now until `finish_call`, it belongs to this execution."""
         assert self.execution is None
         assert execution.order.spec.call is not None
-        self.execution = execution
+        self.execution, self.run = execution, execution.order.run
         self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
         execution.function_process, execution.workspace = self, self.workspace
 
@@ -134,6 +136,7 @@ class FunctionProcess(Holder):
         if self._on_end and self.execution is not None and end.attempt == self.execution.key:
             self.end = end
             self.cpu_us += end.cpu_us
+            self._loaded_ns = self._loaded_ns or end.loaded_ns
             self._on_end(self.execution, end)
 
     def receive(self) -> None:
@@ -172,6 +175,10 @@ class FunctionProcess(Holder):
     def _hang_up(self) -> None:
         self.close()
         self._on_hang_up()
+
+    def changed_path(self) -> str:
+        """A path in its folder that a call has changed; "" if there is none, or it takes no more calls."""
+        return "" if self.is_closed else self.workspace.first_change(since_ns=self._loaded_ns)
 
     def take_value(self) -> Path:
         """The file with the result of its call; the next call writes another one."""

@@ -20,6 +20,7 @@ from titan.limits import (
 )
 from titan.spec import namespaces
 from titan.spec.durations import in_words
+from titan.spec.file_names import readable
 from titan.spec.warm_calls import setup_key
 from titan.wire.messages import RunAttempt
 
@@ -66,12 +67,21 @@ class IdleProcesses:
     def take(
         self, order: RunAttempt, gpus: Iterable[tuple[str, int]], *, cluster: tuple[str, ...]
     ) -> FunctionProcess | None:
-        """A process that can make the order's call; it is idle no more."""
+        """A process that can make the order's call; it is idle no more.
+
+        Only the calls of one run share what they do to the folder. It is not repaired for the next run,
+        because the process's modules may rely on what is in it.
+        """
         waiting = self._by_kind.get(_kind(order, dict(gpus)))
         while waiting:
-            process = waiting.pop()  # the one used last is the warmest
+            at = len(waiting) - 1  # the one used last is the warmest
+            if waiting[at].run != order.run:
+                at = next((n for n, one in enumerate(waiting) if one.run == order.run), at)
+            process = waiting.pop(at)
             if process.cluster != cluster:
                 self.retire(process, "the cluster's masters or certificates changed")
+            elif path := process.run != order.run and process.changed_path():
+                self.retire(process, f"a call of another run changed {readable(path)}")
             if not process.is_closed:
                 return process
         return None

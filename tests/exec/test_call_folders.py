@@ -1,0 +1,68 @@
+"""Every run's calls start from the project as it was uploaded, although they share processes."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from tests.exec.fake_master import FakeMaster
+from tests.exec.running import StartWorker, bundle, result
+from tests.exec.support import order
+from tests.exec.test_functions import call
+from titan.calls.values import decode_result
+from titan.limits import WORKSPACE_UNWATCHED_MAX
+from titan.spec.model import CallSetup
+
+CODE = """
+import os
+from pathlib import Path
+
+os.makedirs("out", exist_ok=True)
+
+def load():
+    Path("out/model").write_text("weights")
+
+def do(code):
+    files = (one for one in Path().rglob("*") if "__pycache__" not in one.parts)
+    seen = {str(one): one.is_file() and one.read_text() for one in files if one.suffix != ".py"}
+    exec(code)
+    return os.getpid(), seen
+"""
+CHANGES = (
+    "Path('rows.txt').write_text('HEADER')",
+    "Path('rows.txt').unlink()",
+    "Path('new.csv').touch()",
+    "os.mkdir('empty')",
+    "Path('out/monday.csv').touch()",
+    "Path('rows.txt').rename('other.txt')",
+)
+
+
+@pytest.mark.parametrize(
+    ("padding", "is_warm"), [(0, False), (0, True), (WORKSPACE_UNWATCHED_MAX, False)]
+)
+async def test_a_run_sees_nothing_of_the_calls_of_another(
+    master: FakeMaster, start: StartWorker, padding: int, is_warm: bool
+) -> None:
+    await start(slots=1)
+    files = bundle(
+        master, mod_py=CODE, rows_txt="header", **{f"pad{n}_py": "" for n in range(padding)}
+    )
+    warm = {"setup": CallSetup(module="mod", name="load"), "keep_warm_ms": 60_000}
+    clean = {"rows.txt": "header", "out": False} | ({"out/model": "weights"} if is_warm else {})
+    attempts = iter(range(1, 1000))
+
+    async def do(run: str, code: str = ""):
+        work = call("do", code, **(warm if is_warm else {}))
+        given = order(next(attempts), call=work, bundle=files)
+        master.say(replace(given, run=run))
+        return decode_result((await result(master, given.attempt)).output)
+
+    for number, change in enumerate(CHANGES):
+        pid, seen = await do(f"first-{number}")
+        assert seen == clean, change
+        # What its import and its setup have made does not cost the process.
+        assert await do(f"second-{number}", change) == (pid, clean), change
+        same_pid, shared = await do(f"second-{number}")
+        assert (same_pid, shared != clean) == (pid, True), change
+    assert (await do("last"))[1] == clean
