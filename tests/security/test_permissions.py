@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import re
+import ssl
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Any
@@ -120,6 +121,17 @@ class Place:
         self.roots = key.certificate
         self._requests = 0
         self._added: dict[str, int] = {}  # person → where in the log
+        self._connections: list[Connection] = []
+
+    async def _connect(self, hello: Hello, handler: Refusing, tls: ssl.SSLContext) -> Connection:
+        self._connections.append(await dial(self.address, hello, handler, tls=tls))
+        return self._connections[-1]
+
+    async def close(self) -> None:
+        """TLS ends with an exchange, and a socket that outlives its loop fails some later test."""
+        for connection in self._connections:
+            connection.close()
+            await connection.wait_closed()
 
     def credentials(self, role: str, name: str) -> Credentials:
         key, made = certificates.new_key(), Credentials(self._folder / name)
@@ -135,7 +147,7 @@ class Place:
 
     async def dial(self, role: str, name: str) -> Connection:
         tls = self.credentials(role, name).client
-        return await dial(self.address, Hello(role=ROLE_CLIENT, id=name), Refusing(), tls=tls)
+        return await self._connect(Hello(role=ROLE_CLIENT, id=name), Refusing(), tls)
 
     async def has_people(self) -> bool:
         """One of each role; not while the cluster is still founding itself."""
@@ -159,7 +171,7 @@ class Place:
         worker, name = Worker(), WorkerId("w-1")
         hello = Hello(role=ROLE_WORKER, id=name, incarnation=1)
         tls = self.credentials("worker", name).client
-        self.worker = await dial(self.address, hello, worker, tls=tls)
+        self.worker = await self._connect(hello, worker, tls)
         register = Register(
             worker=name, incarnation=1, name=name, capabilities=("GENERAL",), slots=1,
             resources={}, holds=(), epoch_seen=0, version="test", reads=commands.VERSION,
@@ -167,7 +179,7 @@ class Place:
         await self.worker.call(register, timeout_s=10)
         order = await asyncio.wait_for(worker.order, 10)
         hello = Hello(role=ROLE_CLIENT, id="job", token=order.token)
-        return await dial(self.address, hello, Refusing(), tls=trusting(self.roots))
+        return await self._connect(hello, Refusing(), trusting(self.roots))
 
 
 @pytest.fixture
@@ -178,6 +190,7 @@ async def place(tmp_path: Path) -> AsyncIterator[Place]:
             while not await found.has_people():
                 await asyncio.sleep(0.02)
         yield found
+        await found.close()
 
 
 async def done(connection: Connection, message: Write) -> int:
