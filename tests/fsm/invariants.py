@@ -5,6 +5,7 @@ An `AssertionError` names the object, says what is wrong with it and tells its h
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Sequence
 from typing import Any
 
@@ -53,8 +54,11 @@ from titan.fsm.workers.handlers import MODES
 from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId, RunId
 from titan.limits import RESULTS_KNOWN_MAX
+from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 from titan.spec.versions import newest_part
+
+_decode_spec = msgspec.msgpack.Decoder(JobSpec).decode
 
 
 def validate(state: State) -> None:
@@ -137,16 +141,18 @@ def _validate_run(run: Run) -> None:
     counts: dict[JobState, int] = {}
     for job in run.jobs.values():
         counts[job.state] = counts.get(job.state, 0) + 1
-        assert _has_its_features(job), _about(run, job, "has the features of another spec")
+        possible = _possible_features(job.spec, job.parents)
+        assert job.features in possible, _about(run, job, "has the features of another spec")
     assert run.counts == counts, f"run {run.id} counts {run.counts}, its jobs are {counts}"
     assert run.state is run_state(run), f"run {run.id} says {run.state}, it is {run_state(run)}"
     assert is_over(run) == bool(run.ended_ms), f"run {run.id} ended at {run.ended_ms}: {counts}"
 
 
-def _has_its_features(job: Job) -> bool:
-    spec = decode_spec(job)
+@functools.lru_cache(maxsize=4096)  # the same jobs are checked after every entry
+def _possible_features(encoded: bytes, parents: tuple[JobId, ...]) -> tuple[int, ...]:
+    spec = msgspec.structs.replace(_decode_spec(encoded), depends_on=parents)
     versions = (commands.VERSION, Since.EXACT_FEATURES - 1)
-    return any(job.features == features_of(spec, encoded=job.spec, version=one) for one in versions)
+    return tuple(features_of(spec, encoded=encoded, version=one) for one in versions)
 
 
 def _validate_orphans(counted: dict[tuple[str, tuple[str, ...]], int], run: Run) -> None:
