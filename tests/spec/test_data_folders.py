@@ -9,7 +9,7 @@ import pytest
 from titan.cli.servers.up import remembered_ports
 from titan.errors import UserError
 from titan.exec.datadir import DataDir
-from titan.files.data_folders import entries, mark
+from titan.files.data_folders import entries, is_only_data, mark
 from titan.files.fileset import Incomplete, find, look_at
 from titan.ids import new_master_id
 from titan.master.membership.identity import Identity, save_identity
@@ -103,3 +103,15 @@ def test_every_folder_of_a_worker_is_known_as_its_data(tmp_path: Path) -> None:
         if isinstance(value, property):
             getattr(data, name).mkdir(parents=True, exist_ok=True)
     assert entries(tmp_path, is_top=True) == []
+
+
+def test_a_data_directory_that_cannot_be_listed_has_nothing_else(tmp_path, monkeypatch):
+    """A job of `--run-as` passes through its worker's when it looks for the root of its project."""
+    mark(tmp_path)
+
+    def refuse(_folder):
+        raise PermissionError
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.scandir", refuse)
+        assert is_only_data(tmp_path)

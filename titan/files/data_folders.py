@@ -87,7 +87,10 @@ def is_data(folder: str | os.PathLike[str]) -> bool:
 
 def is_only_data(folder: str | os.PathLike[str]) -> bool:
     """Whether it is Titan's data and nothing else."""
-    return is_data(folder) and not entries(folder, is_top=True)
+    try:
+        return is_data(folder) and not entries(folder, is_top=True)
+    except PermissionError:
+        return True  # a worker's, as the jobs of `--run-as` see it
 
 
 def foreign(names: Iterable[str], *, is_top: bool) -> frozenset[str]:
