@@ -69,6 +69,11 @@ def crash() -> None:
 def leave(code: int) -> None:
     os._exit(code)
 
+def raise_and_leave() -> None:
+    import atexit
+    atexit.register(os._exit, 0)
+    raise KeyError(1)
+
 def quit(code: int) -> None:
     sys.exit(code)
 
@@ -323,6 +328,7 @@ async def test_a_module_that_cannot_be_imported_is_the_users_error(
         ("crash", (), 139),
         ("leave", (3,), 3),
         ("leave", (0,), 1),
+        ("raise_and_leave", (), 1),
         ("quit", (4,), 4),
         ("quit", (0,), 1),
     ],

@@ -40,7 +40,8 @@ def run(path: str) -> int:
     if output:
         with open(target, "wb") as file:
             file.write(output)
-    if unfinished and os.getpid() == pid:  # a fork that returns does not finish the call
+    # An exit handler can still turn a failure's code into 0, and a fork's return is not the call's.
+    if unfinished and not exit_code and os.getpid() == pid:
         forget(unfinished)
     return exit_code
 

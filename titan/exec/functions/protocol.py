@@ -52,8 +52,8 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
 CALL_FAILED: Final = "call_failed"  # the cause of what would go the same way again
 NO_RESULT: Final = 1  # the exit code of a call whose process exited with 0 in the middle of it
 ENDED_MID_CALL: Final = "the process ended in the middle of the call"
-# Beside the call file while an isolated call runs. A result of None is an empty output, so only this file
-# tells it from a process that has exited with 0.
+# Beside the call file until an isolated call has returned. A result of None is an empty output, so only
+# this file tells it from a process that has exited with 0.
 UNFINISHED_FILE_NAME: Final = "unfinished"
 FAILED_MARK: Final = (
     b"\xc1f"  # begins the output of an isolated call that ended so; the reason follows

@@ -42,6 +42,7 @@ from titan.exec.warden.custody import Exit
 from titan.exec.warden.helpers import last_of
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.spec.call_marks import RAISED
 from titan.wire.attempt_details import LEFT_FILES
 from titan.wire.log_streams import MARKS, without_marks
 
@@ -192,12 +193,14 @@ class ProcessExecutor:
 def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     """The end with the first explanation that applies, unless it has one."""
     spec, workspace, detail = execution.order.spec, execution.workspace, end.detail
+    has_call_ended_well = spec.call is not None and execution.has_succeeded(end)
+    if has_call_ended_well and (workspace.root / UNFINISHED_FILE_NAME).exists():
+        end = replace(end, exit_code=NO_RESULT)
+        if not end.output.startswith((RAISED, FAILED_MARK)):
+            return replace(end, output=b"", detail=ENDED_MID_CALL)
     if spec.call is not None and end.exit_code and end.output.startswith(FAILED_MARK):
         reason = end.output.removeprefix(FAILED_MARK).decode(errors="replace")
         return replace(end, output=b"", cause=CALL_FAILED, detail=reason)
-    has_call_ended_well = spec.call is not None and execution.has_succeeded(end)
-    if has_call_ended_well and (workspace.root / UNFINISHED_FILE_NAME).exists():
-        return replace(end, exit_code=NO_RESULT, output=b"", detail=ENDED_MID_CALL)
     if not detail and end.exit_code == _UNCAUGHT:
         detail = exception_in(without_marks(last_of(execution.log)))
     if not detail and (spec.shell or spec.file):
