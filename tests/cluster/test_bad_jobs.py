@@ -110,19 +110,19 @@ async def test_a_job_that_was_cancelled_before_it_began_has_an_empty_log(
     long = [{"id": f"j{n}", "command": f"echo {n}; sleep 30"} for n in range(6)]
     run = await deploy(single, write_pipeline(path, long))
 
-    async def look() -> tuple[int, str]:
-        live = sum(bool(job.live) for job in (await single.jobs(run)).values())
-        return live, str(await single.client.fetch_logs("j0", run))
+    async def look() -> tuple[int, list[str]]:
+        """Which jobs start first depends on how long each took in the first run."""
+        live = [name for name, job in (await single.jobs(run)).items() if job.live]
+        return len(live), [name for name in live if await single.client.fetch_logs(name, run)]
 
-    await single.wait_until(
-        look, lambda seen: seen[0] > 2 and seen[1], timeout_s=20
+    _, printed = await single.wait_until(
+        look, lambda seen: seen[0] > 2 and len(seen[1]) == 2, timeout_s=20
     )  # of two slots
     await single.client.cancel(run)
     await single.wait_over(run, timeout_s=20)
     logs = {name: await single.client.fetch_logs(name, run) for name in await single.jobs(run)}
     begun = {name: text for name, text in logs.items() if text}
-    assert len(begun) <= 2, logs
-    assert begun["j0"] == "0\n"
+    assert begun == {name: f"{name[1:]}\n" for name in printed}
     assert set(logs) == {job["id"] for job in long}
     waited = next(name for name, text in logs.items() if not text)
     code, out, err = await titan(
