@@ -263,7 +263,7 @@ def test_a_wrong_large_argument_and_one_beyond_the_limit_are_refused_by_name(
 def test_pickle_is_a_choice_of_the_task() -> None:
     with pipeline("p") as p:
         anything([add(1), {1j}])
-        with pytest.raises(TypeError, match="the arguments of anything: it cannot be pickled"):
+        with pytest.raises(TypeError, match="argument 'value' of anything: it cannot be pickled"):
             anything(lambda: None)
     call = call_of(p, "anything")
     assert pickles.loads(call.args, ["one"]) == ([["one", {1j}]], {})

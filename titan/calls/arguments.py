@@ -2,21 +2,25 @@
 
 Arguments that are small together stay together. Otherwise the largest go, each as a blob of its own, until
 the rest is small: so a large value that many calls are given is stored once. When there are too many for
-that, the rest becomes a blob as well. Pure: who stores them is the client's business.
+that, the rest becomes a blob as well. Splitting never copies an object that arguments share: one blob holds
+it, and the others refer to it there. Pure: who stores them is the client's business.
 """
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
 
 from titan.calls.values import encode_argument, encode_call
 from titan.limits import CALL_BLOB_BYTES_MIN, CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
-from titan.spec.call_buffers import Serialized
+from titan.spec.call_buffers import Buffers, Serialized
 from titan.spec.call_values import Large
+
+if TYPE_CHECKING:
+    from titan.calls.pickles import Pickled
 
 K = TypeVar("K")
 
@@ -57,18 +61,65 @@ def from_values(
 def from_objects(
     args: list[Any], kwargs: dict[str, Any], where: str, *, with_code: bool = False, first: int = 0
 ) -> Arguments:
-    """Pickled. The same object, given twice, arrives as one. Raises `CannotTravel`."""
-    from titan.calls import pickles
+    """Pickled as one graph: an object that several arguments hold arrives as one. Raises
+    `CannotTravel`."""
+    from titan.calls.pickles import Pickled
 
-    dumps = functools.partial(pickles.serialize, with_code=with_code)
-    data = dumps((args, kwargs), where)
+    dumps = functools.partial(Pickled, where=where, with_code=with_code)
+    whole = (args, kwargs)
+    data = dumps(whole).data
     if len(data) <= CALL_VALUE_BYTES_MAX:
         return Arguments(bytes(data))
-    own = {id(one): dumps(one, where) for one in (*args, *kwargs.values())}
+    given = {id(one): one for one in (*args, *kwargs.values())}
+    own = {key: dumps(one) for key, one in given.items()}
     room = CALL_BLOBS_MAX - 1 - first - with_code  # a function by value takes a blob too
-    chosen = _chosen({key: len(one) for key, one in own.items()}, total=len(data), room=room)
-    large = {key: place for place, key in enumerate(chosen, first)}
-    return _fitted(dumps((args, kwargs), where, large=large), [own[key] for key in chosen])
+    chosen = _chosen({key: len(one.data) for key, one in own.items()}, total=len(data), room=room)
+    rest = dumps(whole, large={key: place for place, key in enumerate(chosen, first)})
+    if not _overlap(rest, [own[key] for key in chosen], wrappers=(args, kwargs)):
+        return _fitted(rest.data, [own[key].data for key in chosen])
+    # The smallest first: an argument that many calls share must not move into one that holds it.
+    parts = [*(given[key] for key in reversed(chosen)), whole]
+    *blobs, data = _linked(parts, where, with_code=with_code, first=first)
+    return _fitted(data, [*blobs])
+
+
+def _overlap(rest: Pickled, large: list[Pickled], *, wrappers: tuple[object, ...]) -> bool:
+    """Whether two of the pickles have each made a copy of one object."""
+    from titan.calls.pickles import has_identity
+
+    seen = {key: one for key, one in rest.objects().items() if has_identity(one[1])}
+    for one in wrappers:
+        seen.pop(id(one), None)
+    if not seen and len(large) == 1:
+        return False  # the usual call: the objects of a large argument need not be listed
+    for part in large:
+        objects = part.objects()
+        if any(has_identity(objects[key][1]) for key in objects.keys() & seen.keys()):
+            return True
+        seen.update(objects)
+    return False
+
+
+def _linked(parts: list[Any], where: str, *, with_code: bool, first: int) -> list[Buffers]:
+    """A pickle of each part. All but the last are tuples of the objects that later ones refer to."""
+    from titan.calls.pickles import Pickled, has_identity, parts_among
+
+    owners: dict[int, tuple[int, Any]] = {}  # also keeps the objects, so that their ids stay
+    lent: list[dict[int, tuple[int, Any]]] = [{id(part): (0, part)} for part in parts]
+    borrowed: list[list[tuple[Any, int, int]]] = [[] for _ in parts]
+    for number, part in enumerate(parts):
+        reached, own = parts_among(part, owners, with_code=with_code)
+        for one in reached:
+            owner = owners[id(one)][0]
+            index, _ = lent[owner].setdefault(id(one), (len(lent[owner]), one))
+            borrowed[number].append((one, first + owner, index))
+        for one in (*filter(has_identity, own), part):
+            owners.setdefault(id(one), (number, one))
+    values = [*(tuple(one for _, one in objects.values()) for objects in lent[:-1]), parts[-1]]
+    return [
+        Pickled(value, where, borrowed=objects, with_code=with_code).data
+        for value, objects in zip(values, borrowed, strict=True)
+    ]
 
 
 def _chosen(sizes: Mapping[K, int], *, total: int, room: int) -> list[K]:

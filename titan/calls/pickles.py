@@ -10,12 +10,19 @@ cuts the listed buffers out and passes them out of band (PEP 574).
 from __future__ import annotations
 
 import contextlib
+import datetime
+import decimal
+import enum
 import functools
 import io
 import pickle
+import re
 import struct
 import sys
-from collections.abc import Mapping, Sequence
+import types
+import uuid
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import PurePath
 from typing import Any, Final
 
 from titan.calls.values import MARK, PICKLED, decode_result
@@ -27,6 +34,20 @@ _TRAILER: Final = struct.Struct("<I4s")  # the number of places before it, and `
 _MAGIC: Final = b"\xc1buf"  # no pickle ends like this: its last byte is STOP
 # Other classes may rely on getting a bytearray back.
 _MAPPED_PACKAGES: Final = ("numpy", "pyarrow")
+# What a tuple or a frozen set holds counts by itself.
+_IMMUTABLE: Final = (
+    *(str, bytes, int, float, complex, tuple, frozenset, range, type, enum.Enum, PurePath),
+    *(
+        datetime.date,
+        datetime.time,
+        datetime.timedelta,
+        datetime.tzinfo,
+        decimal.Decimal,
+        uuid.UUID,
+    ),
+    *(types.BuiltinFunctionType, types.ModuleType, types.CodeType, re.Pattern),
+)
+_IMMUTABLE_OF_NUMPY: Final = {("numpy", name) for name in ("dtype", "number", "bool", "ufunc")}
 
 
 class _Output:
@@ -104,10 +125,11 @@ class _Pickler(pickle.Pickler):
         self._large = large
 
     def persistent_id(self, value: Any) -> int | None:
-        if isinstance(value, Ref):
-            return value.position
-        if isinstance(value, Large):
-            return -1 - value.position
+        kind = type(value)  # this runs for every object
+        if kind is Ref:
+            return int(value.position)
+        if kind is Large:
+            return -1 - int(value.position)
         place = self._large.get(id(value))
         return None if place is None else -1 - place
 
@@ -156,22 +178,81 @@ class _Unpickler(pickle.Unpickler):
         return self._inputs[position] if position >= 0 else self._large[-1 - position]
 
 
-def serialize(
-    value: Any,
-    where: str,
-    *,
-    large: Mapping[int, int] = {},
-    with_code: bool = False,
-    prefix: bytes = b"",
-) -> Buffers:
-    """The pickle of a value; parts of it may be `Ref` or `Large`. `large`: the places of the objects, by
-    their `id`, that travel by themselves. `with_code`: by cloudpickle. Raises `CannotTravel`."""
-    out = _Output(prefix)
-    try:
-        (_code_pickler() if with_code else _Pickler)(out, large).dump(value)
-    except Exception as error:
-        raise CannotTravel(value, where, f"it cannot be pickled: {error}") from None
-    return out.finish()
+class Pickled:
+    """A pickle, and the objects that went into it. See `serialize`.
+
+    `large`: the positions of the objects, by their `id`, that are blobs of their own.
+    `borrowed`: objects that an earlier blob holds, each with the position of that blob, which is a tuple,
+    and its index there.
+    """
+
+    def __init__(
+        self,
+        value: Any,
+        where: str,
+        *,
+        large: Mapping[int, int] = {},
+        borrowed: Sequence[tuple[Any, int, int]] = (),
+        with_code: bool = False,
+        prefix: bytes = b"",
+    ) -> None:
+        out = _Output(prefix)
+        self._pickler = (_code_pickler() if with_code else _Pickler)(out, large)
+        if borrowed:
+            # Both memos start with these objects. That takes only standard opcodes and the references
+            # that every release reads.
+            self._pickler.memo = {id(one): (n, one) for n, (one, _, _) in enumerate(borrowed)}
+            out.write(b"".join(_memoized(place, index) for _, place, index in borrowed))
+        try:
+            self._pickler.dump(value)
+        except Exception as error:
+            raise CannotTravel(value, where, f"it cannot be pickled: {error}") from None
+        self.data = out.finish()
+
+    def objects(self) -> dict[int, tuple[int, Any]]:
+        """By `id`, each with its number."""
+        return self._pickler.memo.copy()
+
+
+def _memoized(place: int, index: int) -> bytes:
+    """Opcodes that add an item of a blob to the memo."""
+    blob = pickle.BININT + struct.pack("<i", -1 - place) + pickle.BINPERSID
+    item = pickle.BININT + struct.pack("<i", index) + pickle.TUPLE2 + pickle.REDUCE
+    return pickle.GLOBAL + b"operator\ngetitem\n" + blob + item + pickle.MEMOIZE + pickle.POP
+
+
+def has_identity(value: Any) -> bool:
+    """Whether a program may tell the object from a copy that is unpickled beside it."""
+    if isinstance(value, _IMMUTABLE):
+        return False
+    if isinstance(value, types.FunctionType):
+        return getattr(sys.modules.get(value.__module__), value.__qualname__, None) is not value
+    return not any(
+        (one.__module__, one.__name__) in _IMMUTABLE_OF_NUMPY for one in type(value).__mro__
+    )
+
+
+def parts_among(
+    value: Any, known: Collection[int], *, with_code: bool
+) -> tuple[list[Any], list[Any]]:
+    """The objects whose `id` is `known` that pickling the value reaches first, and the others on the way."""
+    reached: dict[int, Any] = {}
+
+    class Probe(_code_pickler() if with_code else _Pickler):  # type: ignore[misc]
+        def persistent_id(self, one: Any) -> int | None:
+            if id(one) in known:
+                reached[id(one)] = one
+            return 0 if id(one) in known or type(one) in (Ref, Large) else None
+
+    probe = Probe(_Output(b""), {})
+    probe.dump(value)
+    return list(reached.values()), [one for _, one in probe.memo.copy().values()]
+
+
+def serialize(value: Any, where: str, *, with_code: bool = False, prefix: bytes = b"") -> Buffers:
+    """The pickle of a value; parts of it may be `Ref` or `Large`. `with_code`: by cloudpickle. Raises
+    `CannotTravel`."""
+    return Pickled(value, where, with_code=with_code, prefix=prefix).data
 
 
 def loads(

@@ -7,7 +7,6 @@ import operator
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Token
-from itertools import starmap
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -48,14 +47,15 @@ class _Placeholders:
         self._own = own
         self._places: dict[str, int] = {}
         self.inputs: dict[str, Node[Any]] = {}
-        self.stored: dict[tuple[Digest, int], int] = {}  # by digest and size
+        # By identity: each position is decoded once, and equal values are still separate objects.
+        self.stored: dict[ValueRef[Any], int] = {}
 
     def __call__(self, given: Node[Any] | ValueRef[Any]) -> Ref | Large:
         from titan.spec.call_values import Large, Ref
 
         if isinstance(given, ValueRef):
             self._check(given)
-            return Large(self.stored.setdefault((given.digest, given.size), len(self.stored)))
+            return Large(self.stored.setdefault(given, len(self.stored)))
         self.inputs[given.id] = self._own(given)
         return Ref(self._places.setdefault(given.id, len(self._places)))
 
@@ -72,7 +72,7 @@ class _Placeholders:
                 f"an argument of {name} would arrive as plain data; "
                 "store it with client.put(value, serializer='pickle')"
             )
-        if len(self.stored) >= _STORED_MAX and (value.digest, value.size) not in self.stored:
+        if len(self.stored) >= _STORED_MAX and value not in self.stored:
             raise LimitExceeded(
                 f"a call of {name} can take at most {_STORED_MAX} values from client.put",
                 hint="put them in one list",
@@ -160,12 +160,13 @@ class Pipeline:
         inputs = where.inputs
         after = [self._own(one) for one in task.task_options.get("after", ())]
         parents = dict.fromkeys((*inputs.values(), *after))
+        stored = [BlobRef(one.digest, one.size) for one in where.stored]
         call = Call(
             module=home.module,
             name=home.name,
             path=home.path,
             args=given.args,
-            blobs=(*function.code, *starmap(BlobRef, where.stored), *map(self._keep, given.blobs)),
+            blobs=(*function.code, *stored, *map(self._keep, given.blobs)),
             args_are_blob=given.args_are_blob,
             has_new_values=given.has_arrays or bool(where.stored) or task.is_driven,
             inputs=tuple(map(JobId, inputs)),
@@ -187,8 +188,8 @@ class Pipeline:
             )
         self._specs.append(msgspec.structs.replace(spec, id=JobId(job_id)))
         self._homes[home] = None
-        for digest, _ in where.stored:
-            self._references[digest] = None
+        for one in stored:
+            self._references[one.digest] = None
         node = Node(job_id, task, tuple(parents))
         self.nodes[job_id] = node
         return node

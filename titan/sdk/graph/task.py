@@ -48,6 +48,8 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 F = TypeVar("F")
+_CONTAINERS: Final = frozenset((list, tuple, dict))
+_WALKED: Final = _CONTAINERS | {Node, ValueRef}
 
 _NOT_IN_JOB_ID: Final = re.compile(r"[^A-Za-z0-9._-]")
 
@@ -222,20 +224,41 @@ class Task(Generic[P, R]):
         `LimitExceeded` if the arguments are too large.
         """
         from titan.calls.arguments import Arguments, from_objects
+        from titan.spec.call_values import CannotTravel
 
         bound = self._signature.bind(*args, **kwargs)
         if not bound.args and not bound.kwargs:
             return Arguments()
         if self.is_pickled:
             what = f"the arguments of {self.__qualname__}"
-            listed, named = list(_marked(args, where)), _marked(kwargs, where)
-            found = from_objects(listed, named, what, with_code=self.is_by_value, first=len(stored))
+            listed, named = _marked((list(args), dict(kwargs)), where)
+            try:
+                found = from_objects(
+                    listed, named, what, with_code=self.is_by_value, first=len(stored)
+                )
+            except CannotTravel:
+                self._refuse_by_name(self._signature.bind(*listed, **named))
+                raise
             check_size(max(map(len, found.blobs), default=0), f"one of {what}")
         else:
             found = self._encode_values(bound, where, stored)
         total = sum(map(len, found.blobs))
         check_size(total, f"the arguments of {self.__qualname__}", CALL_BLOBS_BYTES_MAX)
         return found
+
+    def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
+        """Raises `CannotTravel` for the first argument that cannot be pickled."""
+        from titan.calls.pickles import serialize
+        from titan.spec.call_values import CannotTravel
+
+        for name, value in (*zip(_names(bound), bound.args, strict=False), *bound.kwargs.items()):
+            text = f"argument {name!r} of {self.__qualname__}"
+            try:
+                serialize(value, text, with_code=self.is_by_value)
+            except CannotTravel as error:
+                if not self.is_by_value:
+                    error.add_note("hint: lambdas and local classes need serializer='cloudpickle'")
+                raise error from None
 
     def code(self) -> bytes:
         """Serializes the function by value. Raises `TypeError` or `LimitExceeded`."""
@@ -433,17 +456,58 @@ def _names(bound: inspect.BoundArguments) -> list[str]:
 
 
 def _marked(value: Any, where: Any) -> Any:
-    """The value with a placeholder for every node and `ValueRef`, also inside plain containers."""
-    kind = type(value)
-    if kind is Node or kind is ValueRef:
-        return where(value)
-    if kind is list:
-        return [_marked(one, where) for one in value]
-    if kind is tuple:
-        return tuple(_marked(one, where) for one in value)
-    if kind is dict:
-        return {key: _marked(one, where) for key, one in value.items()}
-    return value
+    """The value with a placeholder for every node and `ValueRef`, also inside plain containers.
+
+    Only the containers that lead to one are copied, each once, so shared objects stay shared.
+    """
+    holders = _holders(value)
+    copies: dict[int, Any] = {}
+
+    def marked(one: Any) -> Any:
+        kind = type(one)
+        if kind is Node or kind is ValueRef:
+            return where(one)
+        if id(one) not in holders:
+            return one
+        if id(one) not in copies:
+            if kind is tuple:
+                return copies.setdefault(id(one), tuple(map(marked, one)))
+            copy = copies[id(one)] = kind()  # before its items, which may lead back to it
+            if kind is list:
+                copy.extend(map(marked, one))
+            else:
+                copy.update({key: marked(item) for key, item in one.items()})
+        return copies[id(one)]
+
+    return marked(value)
+
+
+def _holders(value: Any) -> set[int]:
+    """The `id` of each plain container from which a node or a `ValueRef` can be reached."""
+    edges: list[tuple[int, int]] = []  # from a part to its container
+    found: list[int] = []
+    seen: set[int] = set()
+    left = [value] if type(value) in _CONTAINERS else []
+    while left:
+        container = left.pop()
+        items = container.values() if type(container) is dict else container
+        if _WALKED.isdisjoint(map(type, items)) or id(container) in seen:
+            continue
+        seen.add(id(container))
+        for one in items:
+            if type(one) in _CONTAINERS:
+                edges.append((id(one), id(container)))
+                left.append(one)
+            elif type(one) in _WALKED:
+                found.append(id(container))
+    above: dict[int, list[int]] = {}
+    for part, holder in edges if found else ():
+        above.setdefault(part, []).append(holder)
+    holders: set[int] = set()
+    while found:
+        holders.add(key := found.pop())
+        found += above.pop(key, ())
+    return holders
 
 
 def setup_of(name: str, options: Mapping[str, Any]) -> Callable[[], Any] | None:
