@@ -234,6 +234,34 @@ async def test_what_a_backend_generates_follows_the_source(project):
             )
 
 
+WHOSE = "python -c 'import shop; shop.main()'"
+
+
+def publish_a_release(project):
+    """The index gets `shop` 2.0, and a plugin that needs it."""
+    make_wheel(project.folder / "wheels", "shop", version="2.0", code="def main(): print('index')")
+    make_wheel(project.folder / "wheels", "plugin", needs="shop>=2")
+
+
+async def test_an_added_package_that_needs_another_version_of_the_project_is_a_conflict(project):
+    publish_a_release(project)
+    for line in ("plugin", "shop==2.0"):
+        ended = await project.fail(WHOSE, environment=AUTO, requirements=(line,))
+        assert ended.cause == "start_failed"
+        assert "shop" in ended.detail
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [('"1.0"', '"0.0.0"'), ("[tool.uv]", "[tool.uv]\npackage = false")],
+    ids=["unknown version", "not installed"],
+)
+async def test_a_release_of_the_project_does_not_hide_the_uploaded_code(project, edit):
+    publish_a_release(project)
+    project.write({"pyproject.toml": PYPROJECT.replace(*edit)})
+    assert "one 42" in await project.run(WHOSE, environment=AUTO, requirements=("plugin",))
+
+
 SETUP = SetupSpec(
     run='mkdir deps; cp lock deps/a; ln -s a deps/link; echo "$PWD" > deps/home', key=("lock",)
 )

@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def make_wheel(
-    folder: Path, name: str, *, version: str = "1.0", code: str = "VALUE = 42\n"
+    folder: Path, name: str, *, version: str = "1.0", code: str = "VALUE = 42\n", needs: str = ""
 ) -> Path:
     """A wheel with one module, and a console script of the same name that calls its `main`."""
     folder.mkdir(parents=True, exist_ok=True)
@@ -15,9 +15,8 @@ def make_wheel(
     path = folder / f"{name}-{version}-py3-none-any.whl"
     with zipfile.ZipFile(path, "w") as wheel:
         wheel.writestr(f"{name}.py", code)
-        wheel.writestr(
-            f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
-        )
+        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+        wheel.writestr(f"{info}/METADATA", metadata + (needs and f"Requires-Dist: {needs}\n"))
         wheel.writestr(
             f"{info}/WHEEL",
             "Wheel-Version: 1.0\nGenerator: tests\nRoot-Is-Purelib: true\nTag: py3-none-any\n",

@@ -40,6 +40,7 @@ _INCLUDE: Final = re.compile(r"(?:-([rc])|--(r)equirement|--(c)onstraint)[ =]*(\
 _LOCAL_PATH: Final = re.compile(
     r"(?:(?:-[ef]|--editable|--find-links)[ =]*|[\w.\[\],-]+ *@ *)?(?:file:)?([^\[;#:]+)(?:[\[;#].*)?"
 )
+_SETUP_NAME: Final = re.compile(r"""\bname *= *["']?([\w.-]+)""")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -102,6 +103,29 @@ def declared_in(root: Path, *, script: str = "") -> str:
         return ""
 
 
+def canonical(name: str) -> str:
+    """A package's name as indexes compare it (PEP 503)."""
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def own_name(root: Path, declaration: Declaration) -> str:
+    """The name under which an index would have the project's own code; "" if it has no such code."""
+    folder, pyproject = root / declaration.folder, declaration.pyproject
+    name = table(pyproject, "project").get("name") or table(pyproject, "tool", "poetry").get("name")
+    if name and declaration.is_package:
+        return canonical(str(name))
+    names = [str(name)] if name else []
+    for file in (_join(declaration.folder, one) for one in ("setup.cfg", "setup.py")):
+        if not name and (project := _Project(root)).has(file):
+            names += _SETUP_NAME.findall(project.read(file).decode(errors="replace"))
+    for one in map(canonical, names):  # an application may be named after a tool that it uses
+        module = one.replace("-", "_")
+        places = (f"src/{module}", f"src/{module}.py", f"{module}/__init__.py")
+        if declaration.kind != "script" and any((folder / place).exists() for place in places):
+            return one
+    return ""
+
+
 def requirement_lines(declaration: Declaration, name: str, *, depth: int = 0) -> list[str]:
     """The lines of a requirements file, with those of its `-r` files in place."""
     lines = []
@@ -127,7 +151,7 @@ class _Project:
     def has(self, name: str) -> bool:
         return os.path.isfile(self._root / name)  # noqa: PTH113 - never raises
 
-    def _read(self, name: str) -> bytes:
+    def read(self, name: str) -> bytes:
         path = (self._root / name).resolve()
         if not path.is_relative_to(self._root):
             raise InvalidSpec(f"environment: {name} is outside the project")
@@ -142,17 +166,17 @@ class _Project:
         """Whether the file exists and is new."""
         if name in self._files or not self.has(name):
             return False
-        self._files[name] = self._read(name)
+        self._files[name] = self.read(name)
         self._left_bytes -= len(self._files[name])
         return True
 
     def _pyproject(self, folder: str) -> dict[str, Any]:
         name = _join(folder, PYPROJECT)
-        return parse_toml(self._read(name), name=name) if self.has(name) else {}
+        return parse_toml(self.read(name), name=name) if self.has(name) else {}
 
     def script_block(self, name: str) -> str:
         """The script's inline metadata (PEP 723), or ""."""
-        text = self._read(name).decode("utf-8-sig", "replace") if self.has(name) else ""
+        text = self.read(name).decode("utf-8-sig", "replace") if self.has(name) else ""
         found = _SCRIPT_BLOCK.search(text.replace("\r\n", "\n"))
         return f"{found[0]}\n" if found else ""
 
@@ -222,7 +246,7 @@ class _Project:
         for above in folder.parents:
             lock = _join(str(above), "uv.lock")
             member = b'= "%s" }' % os.fsencode(folder.relative_to(above))
-            if self.has(lock) and member in self._read(lock):
+            if self.has(lock) and member in self.read(lock):
                 return "uv", lock, ""
         poetry = table(pyproject, "tool", "poetry")
         if poetry.keys() & {"dependencies", "group"}:

@@ -29,10 +29,10 @@ _BUILD_SETTINGS: Final = re.compile(
     r"CC|CXX|C(?:XX|PP)?FLAGS|LDFLAGS|CMAKE_ARGS|UV_TORCH_BACKEND|SETUPTOOLS_SCM_PRETEND_\w+"
 )
 _VERSION_FROM_GIT: Final = re.compile(rb"setuptools[-_]scm|hatch-vcs|flit[-_]scm|\"scm\"|\bpbr\b")
-_UNKNOWN_VERSION: Final = "0.0.0"
+UNKNOWN_VERSION: Final = "0.0.0"
 _NO_GIT: Final = dict.fromkeys(
     ("PDM_BUILD_SCM_VERSION", "UV_DYNAMIC_VERSIONING_BYPASS", "POETRY_DYNAMIC_VERSIONING_BYPASS"),
-    _UNKNOWN_VERSION,
+    UNKNOWN_VERSION,
 )
 _POETRY_RANGE: Final = re.compile(r"([\^~])(?!=) *(\d+)\.(\d+)(\.\d+)?")
 _OPTIONS: Final = ("index-url", "extra-index-url", "find-links", "trusted-host", "no-index", "cert")
@@ -153,7 +153,7 @@ def versions_without_git(folders: Iterable[Path]) -> Iterator[list[Path]]:
         if any(path.is_file() and _VERSION_FROM_GIT.search(path.read_bytes()) for path in texts):
             with contextlib.suppress(FileExistsError), (folder / "PKG-INFO").open("x") as file:
                 file.write(f"Metadata-Version: 1.0\nName: {_name_of(folder)}\n")
-                file.write(f"Version: {_UNKNOWN_VERSION}\n")
+                file.write(f"Version: {UNKNOWN_VERSION}\n")
                 (folder / "PKG-INFO").chmod(0o644)
                 made.append(folder)
     try:
