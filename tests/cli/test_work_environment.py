@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.spec.test_project_environment import write
 from titan.cli import main as cli_main
 from titan.cli.submit.work import Asked, Words, work_of
-from titan.cli.submit.work_environment import missing_package_hint
-from titan.errors import UserError
+from titan.cli.submit.work_environment import check_environment, missing_package_hint
+from titan.errors import InvalidSpec, UserError
 from titan.pipeline_file.loader import load_pipeline
 from titan.sdk import TitanJob
+from titan.sdk.jobs.packing import Project, pack
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 
 PROJECT = '[project]\nname = "a"\n'
@@ -78,3 +80,53 @@ def test_init_writes_a_pipeline_that_tests_the_project(here: Path) -> None:
     assert (python.shell, python.environment) == (b"pytest", EnvironmentSpec(extras=("test",)))
     assert node.setup == SetupSpec(run="npm ci", key=("package.json", "package-lock.json"))
     assert not (here / "report.py").exists()
+
+
+WORKSPACE = '[tool.uv]\nworkspace.members = ["*"]\nsources.my-lib.workspace = true\n'
+NEEDS = 'dependencies = ["My_Lib>=1"]\n'
+
+
+@pytest.mark.parametrize(
+    ("above", "own"),
+    [
+        (WORKSPACE, NEEDS),
+        (WORKSPACE, '[dependency-groups]\ndev = [{include-group = "b"}]\nb = ["my-lib"]'),
+        (WORKSPACE, 'dependencies = ["a[b]"]\noptional-dependencies.b = ["my-lib"]'),
+        ('[tool.uv]\nworkspace.members = ["project"]\nsources.my-lib.index = "own"', NEEDS),
+        ("", f'{NEEDS}[tool.uv.sources]\nmy-lib.path = "../lib"'),
+        ("", '[tool.poetry.dependencies]\nmy-lib = {path = "../lib", develop = true}'),
+    ],
+)
+def test_a_project_that_needs_code_beside_it_is_refused(here: Path, above: str, own: str) -> None:
+    pipeline = "jobs: [{id: a, command: x, environment: auto}]"
+    write(here, {"pyproject.toml": PROJECT + own, "p.yaml": pipeline})
+    write(here.parent, {"pyproject.toml": above, "lib/pyproject.toml": "project.name = 'my.lib'"})
+    work = work_of(Words(("pytest", "-x"), is_command=True), Asked(environment="auto"))
+    job = TitanJob(work.name, **work.how)
+    with pytest.raises(InvalidSpec, match="my-lib"):
+        load_pipeline(here / "p.yaml")
+    with pytest.raises(InvalidSpec, match="my-lib"):
+        pack([job], project=Project(here))
+    with pytest.raises(InvalidSpec) as refused:
+        check_environment(job.to_spec(), folder=here, script=None, inputs=work.inputs)
+    command = "cd .. && titan run --environment project -- 'cd project && pytest -x'"
+    assert refused.value.hint.endswith(command)
+    (here.parent / "p.yaml").write_text(pipeline.replace("auto", "project"))
+    load_pipeline(here.parent / "p.yaml")
+
+
+@pytest.mark.parametrize(
+    ("above", "own"),
+    [
+        (
+            f"{WORKSPACE}sources.a.workspace = true",
+            'dependencies = ["six"]\noptional-dependencies.b = ["my-lib"]',
+        ),
+        (f'{WORKSPACE}workspace.exclude = ["project"]', NEEDS),
+    ],
+)
+def test_a_project_that_needs_no_other_member_runs_alone(here: Path, above: str, own: str) -> None:
+    pipeline = "jobs: [{id: a, command: x, environment: auto}]"
+    write(here, {"pyproject.toml": PROJECT + own, "p.yaml": pipeline})
+    write(here.parent, {"pyproject.toml": above, "lib/pyproject.toml": "project.name = 'my.lib'"})
+    assert load_pipeline(here / "p.yaml").spec.jobs[0].environment == EnvironmentSpec()

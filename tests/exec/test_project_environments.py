@@ -262,6 +262,37 @@ async def test_a_release_of_the_project_does_not_hide_the_uploaded_code(project,
     assert "one 42" in await project.run(WHOSE, environment=AUTO, requirements=("plugin",))
 
 
+def add_a_member(project, *, sources=""):
+    """`other` becomes a member of the workspace. The index has a stranger of that name."""
+    member = PYPROJECT.partition("[tool.uv]")[0].replace("shop", "other")
+    member = member.replace('optional-dependencies = {more = ["other"]}', "")
+    workspace = f'workspace.members = ["libs/*"]\n{sources}'
+    code = {"libs/o/pyproject.toml": member, "libs/o/src/other/__init__.py": "VALUE = 'mine'"}
+    project.write({"pyproject.toml": PYPROJECT + workspace, **code})
+
+
+async def test_a_member_that_only_an_added_package_needs_comes_from_the_workspace(project):
+    add_a_member(project, sources='sources = {other.workspace = true, far.path = "../far"}')
+    make_wheel(project.folder / "wheels", "plugin", needs="other")
+    command = "python -c 'import other; print(other.VALUE)'"
+    log = await project.run(command, environment=AUTO, requirements=("plugin",))
+    assert log.endswith("\nmine\n")
+
+
+@needs_bubblewrap
+async def test_a_sandboxed_job_gets_no_stranger_for_a_member(project):
+    add_a_member(project, sources="sources.other.workspace = true")
+    make_wheel(project.folder / "wheels", "plugin", needs="other")
+    how = {"isolation": "sandbox", "env": {"PIP_FIND_LINKS": str(project.folder / "wheels")}}
+    for asked in (
+        {"environment": EnvironmentSpec(extras=("more",))},
+        {"environment": AUTO, "requirements": ("plugin",)},
+    ):
+        ended = await project.fail(**asked, **how)
+        assert ended.cause == "start_failed"
+        assert "other" in ended.detail
+
+
 SETUP = SetupSpec(
     run='mkdir deps; cp lock deps/a; ln -s a deps/link; echo "$PWD" > deps/home', key=("lock",)
 )

@@ -90,21 +90,30 @@ class FilesReader:
     def _check_environments(self, reads: list[JobRead]) -> None:
         """Report a missing or invalid declaration once, at the first job that uses it."""
         users = {
-            (wanted, read.attrs.get("file", "")): read
+            (
+                wanted,
+                read.attrs.get("file", ""),
+                tuple(read.attrs.get("requirements", ())),
+                bool(read.attrs.get("artifacts_in")),
+            ): read
             for read in reversed(reads)
             if (wanted := environments.wanted(read.attrs.get("environment")))
             and read.attrs.get("type") not in UNATTENDED
-            and not read.attrs.get("artifacts_in")  # they may include the declaration
         }
         if not users or not self._is_local:
             return
         from titan.project.environment import find_declaration
+        from titan.project.outside_packages import check_self_contained
 
         problems = {}
-        for (wanted, script), read in users.items():
+        for (wanted, script, lines, has_inputs), read in users.items():
+            found = None
             try:
-                find_declaration(self._folder, wanted, script=script)
+                found = find_declaration(self._folder, wanted, script=script)
+                check_self_contained(self._folder, found, wanted=wanted, lines=lines)
             except InvalidSpec as error:
+                if found is None and has_inputs:  # they may include the declaration
+                    continue
                 hint = f"; {error.hint}" if error.hint else ""
                 problems[str(error).removeprefix("environment: ") + hint] = read
         for message, read in problems.items():

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import re
 import tomllib
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, Literal
 
@@ -40,6 +40,7 @@ _INCLUDE: Final = re.compile(r"(?:-([rc])|--(r)equirement|--(c)onstraint)[ =]*(\
 _LOCAL_PATH: Final = re.compile(
     r"(?:(?:-[ef]|--editable|--find-links)[ =]*|[\w.\[\],-]+ *@ *)?(?:file:)?([^\[;#:]+)(?:[\[;#].*)?"
 )
+_REQUIREMENT: Final = re.compile(r" *([A-Za-z0-9][\w.-]*) *(?:\[([^]]*)\])?")
 _SETUP_NAME: Final = re.compile(r"""\bname *= *["']?([\w.-]+)""")
 
 
@@ -54,6 +55,8 @@ class Declaration:
     pyproject: Mapping[str, Any]  # the one in `folder`, or the script's block
     is_package: bool  # the project in `folder` is installed too
     pins: str = ""  # a requirements file that is installed together with `pyproject.toml`
+    # The workspace's members and the path dependencies, by name. No index may supply these.
+    local: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def label(self) -> str:
@@ -79,7 +82,7 @@ def table(document: Mapping[str, Any], *keys: str) -> Mapping[str, Any]:
 
 def find_declaration(root: Path, wanted: EnvironmentSpec, *, script: str = "") -> Declaration:
     """What `wanted` means in the project at `root`, for a job that runs `script`. Raises `InvalidSpec`."""
-    project = _Project(root)
+    project = ProjectFiles(root)
     source, script = wanted.source, wanted.script or script
     if source == AUTO and script.endswith(".py") and project.script_block(script):
         found = project.declaration(script)
@@ -108,6 +111,37 @@ def canonical(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
+def named_in(line: str) -> tuple[str, list[str]]:
+    """The package and the extras that a requirement names; "" for an option or a path."""
+    found = _REQUIREMENT.match(line)
+    if found is None:
+        return "", []
+    return canonical(found[1]), [canonical(one) for one in re.findall(r"[\w.-]+", found[2] or "")]
+
+
+def groups_of(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
+    """The dependency groups that `uv sync` would install."""
+    known = table(declaration.pyproject, "dependency-groups")
+    defaults = table(declaration.pyproject, "tool", "uv").get("default-groups", ["dev"])
+    chosen = [name for name in known if defaults == "all" or name in defaults]
+    return list(dict.fromkeys((*chosen, *wanted.groups)))
+
+
+def sources_of(pyproject: Mapping[str, Any]) -> dict[str, Any]:
+    """Where uv takes packages from instead of the default index, by name."""
+    uv = table(pyproject, "tool", "uv")
+    sources = {} if uv.get("no-sources") else table(uv, "sources")
+    return {canonical(name): source for name, source in sources.items()}
+
+
+def paths_in(sources: Mapping[str, Any], *, folder: str) -> Iterator[tuple[str, str]]:
+    """Name and path of each dependency that always comes from a path. `folder` declares them."""
+    for name, source in sources.items():
+        is_path = isinstance(source, dict) and "path" in source
+        if is_path and not source.keys() & {"marker", "markers", "extra", "group", "optional"}:
+            yield canonical(name), _join(folder, str(source["path"]))
+
+
 def own_name(root: Path, declaration: Declaration) -> str:
     """The name under which an index would have the project's own code; "" if it has no such code."""
     folder, pyproject = root / declaration.folder, declaration.pyproject
@@ -116,7 +150,7 @@ def own_name(root: Path, declaration: Declaration) -> str:
         return canonical(str(name))
     names = [str(name)] if name else []
     for file in (_join(declaration.folder, one) for one in ("setup.cfg", "setup.py")):
-        if not name and (project := _Project(root)).has(file):
+        if not name and (project := ProjectFiles(root)).has(file):
             names += _SETUP_NAME.findall(project.read(file).decode(errors="replace"))
     for one in map(canonical, names):  # an application may be named after a tool that it uses
         module = one.replace("-", "_")
@@ -139,7 +173,7 @@ def requirement_lines(declaration: Declaration, name: str, *, depth: int = 0) ->
     return lines
 
 
-class _Project:
+class ProjectFiles:
     """Collects the files of one declaration."""
 
     def __init__(self, root: Path) -> None:
@@ -149,9 +183,11 @@ class _Project:
         self._left_bytes = ENVIRONMENT_FILES_BYTES_MAX
 
     def has(self, name: str) -> bool:
+        """Whether the file exists."""
         return os.path.isfile(self._root / name)  # noqa: PTH113 - never raises
 
     def read(self, name: str) -> bytes:
+        """Raises `InvalidSpec` for a file that is too large, or a link that leaves the project."""
         path = (self._root / name).resolve()
         if not path.is_relative_to(self._root):
             raise InvalidSpec(f"environment: {name} is outside the project")
@@ -170,7 +206,8 @@ class _Project:
         self._left_bytes -= len(self._files[name])
         return True
 
-    def _pyproject(self, folder: str) -> dict[str, Any]:
+    def pyproject(self, folder: str) -> dict[str, Any]:
+        """Empty if the folder has none. Raises `InvalidSpec`."""
         name = _join(folder, PYPROJECT)
         return parse_toml(self.read(name), name=name) if self.has(name) else {}
 
@@ -181,7 +218,8 @@ class _Project:
         return f"{found[0]}\n" if found else ""
 
     def detect(self, folder: str) -> Declaration:
-        pyproject = self._pyproject(folder)
+        """The declaration that `auto` selects in the folder."""
+        pyproject = self.pyproject(folder)
         project = table(pyproject, "project")
         has_dependencies = (
             project.get("dependencies")
@@ -203,12 +241,13 @@ class _Project:
         )
 
     def declaration(self, file: str, *, pins: str = "") -> Declaration:
+        """The declaration in this file."""
         kind, folder = _kind_of(file), _parent(file)
         if kind == "script":
             return self._script(file)
         if kind == "requirements":
             folder = "."  # pip resolves `-e .` against the working directory
-        pyproject = self._pyproject(folder)
+        pyproject = self.pyproject(folder)
         if kind == "pyproject":
             kind, file, pins = self._tool_for(file, pyproject, pins=pins)
         is_package = kind != "requirements" and self._is_package(folder, pyproject)
@@ -228,6 +267,9 @@ class _Project:
             pyproject, "tool", "uv"
         ):  # its indexes and overrides apply to any `uv pip install`
             self._add(_join(folder, PYPROJECT))
+        workspace = self.workspace_of(folder)
+        if kind == "pyproject" and workspace:  # its sources and members decide what is installed
+            self._add_package(workspace)
         return Declaration(
             kind=kind,
             file=file,
@@ -236,7 +278,47 @@ class _Project:
             pyproject=pyproject,
             is_package=is_package,
             pins=pins,
+            local=self.local_packages(folder),
         )
+
+    def workspace_of(self, folder: str) -> str:
+        """The root of the uv workspace that `folder` belongs to; "" without one."""
+        for above in map(str, (folder, *PurePosixPath(folder).parents)):
+            pyproject = self._other_pyproject(above)
+            if "workspace" in table(pyproject, "tool", "uv"):
+                return above if folder in self._members(above) else ""
+            if above != folder and "project" in pyproject:
+                break
+        return ""
+
+    def _other_pyproject(self, folder: str) -> dict[str, Any]:
+        """A file that the job may not need, such as a template, must not fail it."""
+        try:
+            return self.pyproject(folder)
+        except (InvalidSpec, OSError):
+            return {}
+
+    def _members(self, root: str) -> list[str]:
+        workspace = table(self.pyproject(root), "tool", "uv", "workspace")
+        members, excluded = (
+            [one for pattern in workspace.get(key, ()) for one in self._glob(root, str(pattern))]
+            for key in ("members", "exclude")
+        )
+        return [root, *(one for one in members if one not in excluded)]
+
+    def local_packages(self, folder: str) -> dict[str, str]:
+        """The path of each package that the project in `folder` does not take from an index."""
+        found, workspace = {}, self.workspace_of(folder)
+        for member in self._members(workspace) if workspace else ():
+            if name := table(self._other_pyproject(member), "project").get("name"):
+                found[canonical(str(name))] = member
+        for one in filter(None, (workspace, folder)):  # a member overrides the root's sources
+            sources = sources_of(self.pyproject(one))
+            for name in sources:
+                if "workspace" not in str(sources[name]):
+                    found.pop(name, None)
+            found |= paths_in(sources, folder=one)
+        return {name: path for name, path in found.items() if path != folder}
 
     def _tool_for(
         self, file: str, pyproject: Mapping[str, Any], *, pins: str
@@ -270,15 +352,17 @@ class _Project:
         self._add(f"{file}.lock")
         self._add_paths_in(file)
         self._add(_join(_parent(file), "uv.toml"))
-        if table(self._pyproject(_parent(file)), "tool", "uv"):
+        if table(self.pyproject(_parent(file)), "tool", "uv"):
             self._add(_join(_parent(file), PYPROJECT))
+        block_table = parse_toml(text.encode(), name=f"{file}: script metadata")
         return Declaration(
             kind="script",
             file=file,
             folder=_parent(file),
             files=self._files,
-            pyproject=parse_toml(text.encode(), name=f"{file}: script metadata"),
+            pyproject=block_table,
             is_package=False,
+            local=dict(paths_in(sources_of(block_table), folder=_parent(file))),
         )
 
     def _add_requirements(self, name: str, *, cwd: str) -> None:
@@ -332,7 +416,7 @@ class _Project:
         self._packages.add(folder)
         for name in _METADATA:
             self._add(_join(folder, name))
-        pyproject = self._pyproject(folder)
+        pyproject = self.pyproject(folder)
         if pyproject:
             self._add_paths_in(_join(folder, PYPROJECT))
         for pattern in table(pyproject, "tool", "uv", "workspace").get("members", ()):

@@ -459,7 +459,7 @@ def _of_work(
     local_files.note_missing_arguments(arguments, folder=work.folder, out=asked.out)
     job = TitanJob(work.name, **work.how)
     spec = job.to_spec()
-    check_environment(spec.environment, folder=work.folder, script=job.source, inputs=work.inputs)
+    check_environment(spec, folder=work.folder, script=job.source, inputs=work.inputs)
     items = items_of(asked.each, asked.array) if asked.each or asked.array else None
 
     async def submit(client: AsyncClient) -> AsyncRunHandle:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -96,17 +97,18 @@ def _script_of(words: Sequence[str], folder: Path | None) -> str:
 
 
 def check_environment(
-    spec: environments.EnvironmentSpec | None,
+    spec: JobSpec,
     *,
     folder: Path | None,
     script: Path | None,
     inputs: Inputs,
 ) -> None:
     """Report now what the worker would: a missing or invalid declaration. Raises `UserError`."""
-    wanted = environments.wanted(spec)
+    wanted = environments.wanted(spec.environment)
     if wanted is None or wanted.source in inputs.files:
         return
     from titan.project.environment import find_declaration
+    from titan.project.outside_packages import check_self_contained
 
     root = folder or (script.parent if script is not None else None)
     name = "" if script is None or root is None else os.path.relpath(script, root)
@@ -116,6 +118,11 @@ def check_environment(
             "--environment needs the project folder, which is not uploaded",
             hint="run this in the project's folder without --no-files, or use --with PACKAGE",
         )
+    if root is not None and found is not None:
+        program = ["python", name] if name.endswith(".py") else [f"./{name}"] if name else []
+        words = [*program, *map(os.fsdecode, (*spec.argv, *spec.args))]
+        command = os.fsdecode(spec.shell) or shlex.join(words)
+        check_self_contained(root, found, wanted=wanted, lines=spec.requirements, command=command)
 
 
 def missing_package_hint(

@@ -17,6 +17,7 @@ from titan.project.bundle import Bundle, bundle_files, bundle_project
 from titan.project.ignore import how_to_include
 from titan.project.layout import lay_out
 from titan.sdk.jobs.job import TitanJob
+from titan.spec import environments
 from titan.spec.model import JobSpec
 
 _INLINE: Final = ".titan"  # folder of scripts that were given as text
@@ -87,11 +88,29 @@ def _pack_project(jobs: Sequence[TitanJob], project: Project) -> Packed:
     bundle = project.pack()
     try:
         specs = tuple(job.to_spec(file=_place_in(project, job, bundle)) for job in jobs)
+        if project.folder is not None:
+            _check_environments(specs, project.folder)
     except BaseException:
         if bundle is not None:
             bundle.close()
         raise
     return Packed(specs, bundle, {})
+
+
+def _check_environments(specs: Sequence[JobSpec], folder: Path) -> None:
+    """Refuse what a worker cannot notice. It reports the other mistakes itself."""
+    users = ((environments.wanted(one.environment), one.file, one.requirements) for one in specs)
+    for wanted, script, lines in dict.fromkeys(users):
+        if wanted is None:
+            continue
+        from titan.project.environment import find_declaration
+        from titan.project.outside_packages import check_self_contained
+
+        try:
+            found = find_declaration(folder, wanted, script=script)
+        except InvalidSpec:  # the job's inputs may include the declaration
+            continue
+        check_self_contained(folder, found, wanted=wanted, lines=lines)
 
 
 def _place_in(project: Project, job: TitanJob, bundle: Bundle | None) -> str | None:

@@ -1,0 +1,130 @@
+"""Workspace members and path dependencies that lie outside the uploaded folder.
+
+A member's own files need not show that a dependency is its sibling, so a worker would fetch whatever an
+index has under that name. Only the client can tell: this module reads above the project, which a worker
+must never do.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from titan.errors import InvalidSpec
+from titan.project.environment import (
+    PYPROJECT,
+    Declaration,
+    ProjectFiles,
+    canonical,
+    groups_of,
+    named_in,
+    paths_in,
+    requirement_lines,
+    sources_of,
+    table,
+)
+from titan.spec.environments import EnvironmentSpec
+
+
+def check_self_contained(
+    root: Path,
+    declaration: Declaration,
+    *,
+    wanted: EnvironmentSpec,
+    lines: tuple[str, ...] = (),
+    command: str = "",
+) -> None:
+    """Raises `InvalidSpec` if the job needs a package of the user's that `root` does not hold.
+
+    `lines` are the job's further requirements. With its `command`, the hint is one for `titan run`.
+    """
+    if declaration.kind in ("requirements", "conda", "pylock"):  # they install no sources
+        return
+    root = root.resolve()
+    outside = {
+        name: place
+        for name, place in _places(root, declaration).items()
+        if not place.is_relative_to(root)
+    }
+    needed = {*_needed(root, declaration, wanted), *(named_in(line)[0] for line in lines)}
+    if not (names := sorted(outside.keys() & needed)):
+        return
+    top = Path(os.path.commonpath([root, *(outside[name] for name in names)]))
+    top = top if (workspace := _workspace_above(root, declaration)) is None else min(top, workspace)
+    own = declaration.file if declaration.kind == "script" else declaration.folder
+    source, up = os.path.relpath(root / own, top), os.path.relpath(top, root)
+    hint = f"submit from {top} with `environment: {source}`"
+    if command:
+        options = [("--extra", wanted.extras), ("--group", wanted.groups), ("--with", lines)]
+        words = ["titan", "run", "--environment", source]
+        words += [word for option, values in options for one in values for word in (option, one)]
+        words += ["--", f"cd {shlex.quote(os.path.relpath(root, top))} && {command}"]
+        hint = f"run it from the folder that holds both: cd {up} && {shlex.join(words)}"
+    raise InvalidSpec(
+        f"environment: the source of {', '.join(names)} is outside the uploaded folder", hint=hint
+    )
+
+
+def _workspace_above(root: Path, declaration: Declaration) -> Path | None:
+    """A project with a lock file of its own does not depend on a workspace above it."""
+    if declaration.kind != "pyproject":
+        return None
+    folder = os.path.relpath(root / declaration.folder, root.anchor)
+    found = ProjectFiles(Path(root.anchor)).workspace_of(folder)
+    return Path(root.anchor, found) if found else None
+
+
+def _places(root: Path, declaration: Declaration) -> dict[str, Path]:
+    """Where the source of each package is, or the workspace whose root says so."""
+    poetry = table(declaration.pyproject, "tool", "poetry")
+    paths = dict(paths_in(table(poetry, "dependencies"), folder=declaration.folder))
+    places = {
+        name: Path(os.path.normpath(root / path))
+        for name, path in (paths | dict(declaration.local)).items()
+        if not path.startswith("/")  # the worker may have it
+    }
+    if (workspace := _workspace_above(root, declaration)) is not None:
+        files, own = ProjectFiles(workspace), sources_of(declaration.pyproject)
+        local = files.local_packages(os.path.relpath(root / declaration.folder, workspace))
+        inherited = {*local, *sources_of(files.pyproject(".")).keys() - own.keys()}
+        for name in inherited - declaration.local.keys():
+            place = Path(os.path.normpath(workspace / local.get(name, ".")))
+            places[name] = workspace if place.is_relative_to(root) else place
+    return places
+
+
+def _needed(root: Path, declaration: Declaration, wanted: EnvironmentSpec) -> Iterator[str]:
+    """The packages that the uploaded code asks for, with the job's extras and groups."""
+    pyproject, files = declaration.pyproject, ProjectFiles(root)
+    yield from map(canonical, table(pyproject, "tool", "poetry", "dependencies"))
+    own = canonical(str(table(pyproject, "project").get("name", "project")))
+    projects = {
+        name: table(files.pyproject(path), "project")
+        for name, path in declaration.local.items()
+        if (root / path).resolve().is_relative_to(root)
+        and f"{path}/{PYPROJECT}" in declaration.files
+    }
+    projects[own] = pyproject if declaration.kind == "script" else table(pyproject, "project")
+    entries = [f"{own}[{','.join(wanted.extras)}]"]
+    entries += table(pyproject, "build-system").get("requires", ())
+    for name in declaration.files:  # pins, and what a backend reads dynamic dependencies from
+        if name.endswith((".txt", ".in")):
+            entries += requirement_lines(declaration, name)
+    groups = groups_of(declaration, wanted)
+    for group in groups:  # grows by the groups that they include
+        for entry in table(pyproject, "dependency-groups").get(group, ()):
+            if not isinstance(entry, dict):
+                entries.append(entry)
+            elif (included := str(entry.get("include-group"))) not in groups:
+                groups.append(included)
+    for entry in entries:  # grows by what local packages require
+        name, extras = named_in(str(entry))
+        project = projects.get(name, {})
+        optional = table(project, "optional-dependencies")
+        more = [*project.get("dependencies", ())]
+        more += [line for one in optional if canonical(one) in extras for line in optional[one]]
+        entries += [line for line in more if line not in entries]
+        if name != own:
+            yield name
