@@ -18,7 +18,9 @@ from tests.exec.engines import needs_bubblewrap
 from tests.exec.running import log_text, result
 from tests.exec.support import order, until
 from tests.exec.wheels import make_wheel
+from titan.cli.submit.init import pipeline_for
 from titan.exec.python.installers import uv_program
+from titan.pipeline_file.loader import load_pipeline
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.manifest import FileEntry, manifest_of
 from titan.wire.log_streams import STDOUT, Splitter
@@ -309,6 +311,32 @@ async def test_setup_runs_once_for_a_key_and_jobs_get_copies(project):
     assert await project.run("test ! -e deps") == ""
     project.write({"lock": "2\n"})
     assert (await project.run(check, setup=SETUP)).endswith("\n2\n")
+
+
+@pytest.mark.parametrize(
+    ("package", "reads_sources"),
+    [
+        ('{"scripts": {"test": "x"}}', False),
+        ('{"scripts": {"prepare": "x"}}', True),
+        ('{"workspaces": ["packages/*"]}', True),
+        ('{"dependencies": {"a": "file:a.tgz"}}', True),
+    ],
+)
+async def test_the_node_pipeline_of_init_follows_what_the_install_reads(
+    project, package, reads_sources
+):
+    member = {"packages/a/package.json": '{"scripts": {"postinstall": "x"}}'}
+    project.write({"package.json": "{}", "package-lock.json": "{}", **member})
+    (project.folder / "pyproject.toml").unlink()
+    project.write({"pipeline.yaml": pipeline_for(project.folder).text})
+    (job,) = load_pipeline(project.folder / "pipeline.yaml").spec.jobs
+    project.write({"package.json": package, "bin/npm": "#!/bin/sh\ncp source built"})  # after init
+    (project.folder / "bin/npm").chmod(0o755)
+    how = {"setup": job.setup, "env": {"PATH": f"{project.folder}/bin:{os.defpath}"}}
+    for text in ("one", "two"):
+        project.write({"source": text})
+        log = await project.run("cat built", **how)
+    assert log.endswith("two" if reads_sources else "one")
 
 
 async def test_a_saved_setup_never_hides_a_file_of_the_project(project):

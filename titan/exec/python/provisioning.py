@@ -21,7 +21,7 @@ import msgspec
 
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.host.trees import below, remove_tree
-from titan.exec.python import installers, snapshots
+from titan.exec.python import installers, node_installs, snapshots
 from titan.exec.python.builds import Builder, Contents, JobLog
 from titan.exec.python.layers import Layer
 from titan.exec.python.virtualenvs import FILES, Virtualenv, Virtualenvs
@@ -201,7 +201,7 @@ class Provisioner:
                     await self._run_setup(target, command, digest=digest, keys=keys)
                 return
         try:
-            replaces = list(keys) if setup.key else found.contents.paths
+            replaces = list(keys) if keys else found.contents.paths
             if snapshots.fits(cwd, found.contents.paths, replaces=replaces):
                 await self._restore(found, target)
                 target.workspace.provide(found.contents.paths)
@@ -345,8 +345,12 @@ def _top_names(folder: Path) -> list[str]:
 
 
 def _key_files(cwd: Path, setup: SetupSpec) -> dict[str, str]:
-    """The digest of each file that the key names. Raises `CannotStart` for a pattern without a match."""
-    found, real = {}, cwd.resolve()
+    """The digest of each file that the setup depends on; empty if that is the whole project.
+
+    Raises `CannotStart` for a pattern without a match.
+    """
+    keyed: list[str] = []
+    real = cwd.resolve()
     for pattern in setup.key:
         start = cwd / (globs.fixed_folder(pattern) if globs.is_wild(pattern) else pattern)
         paths = [Path(one) for one in below(start)] if start.is_dir() else [start]
@@ -354,9 +358,14 @@ def _key_files(cwd: Path, setup: SetupSpec) -> dict[str, str]:
         matches = [name for name in names if globs.matches(pattern, name)]
         if not matches or not all(names[one].resolve().is_relative_to(real) for one in matches):
             raise CannotStart(f"setup: the key {pattern!r} matches no file of the project")
-        for name in matches:
-            with names[name].open("rb") as file:
-                found[name] = hashlib.file_digest(file, "sha256").hexdigest()
+        keyed += matches
+    further = node_installs.files_read(cwd, setup.run, key=keyed)
+    if further is None or not all((cwd / one).resolve().is_relative_to(real) for one in further):
+        return {}
+    found = {}
+    for name in dict.fromkeys((*keyed, *further)):
+        with (cwd / name).open("rb") as file:
+            found[name] = hashlib.file_digest(file, "sha256").hexdigest()
     return found
 
 
