@@ -55,7 +55,7 @@ def checkout(
 
     Downloads the job's code, input artifacts and checkpoint into DIR, which must be new or empty.
     The script DIR/.titan/run runs the job with its arguments and variables, in your own Python
-    environment. Secrets are left out: export them yourself.
+    environment but with the checked-out code. Secrets are left out: export them yourself.
 
     \b
     Examples:
@@ -233,10 +233,29 @@ def _write_script(order: RunAttempt, files: Path, *, folder: Path) -> None:
             if _is_name(name)
         ),
         *(f': "${{{name}:?is a secret; export it}}"' for name in spec.secrets if _is_name(name)),
+        *_package_lines(spec, files, folder=folder),
         *_command_lines(spec, files, folder=folder),
     ]
     (files / _SCRIPT).write_bytes(os.fsencode("\n".join(lines) + "\n"))
     (files / _SCRIPT).chmod(0o755)
+
+
+def _package_lines(spec: JobSpec, files: Path, *, folder: Path) -> list[str]:
+    """Put the checked-out code ahead of any copy that the user has installed."""
+    from titan.cli.debug.checkout_packages import packages_of
+
+    packages, lines = packages_of(spec, files), []
+    if packages.roots:
+        roots = shlex.quote(os.pathsep.join(str(folder / one) for one in packages.roots))
+        lines.append(f'export PYTHONPATH={roots}"${{PYTHONPATH:+:$PYTHONPATH}}"')
+    if packages.scripts:
+        (files / _PRIVATE / "bin").mkdir()
+        lines.append(f'export PATH={shlex.quote(str(folder / _PRIVATE / "bin"))}:"$PATH"')
+    for name, code in packages.scripts.items():
+        program = files / _PRIVATE / "bin" / name
+        program.write_text(f'#!/bin/sh\nexec {_PYTHON} -c {shlex.quote(code)} "$@"\n')
+        program.chmod(0o755)
+    return lines
 
 
 def _command_lines(spec: JobSpec, files: Path, *, folder: Path) -> list[str]:

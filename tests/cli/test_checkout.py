@@ -1,0 +1,42 @@
+"""The script that `titan checkout` writes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.exec.support import order
+from tests.spec.test_project_environment import write
+from titan.cli.debug.checkout import _write_script
+from titan.spec.environments import EnvironmentSpec
+
+PYPROJECT = '[build-system]\n[project]\nname = "shop"\nscripts.total = "shop:main"\n'
+WORKSPACE = '[project]\nname = "all"\n[tool.uv.workspace]\nmembers = ["m"]\n'
+
+
+@pytest.mark.parametrize("command", [b"total", b"python3 -Pc 'import shop; shop.main()'"])
+@pytest.mark.parametrize(
+    ("place", "files"),
+    [
+        ("src", {"pyproject.toml": PYPROJECT}),
+        (".", {"pyproject.toml": PYPROJECT}),
+        ("lib", {"pyproject.toml": PYPROJECT + '[tool.setuptools]\npackage-dir = {"" = "lib"}'}),
+        ("m/src", {"pyproject.toml": WORKSPACE, "m/pyproject.toml": PYPROJECT}),
+    ],
+    ids=["src", "flat", "configured", "member"],
+)
+def test_the_checked_out_code_runs_rather_than_an_installed_copy(
+    tmp_path: Path, command: bytes, place: str, files: dict[str, str]
+) -> None:
+    write(tmp_path / "today", {"shop/__init__.py": "def main(): print('today')"})
+    code = {f"{place}/shop/__init__.py": "def main(): print('then')", ".titan/job/output": ""}
+    folder = write(tmp_path / "a b", files | code)
+    _write_script(order(1, shell=command, environment=EnvironmentSpec()), folder, folder=folder)
+    path = f"{Path(sys.executable).parent}:{os.defpath}"
+    env = {"PATH": path, "PYTHONPATH": str(tmp_path / "today")}
+    done = subprocess.run([folder / ".titan/run"], env=env, capture_output=True, check=False)
+    assert (done.returncode, done.stdout) == (0, b"then\n"), done.stderr
