@@ -105,12 +105,14 @@ class FilesReader:
         from titan.project.environment import find_declaration
         from titan.project.outside_packages import check_self_contained
 
-        problems = {}
+        problems, notes = {}, {}
         for (wanted, script, lines, has_inputs), read in users.items():
             found = None
             try:
                 found = find_declaration(self._folder, wanted, script=script)
                 check_self_contained(self._folder, found, wanted=wanted, lines=lines)
+                if found.note:
+                    notes[found.note] = read
             except InvalidSpec as error:
                 if found is None and has_inputs:  # they may include the declaration
                     continue
@@ -118,6 +120,9 @@ class FilesReader:
                 problems[str(error).removeprefix("environment: ") + hint] = read
         for message, read in problems.items():
             self._blame(read, "environment", message)
+        for message, read in notes.items():
+            place = read.places.get("environment", read.place)
+            self._problems.note(message, field=f"{read.label}.environment", place=place)
 
     def _check_requirements(self, read: JobRead) -> None:
         """Find now what the worker would refuse."""

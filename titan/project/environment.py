@@ -10,7 +10,7 @@ import os
 import re
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, Literal
 
@@ -28,6 +28,13 @@ PYPROJECT: Final = "pyproject.toml"
 REQUIREMENTS: Final = "requirements.txt"
 _LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml")
 _CONDA: Final = ("environment.yml", "environment.yaml")
+_UNSUPPORTED: Final = (
+    "pdm.lock",
+    "Pipfile.lock",
+    "pixi.lock",
+    "conda-lock.yml",
+    "requirements.lock",
+)
 _METADATA: Final = (PYPROJECT, "setup.py", "setup.cfg")
 DECLARING_FILES: Final = (*_LOCKS, PYPROJECT, "setup.py", REQUIREMENTS, *_CONDA)
 _SETTINGS: Final = (".python-version", "uv.toml", "poetry.toml")
@@ -57,11 +64,18 @@ class Declaration:
     pins: str = ""  # a requirements file that is installed together with `pyproject.toml`
     # The workspace's members and the path dependencies, by name. No index may supply these.
     local: Mapping[str, str] = field(default_factory=dict)
+    passed_over: tuple[str, ...] = ()  # lock and environment files beside the one that `auto` chose
 
     @property
     def label(self) -> str:
         """For people."""
         return f"{self.file} and {self.pins}" if self.pins else self.file
+
+    @property
+    def note(self) -> str:
+        """What the user must know about the choice; "" if there was none to make."""
+        unused = ", ".join(self.passed_over)
+        return unused and f"the environment comes from {self.label}; not used: {unused}"
 
 
 def parse_toml(data: bytes, *, name: str) -> dict[str, Any]:
@@ -233,7 +247,12 @@ class ProjectFiles:
         order = (*_LOCKS, *own, REQUIREMENTS) if is_pip else (*_LOCKS, *_CONDA, *own)
         for name in order:
             if self.has(file := _join(folder, name)):
-                return self.declaration(file, pins=pins if name in own and self.has(pins) else "")
+                found = self.declaration(file, pins=pins if name in own and self.has(pins) else "")
+                others = (
+                    _join(folder, one) for one in (*_LOCKS, *_UNSUPPORTED, *_CONDA, REQUIREMENTS)
+                )
+                unused = (one for one in others if self.has(one) and one not in found.files)
+                return replace(found, passed_over=tuple(unused))
         where = "the project folder" if folder == "." else folder
         raise InvalidSpec(
             f"environment: {where} declares no dependencies",

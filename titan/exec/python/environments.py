@@ -160,6 +160,9 @@ class Environments:
         recipe = await _recipe_for(order, cwd, python=base, interpreters=self._interpreters)
         if recipe is None:
             return
+        declaration = recipe.declaration if isinstance(recipe, ProjectRecipe) else None
+        if declaration is not None and declaration.note:
+            target.log.say(declaration.note)
         shared, layer = await self._layer_for(recipe, target, python=base, user=user)
         python.environment, python.layer = shared, layer
         if not isinstance(recipe, ProjectRecipe) or recipe.declaration is None:
