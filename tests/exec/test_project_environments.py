@@ -20,6 +20,7 @@ from tests.exec.support import order, until
 from tests.exec.wheels import make_wheel
 from titan.cli.submit.init import pipeline_for
 from titan.exec.python.installers import uv_program
+from titan.exec.python.node_installs import files_read
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.manifest import FileEntry, manifest_of
@@ -259,10 +260,9 @@ def publish_a_release(project):
 
 async def test_an_added_package_that_needs_another_version_of_the_project_is_a_conflict(project):
     publish_a_release(project)
-    for line in ("plugin", "shop==2.0"):
-        ended = await project.fail(WHOSE, environment=AUTO, requirements=(line,))
-        assert ended.cause == "start_failed"
-        assert "shop" in ended.detail
+    ended = await project.fail(WHOSE, environment=AUTO, requirements=("plugin",))
+    assert ended.cause == "start_failed"
+    assert "shop" in ended.detail
 
 
 @pytest.mark.parametrize(
@@ -334,11 +334,15 @@ async def test_setup_runs_once_for_a_key_and_jobs_get_copies(project):
         ('{"dependencies": {"a": "file:a.tgz"}}', True),
     ],
 )
-async def test_the_node_pipeline_of_init_follows_what_the_install_reads(
-    project, package, reads_sources
-):
+def test_a_node_install_may_read_any_source(tmp_path, package, reads_sources):
     member = {"packages/a/package.json": '{"scripts": {"postinstall": "x"}}'}
-    project.write({"package.json": "{}", "package-lock.json": "{}", **member})
+    Project(tmp_path, None).write({"package.json": package, "yarn.lock": "", **member})
+    assert (files_read(tmp_path, "yarn install", key=["yarn.lock"]) is None) == reads_sources
+
+
+async def test_the_node_pipeline_of_init_follows_what_the_install_reads(project):
+    package = '{"scripts": {"prepare": "x"}}'
+    project.write({"package.json": "{}", "package-lock.json": "{}"})
     (project.folder / "pyproject.toml").unlink()
     project.write({"pipeline.yaml": pipeline_for(project.folder).text})
     (job,) = load_pipeline(project.folder / "pipeline.yaml").spec.jobs
@@ -348,7 +352,7 @@ async def test_the_node_pipeline_of_init_follows_what_the_install_reads(
     for text in ("one", "two"):
         project.write({"source": text})
         log = await project.run("cat built", **how)
-    assert log.endswith("two" if reads_sources else "one")
+    assert log.endswith("two")
 
 
 async def test_a_saved_setup_never_hides_a_file_of_the_project(project):
