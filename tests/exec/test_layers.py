@@ -22,8 +22,8 @@ from tests.exec.wheels import make_wheel, offline
 from titan.exec.python.interpreters import discover
 from titan.exec.python.layers import Layer
 from titan.exec.python.layouts import Layout, add_overlay
-from titan.exec.workspaces import inotify
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
+from titan.files import inotify
 from titan.spec.model import Call
 
 pytestmark = pytest.mark.timeout(240)

@@ -17,9 +17,9 @@ from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import below
 from titan.exec.workspaces import working_copy
 from titan.exec.workspaces.bundles import BundleCache
-from titan.exec.workspaces.inotify import WatchBudget
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
+from titan.files.inotify import WatchBudget
 from titan.limits import GIB
 from titan.project.bundle import bundle_project
 from titan.project.bundle_parts import Kind, ListedGroup, Member

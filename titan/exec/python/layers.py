@@ -23,7 +23,7 @@ from titan.exec.python.interpreters import Interpreter
 from titan.exec.python.layouts import Layout, add_overlay, clone_of
 from titan.exec.python.virtualenvs import Virtualenv
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS
-from titan.exec.workspaces.inotify import ChangeCounter
+from titan.files.inotify import ChangeCounter
 from titan.limits import LAYERS_FREE_MAX
 from titan.wire.in_threads import undisturbed
 

@@ -22,11 +22,11 @@ from titan.exec.host.trees import remove_tree
 from titan.exec.lru import Lru
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
-from titan.exec.workspaces.inotify import WatchBudget
 from titan.exec.workspaces.plain_paths import PlainPaths
 from titan.exec.workspaces.projects import Project, Projects
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
 from titan.exec.workspaces.workspace import Workspace
+from titan.files.inotify import WatchBudget
 from titan.ids import Digest
 from titan.limits import (
     WORKSPACE_SPARE_BYTES_MAX,

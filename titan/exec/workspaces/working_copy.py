@@ -19,8 +19,8 @@ from typing import Final, NamedTuple
 
 from titan.exec.host.trees import below, remove_tree
 from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS, MappingProbe, wait_for_tick
-from titan.exec.workspaces.inotify import WatchBudget, Watcher
 from titan.exec.workspaces.projects import FOLDER, Item, Project, Reader
+from titan.files.inotify import WatchBudget, Watcher
 from titan.limits import WORKSPACE_UNWATCHED_MAX
 from titan.project.bundle_parts import Kind
 
