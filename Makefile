@@ -14,6 +14,7 @@ PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -n $(JOBS) --maxproces
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000
+FILE_SEEDS ?= 30
 SEEDS ?= 300
 SIM_ARGS ?= --see-all
 ONLY ?=
@@ -29,7 +30,7 @@ help:
 	@echo "make test    all tests that need no special server (PYTEST_ARGS='-k word' to choose)"
 	@echo "make test-fast  the pure packages, without their long property tests"
 	@echo "make test-integrations  tests against real servers, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
-	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 REFERENCE_SEEDS=2000)"
+	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 FILE_SEEDS=30 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
 	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"
 	@echo "make check   lint, formatting, types and the layers"
@@ -92,6 +93,7 @@ fuzz: $(STAMP)
 	TITAN_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 7200 \
 		$$(grep -rl hypothesis tests --include='test_*.py') $(PYTEST_ARGS)
 	TITAN_QUOTING_SEEDS=$(QUOTING_SEEDS) $(BIN)/python -m pytest --timeout 7200 tests/spec/test_shell_quoting.py
+	TITAN_FILE_SEEDS=$(FILE_SEEDS) $(BIN)/python -m pytest tests/differential/test_files.py
 	$(BIN)/python -m tests.reference 1 $(REFERENCE_SEEDS)
 
 sim: $(STAMP)

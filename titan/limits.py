@@ -65,6 +65,9 @@ BUNDLE_ARCHIVES_MAX: Final = 256  # remembered conversions for old workers
 INDEX_PARTS_MAX: Final = 4096  # of one index blob and one command
 PACKING_THREADS_MAX: Final = 8  # compress a project; each holds a few pieces in memory
 STAT_INDEXES_MAX: Final = 64  # projects in a user's cache directory
+PROJECTS_WATCHED_MAX: Final = 16  # by one client process; each takes an inotify instance
+PROJECT_PACK_TRIES_MAX: Final = 5  # while files shrink or vanish; a writer may never pause
+PROJECT_CHANGES_QUIET_MAX: Final = 10  # more suggest that a program writes output into its project
 BUNDLE_UNPACKED_BYTES_MAX: Final = 2048 * MIB  # refuses archive bombs
 
 # --- state ---------------------------------------------------------------------------------

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import functools
 import hashlib
-import importlib
-import os
 import re
 import runpy
 import subprocess
@@ -30,7 +28,7 @@ from titan.sdk.graph import task as functions
 from titan.sdk.graph.main_guard import is_done_on_import
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import call_graph
-from titan.sdk.graph.projects import SCRIPT_MODULE, Imports, home_of
+from titan.sdk.graph.projects import SCRIPT_MODULE, home_of
 from titan.sdk.graph.task import check_size
 from titan.spec.model import Call
 
@@ -477,31 +475,6 @@ def test_type_checkers_accept_user_code_and_find_its_mistakes(tmp_path: Path) ->
 def test_a_task_may_be_named_by_its_type() -> None:
     kept: Task[[int, int], int] = add
     assert repr(kept) == "<task add>"
-
-
-def test_an_edited_module_that_is_imported_anew_travels_anew(project: Path) -> None:
-    helper = project / "helper.py"
-    helper.write_text("rate = 1\n")
-    importlib.invalidate_caches()
-    module = importlib.import_module("helper")
-    try:
-        imports = Imports(project)
-        os.utime(helper, (1, 1))
-        importlib.reload(module)
-        first = imports.edition()
-        assert first == 0, "it was not edited"
-        helper.write_text("rate = 22\n")
-        assert imports.edition() == first, "it was edited, but this process runs what it was"
-        importlib.reload(module)
-        assert imports.edition() == first + 1
-        assert imports.edition() == first + 1
-        (project / "later.py").write_text("")
-        importlib.invalidate_caches()
-        importlib.import_module("later")
-        assert imports.edition() == first + 2
-    finally:
-        sys.modules.pop("helper", None)
-        sys.modules.pop("later", None)
 
 
 class _Model:

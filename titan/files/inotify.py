@@ -1,8 +1,8 @@
-"""Which files a job has changed, from inotify: a check that does not grow with the project.
+"""Which files have changed, from inotify: a check that does not grow with the project.
 
-Every file is watched itself: its directory would not report a write through a hard link elsewhere. A
-write through a mapping shows when the file is closed. Each watch reports once, so a busy job causes no
-flood of events.
+`Events` is for a client's project. For jobs, every file is watched itself: its directory would not report a
+write through a hard link elsewhere. A write through a mapping shows when the file is closed. Each watch
+reports once, so a busy job causes no flood of events.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from __future__ import annotations
 import ctypes
 import os
 import struct
+import sys
 import threading
 import weakref
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, Literal, NamedTuple
 
 from titan.limits import INOTIFY_SHARE_MAX
 
@@ -24,15 +25,22 @@ _SELF: Final = 0x400 | 0x800  # deleted, moved
 _ONCE_NO_FOLLOW: Final = 0x8000_0000 | 0x0200_0000
 _OF_FILE: Final = _MODIFY | _ATTRIB | _CLOSE_WRITE | _SELF | _ONCE_NO_FOLLOW
 _OF_FOLDER: Final = _ATTRIB | _ENTRIES | _SELF | _ONCE_NO_FOLLOW
-_OVERFLOW: Final = 0x4000
+_OPEN, _OVERFLOW, _IS_FOLDER = 0x20, 0x4000, 0x4000_0000
+_IS_LINUX: Final = sys.platform == "linux"
+# ext2 to ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS, F2FS, bcachefs. On others, such as NFS and FUSE, files
+# can change without this kernel knowing.
+_LOCAL_FILE_SYSTEMS: Final = frozenset(
+    (0xEF53, 0x58465342, 0x9123683E, 0x01021994, 0x794C7630, 0x2FC12FC1, 0xF2F52010, 0xCA451A4E)
+)
 _EVENT: Final = struct.Struct("iIII")  # watch, mask, cookie, length of the name
 _READ_BYTES: Final = 64 * 1024
 _EVENT_BYTES_MAX: Final = _EVENT.size + 256
-_libc: Final = ctypes.PyDLL(None, use_errno=True)  # these calls are too short to release the GIL
+# These calls are too short to release the GIL.
+_libc: Final[Any] = ctypes.PyDLL(None, use_errno=True) if _IS_LINUX else None
 
 
 class WatchBudget:
-    """The worker's share of the user's inotify limits. Editors and jobs need the rest."""
+    """A process's share of the user's inotify limits. Editors and jobs need the rest."""
 
     def __init__(self, limits: Path = Path("/proc/sys/fs/inotify")) -> None:
         self._lock = threading.Lock()
@@ -139,3 +147,80 @@ class ChangeCounter:
         except BlockingIOError:
             pass
         return self._count
+
+
+class Event(NamedTuple):
+    """What happened to a watched path, or to an entry of a watched folder."""
+
+    kind: Literal["changed", "opened", "closed"]  # "closed": by a writer, which may have mapped it
+    watched: str  # the name given to `Events.watch`
+    entry: str = ""
+    is_folder: bool = False
+
+
+_OPENED: Final = Event("opened", "")  # one for all files, because a program may open thousands
+
+
+class Events:
+    """Lasting watches, of which one covers all entries of a folder. Use it from one thread at a time."""
+
+    def __init__(self) -> None:
+        """Raises `OSError` if inotify is unavailable."""
+        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC) if _IS_LINUX else -1
+        if self._fd < 0:
+            raise OSError("inotify is unavailable")
+        weakref.finalize(self, os.close, self._fd).atexit = False
+        self._budget = WatchBudget()
+        self._names: dict[int, str] = {}
+        self._is_local: dict[int, bool] = {}
+
+    def watch(self, name: str, path: str) -> None:
+        """Raises `OSError`, also if the path could change without an event or already has a name."""
+        device = os.stat(path).st_dev  # noqa: PTH116 - speed
+        if device not in self._is_local:
+            self._is_local[device] = _file_system_of(path) in _LOCAL_FILE_SYSTEMS
+        if not self._is_local[device] or not self._budget.take(watches=1):
+            raise OSError(f"{path} cannot be watched")
+        mask = _MODIFY | _ATTRIB | _CLOSE_WRITE | _OPEN | _ENTRIES | _SELF
+        watch = _libc.inotify_add_watch(self._fd, os.fsencode(path), mask)
+        if watch < 0:
+            raise OSError(ctypes.get_errno(), "inotify_add_watch")
+        if self._names.setdefault(watch, name) != name and os.path.isdir(path):  # noqa: PTH112
+            raise OSError(f"{path} is mounted twice")
+
+    def clear(self) -> None:
+        """Remove all watches and their events."""
+        for watch in self._names:
+            _libc.inotify_rm_watch(self._fd, watch)
+        self._budget = WatchBudget()
+        self._names.clear()
+        self.read()
+
+    def read(self) -> set[Event] | None:
+        """The events since the last call; None if some were lost."""
+        events: set[Event] = set()
+        is_complete = True
+        while True:
+            try:
+                data = os.read(self._fd, _READ_BYTES)
+            except BlockingIOError:
+                return events if is_complete else None
+            at = 0
+            while at < len(data):
+                watch, mask, _, length = _EVENT.unpack_from(data, at)
+                at += _EVENT.size + length
+                is_complete &= not mask & _OVERFLOW
+                if (name := self._names.get(watch)) is None:
+                    continue
+                if not mask & _OPEN:
+                    entry = os.fsdecode(data[at - length : at].rstrip(b"\0"))
+                    event = Event("changed", name, entry, bool(mask & _IS_FOLDER))
+                    events.add(event._replace(kind="closed") if mask & _CLOSE_WRITE else event)
+                elif not mask & _IS_FOLDER:
+                    events.add(_OPENED)
+
+
+def _file_system_of(path: str) -> int:
+    """`f_type` of statfs(2); 0 if it is unknown."""
+    about = (ctypes.c_ulong * 32)()
+    return 0 if _libc.statfs(os.fsencode(path), about) else int(about[0]) & 0xFFFF_FFFF

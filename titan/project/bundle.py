@@ -26,7 +26,7 @@ import zlib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType, TracebackType
-from typing import IO, Final, cast
+from typing import IO, TYPE_CHECKING, Final, cast
 
 import msgspec
 
@@ -47,6 +47,9 @@ from titan.project.bundle_split import Parts, is_worth_splitting
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.ignore import walk
 from titan.project.stat_index import StatIndex, Status
+
+if TYPE_CHECKING:
+    from titan.project.watch import ProjectWatch
 
 log = logging.getLogger(__name__)
 
@@ -128,12 +131,14 @@ def bundle_project(
     beside: Mapping[str, Path | bytes] = MappingProxyType({}),
     links: Mapping[str, str] = MappingProxyType({}),
     split: bool = False,
+    watch: ProjectWatch | None = None,
 ) -> Bundle:
     """Pack a folder without what its ignore files name, and without sockets, pipes and devices.
 
     `beside`: further files, as `bundle_files` takes them, in place of those of the same names.
     `links`: further symbolic links, with their targets.
     `split`: the cluster can store a large project in parts.
+    `watch`: is told what the bundle depends on.
     A symbolic link that leaves the folder stays a link, to the same place on the worker. Raises
     `NotADirectoryError`, `LimitExceeded` (with the largest files), `InvalidSpec` for what may not be read,
     and `Conflict` when a file shrinks or vanishes while it is packed.
@@ -142,9 +147,13 @@ def bundle_project(
     if not root.is_dir():
         raise NotADirectoryError(f"{root} is not a directory")
     data_folders.refuse(root)
-    if str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
+    warns = watch is None or watch.is_first
+    if warns and str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
         log.warning("uploading all of %s: keep each project in its own folder", root)
-    found = [entry for entry in _project_entries(root) if entry.name not in beside]
+    entries = _project_entries(root, watch=watch, warns=warns)
+    found = [entry for entry in entries if entry.name not in beside]
+    if watch is not None:
+        watch.settle()
     refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
     found += (Entry(name, target=target) for name, target in links.items())
     found += (_file_entry(name, source) for name, source in beside.items())
@@ -184,11 +193,15 @@ def _file_entry(name: str, source: Path | bytes) -> Entry:
     return Entry(name, source, about.st_size, bool(about.st_mode & 0o111))
 
 
-def _project_entries(root: Path) -> list[Entry]:
+def _project_entries(
+    root: Path, *, watch: ProjectWatch | None = None, warns: bool = True
+) -> list[Entry]:
     entries: list[Entry] = []
     leaving: list[str] = []
     try:
-        for name, about in walk(root):
+        for name, about in walk(root, watch=watch):
+            if watch is not None:
+                watch.found(name, about)
             if stat.S_ISREG(about.st_mode):
                 file = (f"{root}/{name}", about.st_size, bool(about.st_mode & 0o111))
                 entries.append(Entry(name, *file, "", mtime_of(about), Status.of(about)))
@@ -203,7 +216,7 @@ def _project_entries(root: Path) -> list[Entry]:
                 break  # refused by `_check_limits`; a folder without end must not be walked to its end
     except PermissionError as error:
         raise unreadable(error) from None
-    if leaving:
+    if leaving and warns:
         more = f" and {len(leaving) - 1} more" if len(leaving) > 1 else ""
         log.warning(
             "symlinks that point outside the project are uploaded as links; their targets must exist on "

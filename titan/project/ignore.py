@@ -14,7 +14,7 @@ import os
 from collections.abc import Container, Iterable, Iterator
 from itertools import accumulate
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.files import data_folders
 from titan.project.git_index import read_index, refuse_missing_submodules
@@ -26,7 +26,10 @@ from titan.project.ignore_rules import (
     line_for,
     rules_of,
 )
-from titan.project.outer_rules import outer_rules, outer_titan_rules
+from titan.project.outer_rules import outer_files, outer_rules, outer_titan_rules
+
+if TYPE_CHECKING:
+    from titan.project.watch import ProjectWatch
 
 log = logging.getLogger(__name__)
 
@@ -41,22 +44,26 @@ class _Folder(NamedTuple):
     verdict: bool | None = None  # True: only what is brought back by its path travels
 
 
-def walk(root: Path) -> Iterator[tuple[str, os.stat_result]]:
+def walk(root: Path, *, watch: ProjectWatch | None = None) -> Iterator[tuple[str, os.stat_result]]:
     """Names relative to `root`, with "/", of what travels; directories only when they are empty.
 
     Links are not followed. Iterative, so no depth of folders is too deep. What vanishes meanwhile is passed
     over. Raises `OSError` for a folder that cannot be read, `InvalidSpec` for an uninitialized submodule.
     """
+    if watch is not None:
+        watch.depends_on(outer_files(root.absolute()))
     index = read_index(root.absolute())
     seen: set[str] = set()
-    for name, about in _walk(root, outer_rules(root)):
+    for name, about in _walk(root, outer_rules(root), watch=watch):
         seen.add(name)
         yield name, about
     if rest := _with_folders(index.files - seen):
-        for name, about in _walk(root, outer_titan_rules(root.absolute()), only=rest):
+        for name, about in _walk(root, outer_titan_rules(root.absolute()), only=rest, watch=watch):
             if name in index.files and name not in seen:
                 seen.add(name)
                 yield name, about
+        if watch is not None:
+            watch.missing(rest - seen)
     refuse_missing_submodules([name for name in index.missing_submodules if name in seen])
 
 
@@ -68,7 +75,11 @@ def _with_folders(names: Iterable[str]) -> set[str]:
 
 
 def _walk(
-    root: Path, outer: tuple[Rules, ...], *, only: Container[str] | None = None
+    root: Path,
+    outer: tuple[Rules, ...],
+    *,
+    watch: ProjectWatch | None,
+    only: Container[str] | None = None,
 ) -> Iterator[tuple[str, os.stat_result]]:
     """With `only`, just these paths are visited, and `.gitignore` does not apply."""
     files = IGNORE_FILES if only is None else IGNORE_FILES[-1:]
@@ -76,6 +87,8 @@ def _walk(
     while waiting:
         folder = waiting.pop()
         here = root / folder.name
+        if watch is not None:
+            watch.entering(folder.name)
         try:
             found = data_folders.entries(here, is_top=not folder.name)
         except FileNotFoundError:
@@ -95,6 +108,8 @@ def _walk(
                     log.warning(
                         "%s contains Titan's data: other files in it are not uploaded either", here
                     )
+        if watch is not None:
+            watch.entered(folder.name, rules, (entry.name for entry in found))
         for entry in (one for one in found if only is None or folder.name + one.name in only):
             is_dir = entry.is_dir(follow_symlinks=False)
             name = f"{folder.name}{entry.name}"
@@ -109,6 +124,14 @@ def _walk(
             except FileNotFoundError:
                 continue
             yield name, about
+
+
+def is_left_out(name: str, rules: tuple[Rules, ...], *, is_dir: bool) -> bool:
+    """Whether `walk` passes over an entry of a folder with these rules, unless git tracks it."""
+    if name.rpartition("/")[2] in _NEVER:
+        return True
+    verdict = is_ignored(f"{name}/" if is_dir else name, rules)
+    return bool(verdict) and not (is_dir and leads_to_wanted(name, rules))
 
 
 def how_to_include(name: str) -> str:

@@ -54,6 +54,16 @@ def outer_titan_rules(root: Path) -> tuple[Rules, ...]:
     return tuple(found)
 
 
+def outer_files(root: Path) -> list[Path]:
+    """The files outside the project whose change alters what is in it. They need not exist."""
+    top = work_tree_of(root)
+    if top is None:
+        return []
+    above = (folder for folder in root.parents if folder.is_relative_to(top))
+    own = [_own_git_dir(top) / "index", _git_dir(top) / "info" / "exclude"]
+    return own + [folder / name for folder in above for name in IGNORE_FILES]
+
+
 def _is_left_out(inside: tuple[str, ...], found: list[tuple[str, list[str]]]) -> bool:
     """Whether git ignores the project's folder, or one that it lies in."""
     rules = [(len(inside) - above.count("/") - 1, spec_of(lines)) for above, lines in found]
@@ -84,11 +94,16 @@ def work_tree_of(root: Path) -> Path | None:
     return None
 
 
-def _git_dir(top: Path) -> Path:
-    """Where the repository keeps what all of its work trees share."""
+def _own_git_dir(top: Path) -> Path:
     git = top / ".git"
     if git.is_file():  # a work tree of its own, or a submodule
-        git = top / git.read_text(errors="surrogateescape").partition("gitdir:")[2].strip()
+        return top / git.read_text(errors="surrogateescape").partition("gitdir:")[2].strip()
+    return git
+
+
+def _git_dir(top: Path) -> Path:
+    """Where the repository keeps what all of its work trees share."""
+    git = _own_git_dir(top)
     common = git / "commondir"
     return git / common.read_text().strip() if common.is_file() else git
 

@@ -25,7 +25,7 @@ from titan.atomic_files import replace_file
 from titan.ids import Digest
 from titan.limits import STAT_INDEXES_MAX
 
-_TICK_S: Final = 0.025  # kernels stamp files with a clock that ticks every 1 to 16 ms
+TICK_S: Final = 0.025  # kernels stamp files with a clock that ticks every 1 to 16 ms
 _COARSE_NS: Final = 1_000_000  # a time without finer digits may come from FAT, HFS+ or ext3
 _COARSE_TICK_NS: Final = 5_000_000_000  # FAT has 2 s; the rest allows for a server's clock
 _CHECKSUM_BYTES: Final = 32
@@ -70,16 +70,12 @@ class StatIndex:
 
     def wait_for_tick(self) -> None:
         """Call before reading files. From then on, every write changes their status."""
-        if (left_s := self._created_s + _TICK_S - time.monotonic()) > 0:
+        if (left_s := self._created_s + TICK_S - time.monotonic()) > 0:
             time.sleep(left_s)
 
     def record(self, key: bytes, pieces: Pieces, *, files: Iterable[Status]) -> None:
         """Remember the blobs of files whose status was the same before and after they were read."""
-        recent_ns = self._created_ns - _COARSE_TICK_NS
-        if not any(
-            one.ctime_ns % _COARSE_NS == 0 and max(one.ctime_ns, one.mtime_ns) > recent_ns
-            for one in files
-        ):
+        if not any(is_coarse_and_recent(one, now_ns=self._created_ns) for one in files):
             self._now[key] = pieces
 
     def save(self) -> None:
@@ -111,6 +107,12 @@ class StatIndex:
             if hashlib.sha256(data).digest() == checksum:
                 return msgspec.msgpack.decode(data, type=dict[bytes, Pieces])
         return {}
+
+
+def is_coarse_and_recent(status: Status, *, now_ns: int) -> bool:
+    """Whether a write could leave the status as it is even after `TICK_S`."""
+    latest_ns = max(status.ctime_ns, status.mtime_ns)
+    return status.ctime_ns % _COARSE_NS == 0 and latest_ns > now_ns - _COARSE_TICK_NS
 
 
 def key_of(files: list[tuple[bytes, Status | None]]) -> bytes:

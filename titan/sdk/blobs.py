@@ -105,9 +105,14 @@ class BlobsApi(ClientCore):
             except ValueError as error:
                 raise UserError(f"bundle {digest[:12]}…: {error}") from None
 
+    async def _renew_leases(self, digests: tuple[Digest, ...]) -> None:
+        """Keep blobs that no run refers to yet."""
+        await _PartsTarget(self).missing(digests)
+
     async def _splits_projects(self) -> bool:
         """Whether the cluster can store a project in parts."""
-        return await self._has_version(Since.SPLIT_BUNDLES)
+        self._splits = self._splits or await self._has_version(Since.SPLIT_BUNDLES)
+        return self._splits
 
     async def _times_of(self, bundle: Bundle | None) -> Digest:
         """The digest of the modification times that `_put_bundle` stores; "" if it stores none."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
@@ -20,7 +19,13 @@ from titan.api.transient import unreadable
 from titan.api.waits import Wait
 from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanError, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id
-from titan.limits import CALLS_AWAITED_MAX, LIST_PAGE_MAX, RESULTS_WATCHED_MAX, WAIT_JOBS_MAX
+from titan.limits import (
+    CALLS_AWAITED_MAX,
+    LIST_PAGE_MAX,
+    PROJECT_PACK_TRIES_MAX,
+    RESULTS_WATCHED_MAX,
+    WAIT_JOBS_MAX,
+)
 from titan.progress import QUIET_S, CallProgress, has_terminal
 from titan.project.bundle import Bundle
 from titan.sdk.budgets import Budget, budget_of
@@ -28,6 +33,7 @@ from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - re
 from titan.sdk.call_failed import call_failed
 from titan.sdk.caller import labels_of, owner
 from titan.sdk.graph import main_guard
+from titan.sdk.graph.live_project import live_project
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import (
@@ -35,9 +41,8 @@ from titan.sdk.graph.project_layout import (
     defaults_of,
     environment_root,
     layout_of,
-    packed,
 )
-from titan.sdk.graph.projects import bundle_here, imports_of, script_of
+from titan.sdk.graph.projects import bundle_here, script_of
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.hints import log_hint
@@ -309,31 +314,34 @@ class CallsApi(RunsApi, ValuesApi):
             return Digest(""), Digest("")
         if here := bundle_here(layout.root):
             return Digest(here), Digest("")
-        place = (layout, os.getpid(), imports_of(layout.root, os.getpid()).edition())
-        if place in self._travelling:
-            await self._travelling[place].wait()  # only for the first: time-outs must not add up
-        if (known := self._travelled.get(place)) is not None:
-            return known
-        tried = self._travelling.setdefault(place, asyncio.Event())
-        try:
-            pack = functools.partial(packed, *place, split=await self._splits_projects())
+        project = live_project(layout, split=await self._splits_projects())
+        tries_left = PROJECT_PACK_TRIES_MAX
+        while True:
+            bundle = project.unchanged()
+            if bundle is None:
+                bundle = await asyncio.to_thread(project.now)
             try:
-                digests = await self._store_project(await asyncio.to_thread(pack))
-            except Conflict as error:
-                if error.reason != "file_changed":
+                return await self._store_project(bundle)
+            except Conflict as error:  # a part that is read only if the cluster lacks it
+                tries_left -= 1
+                if error.reason != "file_changed" or not tries_left:
                     raise
-                packed.cache_clear()  # packed for another cluster, and edited since
-                digests = await self._store_project(await asyncio.to_thread(pack))
-        finally:
-            tried.set()
-        self._travelled[place] = digests
-        return digests
+                await asyncio.to_thread(project.discard)
 
     async def _store_project(self, bundle: Bundle) -> tuple[Digest, Digest]:
-        digests = bundle.digest, await self._times_of(bundle)
-        if not self._stored.issuperset(digests):
-            await self._put_bundle(bundle)
-            self._stored.update(digests)
+        if bundle in self._travelling:
+            await self._travelling[bundle].wait()  # only for the first: time-outs must not add up
+        if (known := self._travelled.get(bundle)) is not None:
+            return known
+        tried = self._travelling.setdefault(bundle, asyncio.Event())
+        try:
+            digests = bundle.digest, await self._times_of(bundle)
+            if not self._stored.issuperset(digests):
+                await self._put_bundle(bundle)
+                self._stored.update(digests)
+        finally:
+            tried.set()
+        self._travelled[bundle] = digests
         return digests
 
     # --- results --------------------------------------------------------------------------------

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-import logging
 import os
 import sys
 from collections.abc import Iterator, Mapping
@@ -20,15 +19,15 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 import titan
-from titan.errors import InvalidSpec, LimitExceeded, UserError
+from titan.errors import InvalidSpec, UserError
 from titan.files import data_folders
 from titan.project.import_roots import FILE_NAME, ImportRoots
+from titan.project.stat_index import Status
 from titan.sdk.graph.projects import bundle_here, is_installed
 
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle
-
-log = logging.getLogger(__name__)
+    from titan.project.watch import ProjectWatch
 
 _PYPROJECT: Final = "pyproject.toml"
 _METADATA_FOLDER: Final = ".titan/site"
@@ -90,9 +89,17 @@ def environment_root(home: Path, *, is_wanted: bool) -> Path | None:
     return root or _project_above(home, names=(*DECLARING_FILES, "package.json"))
 
 
-@functools.lru_cache(maxsize=64)
 def defaults_of(root: Path) -> Mapping[str, Any]:
     """The project's `[tool.titan]` settings. Raises `InvalidSpec`."""
+    try:
+        status = Status.of(os.stat(f"{root}/{_PYPROJECT}"))  # noqa: PTH116 - once per call
+    except OSError:
+        return {}
+    return _defaults_of(root, status)
+
+
+@functools.lru_cache(maxsize=64)
+def _defaults_of(root: Path, _status: Status) -> Mapping[str, Any]:
     from titan.project.defaults import read_defaults
 
     return read_defaults(root / _PYPROJECT)
@@ -143,23 +150,30 @@ def _editable_installs(root: Path) -> Iterator[tuple[Path, Path]]:
                     yield file.parent, source
 
 
-@functools.lru_cache(maxsize=64)
-def packed(layout: ProjectLayout, pid: int, edition: int, *, split: bool) -> Bundle:  # noqa: ARG001 - cache keys
-    """The bundle, packed once per process and edition of `imports_of`. Raises as `bundle_project`."""
+def packed(
+    layout: ProjectLayout,
+    *,
+    pinned: Mapping[str, bytes],
+    cwd: Path,
+    watch: ProjectWatch,
+    split: bool,
+) -> Bundle:
+    """The bundle, with `pinned` in place of those files. Raises as `bundle_project`."""
     from titan.project.bundle import bundle_project
 
     if not layout.imports:
-        return bundle_project(layout.root, split=split).shared()
-    try:
-        return _pack_with_imports(layout, split=split).shared()
-    except (LimitExceeded, InvalidSpec) as error:
-        if layout.fallback is None or layout.fallback == layout.root:
-            raise
-        log.warning("uploading only %s, not the whole project: %s", layout.fallback, error)
-        return bundle_project(layout.fallback, split=split).shared()
+        return bundle_project(layout.root, beside=pinned, split=split, watch=watch).shared()
+    return _pack_with_imports(layout, pinned=pinned, cwd=cwd, watch=watch, split=split).shared()
 
 
-def _pack_with_imports(layout: ProjectLayout, *, split: bool) -> Bundle:
+def _pack_with_imports(
+    layout: ProjectLayout,
+    *,
+    pinned: Mapping[str, bytes],
+    cwd: Path,
+    watch: ProjectWatch,
+    split: bool,
+) -> Bundle:
     from titan.project.bundle import bundle_project
 
     root, home = layout.root, layout.imports[0]
@@ -178,11 +192,13 @@ def _pack_with_imports(layout: ProjectLayout, *, split: bool) -> Bundle:
     }
     roots = ImportRoots(
         path=tuple(map(os.fsencode, (*path, _METADATA_FOLDER))),
-        cwd=os.fsencode(path[0] if Path.cwd() == home else "."),
+        cwd=os.fsencode(path[0] if cwd == home else "."),
         aliases=tuple(map(os.fsencode, aliases)),
     )
     beside[FILE_NAME] = msgspec.msgpack.encode(roots)
-    bundle = bundle_project(root, beside=beside, links=aliases, split=split)
+    bundle = bundle_project(
+        root, beside={**pinned, **beside}, links=aliases, split=split, watch=watch
+    )
     if home != root and not any(name.startswith(f"{path[0]}/") for name in bundle.names):
         bundle.close()
         raise InvalidSpec(f"an ignore rule excludes {home}")

@@ -1,8 +1,7 @@
 """Where a function lives: which folder travels, and by which name a worker imports it.
 
 The folder of a script or module, or the one that holds its top package, travels as a pipeline's project
-does, its ignore files respected. It is packed once in a process, and again when a module of it was edited
-and imported anew: what a process runs is what it has imported. What is installed beside Python's own
+does, its ignore files respected. `live_project.py` keeps it current. What is installed beside Python's own
 library does not travel; workers must have it installed. `project_layout.py` may widen the folder.
 """
 
@@ -12,9 +11,7 @@ import functools
 import os
 import sys
 import sysconfig
-import time
 from collections.abc import Callable
-from importlib.machinery import ModuleSpec
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -23,7 +20,6 @@ from titan.errors import UserError
 from titan.spec.call_marks import BY_VALUE
 
 _SEND_CODE: Final = 'serialize the code: @task(serializer="cloudpickle")'
-_CLOCK_NS: Final = 1_000_000_000  # how coarse the times of files may be
 _BUNDLE: Final = "TITAN_CALL_BUNDLE"  # in a function's process: the digest of what its folder holds
 
 
@@ -121,63 +117,6 @@ def modules_here() -> dict[str, str]:
     if SCRIPT_MODULE in sys.modules:
         return {}  # in a function's process
     return dict.fromkeys((SCRIPT_MODULE, main_name()), "__main__")
-
-
-class Imports:
-    """Which modules of a folder this process has imported; notices when an edited one is imported anew."""
-
-    def __init__(self, root: Path) -> None:
-        self._root = f"{root}{os.sep}"
-        self._edition = 0
-        self._packed_ns = time.time_ns()
-        self._modules = len(sys.modules)
-        self._specs = self._found()
-
-    def edition(self) -> int:
-        """Another number whenever what travelled before is not what was imported since."""
-        modules = len(sys.modules)
-        # IPython's %autoreload patches functions in place, and leaves no trace on their module.
-        is_patched = "IPython.extensions.autoreload" in sys.modules
-        if (
-            not is_patched
-            and modules == self._modules
-            and all(
-                getattr(sys.modules.get(name), "__spec__", None) is spec
-                for name, spec in self._specs.items()
-            )
-        ):
-            return self._edition
-        before, self._specs, self._modules = self._specs, self._found(), modules
-        new = [
-            one for name, one in self._specs.items() if is_patched or before.get(name) is not one
-        ]
-        if any(_changed_ns(one.origin) > self._packed_ns - _CLOCK_NS for one in new):
-            self._edition += 1
-            self._packed_ns = time.time_ns()
-        return self._edition
-
-    def _found(self) -> dict[str, ModuleSpec]:
-        specs = {
-            name: getattr(module, "__spec__", None) for name, module in list(sys.modules.items())
-        }
-        return {
-            name: spec
-            for name, spec in specs.items()
-            if isinstance(spec, ModuleSpec) and (spec.origin or "").startswith(self._root)
-        }
-
-
-def _changed_ns(path: str | None) -> int:
-    try:
-        return os.stat(path or "").st_mtime_ns  # noqa: PTH116
-    except OSError:
-        return 0
-
-
-@functools.lru_cache(maxsize=64)
-def imports_of(root: Path, pid: int) -> Imports:  # noqa: ARG001 - a fork imports for itself
-    """The one record of a folder's modules."""
-    return Imports(root)
 
 
 def is_installed(path: Path) -> bool:

@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar
 
 import titan
-from titan.errors import UserError
+from titan.errors import TitanError, UserError
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
@@ -29,6 +29,7 @@ from titan.sdk.graph.project_layout import ProjectLayout, defaults_of
 from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
+from titan.sdk.open_runs.projects import CallProjects
 from titan.sdk.open_runs.sender import Queued, Sender
 from titan.sdk.task.context import attempt_id
 from titan.spec.isolation import needs_provisioning
@@ -69,8 +70,9 @@ class OpenRun:
         if labels and attempt_id(os.environ):
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
-        own = AsyncClient() if client is None else client._new_async_client()
-        self._sender = Sender(own, name, labels=labels_of(labels), calls_max=calls_max)
+        connect = AsyncClient if client is None else client._new_async_client
+        self._sender = Sender(connect(), name, labels=labels_of(labels), calls_max=calls_max)
+        self._projects = CallProjects(connect)
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
@@ -84,7 +86,9 @@ class OpenRun:
         return list(self._sender.run_ids)
 
     def submit(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        """Serializes a call and returns its future, without waiting for the cluster.
+        """Serializes a call and returns its future. The call gets the project as it is now.
+
+        It waits for the cluster only to upload a large project that has changed.
 
         The future can be cancelled until the call is sent. It raises what the function raised, or
         `CallFailed` if the job ended in another way. Raises `TypeError` if an argument cannot be
@@ -105,7 +109,12 @@ class OpenRun:
         if layout is not None:
             graph.apply_defaults(defaults_of(layout.root))
         future: Future[R] = Future()
-        self._thread.put(Queued(graph, node, layout, future))
+        try:
+            project = self._projects.now(layout)
+        except (TitanError, OSError) as error:  # where other failures to send a call appear
+            future.set_exception(error)
+        else:
+            self._thread.put(Queued(graph, node, project, future))
         return future
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False) -> None:

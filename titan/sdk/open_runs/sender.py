@@ -20,14 +20,15 @@ from titan.api.submission import addition
 from titan.errors import LimitExceeded, NotFound, TitanError
 from titan.ids import Digest, JobId, RunId, new_run_id
 from titan.limits import (
+    INDEX_PARTS_MAX,
     OPEN_RUN_AHEAD_S,
     OPEN_RUN_CALLS_MIN,
     OPEN_RUN_JOBS_MAX,
     OPEN_RUN_LEASE_S,
     STAGE_JOBS_MAX,
 )
+from titan.project.bundle import Bundle
 from titan.sdk.caller import owner
-from titan.sdk.graph.project_layout import ProjectLayout
 from titan.sdk.open_runs.results import Awaited, RunResults
 from titan.sdk.task.context import identity
 from titan.spec.model import JobSpec
@@ -40,12 +41,19 @@ if TYPE_CHECKING:
 _log = logging.getLogger(__name__)
 
 
+class Uploaded(NamedTuple):
+    """The digests of a project that the cluster has, and of its times; "" without one."""
+
+    bundle: Digest = Digest("")
+    times: Digest = Digest("")
+
+
 class Queued(NamedTuple):
     """A serialized call. `graph` has only its node."""
 
     graph: Pipeline
     node: Node[Any]
-    layout: ProjectLayout | None
+    project: Bundle | Uploaded
     future: Future[Any]
 
 
@@ -70,7 +78,7 @@ class Sender:
         self._sending: list[Future[Any]] = []
         self._runs: list[RunResults] = []
         self._current: RunResults | None = None
-        self._bundle = Digest("")  # of the current run
+        self._project = Uploaded()  # of the current run
         self._is_open = False  # the current run has a lease
         self._has_lapsed = False
 
@@ -154,7 +162,10 @@ class Sender:
 
     async def _submit(self, batch: list[Queued]) -> None:
         client = self._client
-        bundles = {one: await client._bundle_of(one) for one in {call.layout for call in batch}}
+        projects = {
+            one: one if isinstance(one, Uploaded) else Uploaded(*await client._store_project(one))
+            for one in {call.project for call in batch}
+        }
         await client._store_blobs({k: v for call in batch for k, v in call.graph.blobs().items()})
         await client._renew_values(
             tuple({one for call in batch for one in call.graph.references()})
@@ -163,8 +174,8 @@ class Sender:
             await self._close_run()
         is_new = self._current is None and not client._attempt
         if is_new:
-            self._bundle = bundles[batch[0].layout][0]
-        specs = [self._spec(call, *bundles[call.layout]) for call in batch]
+            self._project = projects[batch[0].project]
+        specs = [self._spec(call, projects[call.project]) for call in batch]
         results = self._current or RunResults(
             client, new_run_id() if is_new else RunId(identity().run), on_done=self._on_done
         )
@@ -172,7 +183,7 @@ class Sender:
         results.expect(calls)
         try:
             if is_new:
-                await self._start(results.run, specs, times=bundles[batch[0].layout][1])
+                await self._start(results.run, specs)
             else:
                 detached = [name for call in batch for name in call.graph.detached()]
                 await client._write(addition(results.run, specs, by=owner(), detached=detached))
@@ -191,23 +202,24 @@ class Sender:
         if self._has_lapsed:  # not before: a run that was cancelled has to refuse the calls
             await self._close_run()
 
-    def _spec(self, call: Queued, bundle: Digest, times: Digest) -> JobSpec:
+    def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
-        if bundle == self._bundle:
+        if project == self._project:
             return spec
+        bundle, times = project
         return replace(
             spec, bundle=bundle, bundle_times=Digest("") if self._client._attempt else times
         )
 
-    async def _start(self, run: RunId, specs: list[JobSpec], *, times: Digest) -> None:
+    async def _start(self, run: RunId, specs: list[JobSpec]) -> None:
         """In an older cluster, the run finishes whenever its calls have, and the next call reopens it."""
         can_stay_open = await self._client._transport.cluster_version() >= KeepRunOpen.since
         command = SubmitRun(
             run=run,
             name=self._name,
             jobs=tuple(specs),
-            bundle=self._bundle,
-            bundle_times=times,
+            bundle=self._project.bundle,
+            bundle_times=self._project.times,
             labels=self._labels,
             owner=owner(),
             open_ms=round(OPEN_RUN_LEASE_S * 1000) if can_stay_open else 0,
@@ -234,17 +246,25 @@ class Sender:
                     await self._client._write(CancelJob(run=results.run, job=JobId(name)))
 
     async def _maintain(self) -> None:
-        """Renews the lease, and follows the size of the cluster."""
+        """Renews leases, and follows the size of the cluster."""
         while True:
             with contextlib.suppress(TitanError):  # the calls report an outage
                 if (current := self._current) is not None and self._is_open:
                     renewal = KeepRunOpen(run=current.run, open_ms=round(OPEN_RUN_LEASE_S * 1000))
                     is_open = await self._client._write(renewal)
                     self._has_lapsed = not is_open and current is self._current
+                await self._keep_projects()
                 if self._calls_max is None and (self.queue or not self._slots):
                     self._slots = sum(one.slots for one in await self._client.list_workers())
                     self.wake.set()
             await asyncio.sleep(OPEN_RUN_LEASE_S / 6)
+
+    async def _keep_projects(self) -> None:
+        """Queued calls may wait for longer than the cluster keeps a project that no run uses."""
+        projects = {call.project for call in self.queue.copy()} - {self._project}
+        digests = [one for each in projects if isinstance(each, Uploaded) for one in each if one]
+        for start in range(0, len(digests), INDEX_PARTS_MAX):
+            await self._client._renew_leases(tuple(digests[start : start + INDEX_PARTS_MAX]))
 
 
 @contextlib.contextmanager

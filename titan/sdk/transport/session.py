@@ -7,6 +7,7 @@ import contextlib
 import os
 from collections.abc import AsyncGenerator, Coroutine, Iterable
 from typing import Any, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -72,9 +73,10 @@ class ClientCore:
             namespace=namespace,
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster
-        # The digests of bundle and times, by folder, process and edition.
-        self._travelled: dict[tuple[object, int, int], tuple[Digest, Digest]] = {}
-        self._travelling: dict[tuple[object, int, int], asyncio.Event] = {}  # the first try is over
+        # The digests of bundle and times, and an event for the end of the first try to store them.
+        self._travelled: WeakKeyDictionary[object, tuple[Digest, Digest]] = WeakKeyDictionary()
+        self._travelling: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
+        self._splits = False  # the cluster is known to store projects in parts
         self._waits = Waits(self)
         self._objects = ObjectTransfers()
         self._side_tasks: set[asyncio.Task[None]] = set()

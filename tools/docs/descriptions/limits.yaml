@@ -77,6 +77,9 @@ Files and outputs:
   INDEX_PARTS_MAX: Parts per index blob
   PACKING_THREADS_MAX: Threads that compress a project
   STAT_INDEXES_MAX: Projects with a stat index, per user
+  PROJECTS_WATCHED_MAX: Projects that a client process watches for changes
+  PROJECT_PACK_TRIES_MAX: Tries to pack a project whose files shrink or vanish meanwhile
+  PROJECT_CHANGES_QUIET_MAX: Changes of a project between submissions before the client warns
   OUTPUT_BLOB_BYTES_MAX: Job output
   OUTPUT_BYTES_MAX: Job output stored inline
   ARTIFACT_PATTERNS_MAX: Input or output patterns per job
@@ -662,7 +665,7 @@ Worker and SDK internals:
   WORKSPACE_SPARE_BYTES_MAX: Size of a project that is copied ahead for queued jobs
   WORKSPACE_SPARE_FILES_MAX: Files in a project that is copied ahead for queued jobs
   WORKSPACE_UNWATCHED_MAX: Files in a workspace that is checked without inotify
-  INOTIFY_SHARE_MAX: A worker's share of its user's inotify watches and instances
+  INOTIFY_SHARE_MAX: A worker's or client's share of its user's inotify watches and instances
   PROJECTS_LOADED_MAX: Projects whose file lists a worker caches
   PROJECT_PATHS_MAX: Files and directories per project on a worker
   LAYERS_FREE_MAX: Reusable Python layers

@@ -1,0 +1,161 @@
+"""Each submission gets the project as it is, and an unchanged project is not packed again."""
+
+from __future__ import annotations
+
+import importlib
+import io
+import logging
+import mmap
+import os
+import subprocess
+import sys
+import tarfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from titan.errors import LimitExceeded
+from titan.files import inotify
+from titan.limits import PROJECT_CHANGES_QUIET_MAX
+from titan.project import bundle
+from titan.sdk.graph import live_project
+from titan.sdk.graph.live_project import LiveProject
+from titan.sdk.graph.project_layout import ProjectLayout
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    folder = tmp_path / "above" / "project"
+    (folder / "data").mkdir(parents=True)
+    (folder / "data" / "a").write_text("1")
+    (folder / ".gitignore").write_text("*.tmp\n")
+    (folder / "hidden.tmp").write_text("1")
+    os.link(folder / "data" / "a", tmp_path / "link")
+    return folder
+
+
+@pytest.fixture(params=["inotify", "not Linux", "NFS", "one watch"])
+def project(
+    root: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> LiveProject:
+    if request.param == "not Linux":
+        monkeypatch.setattr(inotify, "_IS_LINUX", False)
+    elif request.param == "NFS":
+        monkeypatch.setattr(inotify, "_file_system_of", lambda _path: 0x6969)
+    elif request.param == "one watch":
+        left = iter([True])
+        monkeypatch.setattr(inotify.WatchBudget, "take", lambda *_, **__: next(left, False))
+    return LiveProject(ProjectLayout(root), split=False)
+
+
+def files(project: LiveProject) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(project.now().rewind().read())) as archive:
+        return {one.name: file.read() for one in archive if (file := archive.extractfile(one))}
+
+
+def replace_the_folder_above(root: Path) -> None:
+    root.parent.rename(root.parent.with_name("old"))
+    root.mkdir(parents=True)
+
+
+def test_every_kind_of_change_is_sent(project: LiveProject, root: Path, tmp_path: Path) -> None:
+    changes: list[Callable[[], object]] = [
+        lambda: (root / "data" / "a").write_text("2"),
+        lambda: (tmp_path / "link").write_text("3"),
+        lambda: (root / "data" / "a").chmod(0o755),
+        (root / "data" / "new").mkdir,
+        (root / "data" / "new" / "b").touch,
+        lambda: (root / "data").rename(root / "moved"),
+        (root / "moved" / "new" / "b").unlink,
+        lambda: (root / ".titanignore").write_text("!hidden.tmp\n"),
+        lambda: (root / "hidden.tmp").write_text("2"),
+        lambda: replace_the_folder_above(root),
+    ]
+    for number, change in enumerate(changes):
+        before = project.now().digest
+        change()
+        with bundle.bundle_project(root) as fresh:
+            assert before != project.now().digest == fresh.digest, number
+
+
+def test_a_file_that_git_begins_to_track_is_sent(root: Path) -> None:
+    subprocess.run(["git", "init", "-q", root.parent], check=True)
+    project = LiveProject(ProjectLayout(root), split=False)
+    assert "hidden.tmp" not in files(project)
+    subprocess.run(["git", "add", "-f", "hidden.tmp"], cwd=root, check=True)
+    assert files(project)["hidden.tmp"] == b"1"
+    (root / "hidden.tmp").unlink()
+    assert "hidden.tmp" not in files(project)
+    (root / "hidden.tmp").write_text("2")
+    assert files(project)["hidden.tmp"] == b"2"
+
+
+def test_writes_through_a_mapping_are_sent(project: LiveProject, root: Path) -> None:
+    project.now()
+    with (root / "data" / "a").open("r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
+        for value in (b"2", b"3"):
+            memory[:] = value
+            assert files(project)["data/a"] == value
+
+
+def test_logs_and_ignored_files_do_not_make_it_pack_again(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = LiveProject(ProjectLayout(root), split=False)
+    with (root / "run.log").open("w", buffering=1) as log:
+        monkeypatch.setattr(logging.root, "handlers", [logging.StreamHandler(log)])
+        first = project.now()
+        monkeypatch.delattr(live_project, "packed")
+        log.write("submitted\n")
+        (root / "other.tmp").write_text("1")
+        (root / "__pycache__").mkdir()
+        (root / "brief").touch()
+        (root / "brief").unlink()
+        (root / "data" / "a").read_text()
+        assert project.now() is first
+
+
+def test_a_fork_leaves_the_events_to_its_parent(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    parent = live_project.live_project(ProjectLayout(root), split=False)
+    parent.now()
+    (root / "data" / "a").write_text("2")
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "getpid", lambda: 1)
+        assert live_project.live_project(ProjectLayout(root), split=False) is not parent
+    assert files(parent)["data/a"] == b"2"
+
+
+def test_an_imported_module_stays_as_imported_until_it_is_reloaded(
+    project: LiveProject, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (root / "helper.py").write_text("rate = 1")
+    monkeypatch.syspath_prepend(root)
+    module = importlib.import_module("helper")
+    try:
+        project.now()
+        (root / "helper.py").write_text("rate = 22")
+        (root / "other.py").write_text("new")
+        assert (files(project)["helper.py"], files(project)["other.py"]) == (b"rate = 1", b"new")
+        importlib.reload(module)
+        assert files(project)["helper.py"] == b"rate = 22"
+    finally:
+        del sys.modules["helper"]
+
+
+def test_output_in_the_project_is_named_once_and_at_the_limit(
+    root: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project = LiveProject(ProjectLayout(root), split=False)
+    for number in range(PROJECT_CHANGES_QUIET_MAX + 4):
+        (root / "results").write_text(str(number))
+        project.now()
+    assert ["results" in one.getMessage() for one in caplog.records] == [True]
+    monkeypatch.setattr(bundle, "BUNDLE_UNPACKED_BYTES_MAX", 100)
+    (root / "results").write_bytes(bytes(200))
+    with pytest.raises(LimitExceeded, match=r"has grown .*results changed"):
+        project.now()
+    (root / ".titanignore").write_text("results")
+    assert "results" not in files(project)

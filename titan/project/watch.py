@@ -1,0 +1,198 @@
+"""Whether a project has changed since it was packed, without walking it again.
+
+On a local file system of Linux, inotify watches each folder, and the answer costs a few system calls.
+Elsewhere, or beyond the user's inotify limits, the status of every file and folder is compared. A watch may
+report a change that is none. It must not miss one, except for the growth of this process's own logs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import stat
+import time
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from titan.files.inotify import Event, Events
+from titan.project.ignore import is_left_out
+from titan.project.ignore_rules import IGNORE_FILES, Rules
+from titan.project.stat_index import TICK_S, Status, is_coarse_and_recent
+
+_RULE_FILES: Final = (*IGNORE_FILES, ".gitattributes")  # they count even if they are ignored
+
+
+class ProjectWatch:
+    """Pass it to `bundle_project` after `begin`. Use it from one thread of one process at a time."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._prefix = os.path.join(root, "")  # noqa: PTH118 - with one slash
+        self._events: Events | None = None
+        with contextlib.suppress(OSError):
+            self._events = Events()
+        self._change: str | None = "."
+        self._identity: tuple[int, int] | None = None
+        self._rules: dict[str, tuple[Rules, ...]] = {}  # by folder, "" or ending in "/"
+        self._seen: dict[str, Status | None] = {}  # by name; None: it does not exist
+        self._polled: dict[str, Status | None] = {}  # by path: what sends no events
+        self._mapped: set[str] = set()
+        self._log_files: set[tuple[int, int]] = set()
+        self._logs: set[str] = set()
+        self.is_first = True  # nothing has been packed, so warnings are new
+
+    @property
+    def is_cheap(self) -> bool:
+        """Whether `change` takes the same short time in any project."""
+        return self._events is not None
+
+    def begin(self) -> None:
+        """Forget the last walk."""
+        if self._events is not None:
+            self._events.clear()
+        self._change, self._identity = None, _identity(self._root)
+        self._rules, self._seen, self._polled, self._logs = {}, {}, {}, set()
+        self._log_files = set(_own_logs())
+        self._mapped = self._mapped_files()
+        for path in self._mapped:
+            # Only the first write to a clean page changes the file's times.
+            with contextlib.suppress(OSError), open(path, "rb") as file:
+                os.fsync(file.fileno())  # noqa: TID251 - not for durability
+        self.depends_on(self._mapped)
+
+    def depends_on(self, paths: Iterable[str | Path]) -> None:
+        """Also watch these files, which need not exist. Call it before reading them."""
+        for path in map(str, paths):
+            self._polled.setdefault(path, _status(path, follow=True))
+
+    def entering(self, folder: str) -> None:
+        """The walk is about to list this folder."""
+        self._watch(folder)
+        name = folder.rstrip("/")
+        self._seen.setdefault(name, _status(self._prefix + name))
+
+    def entered(self, folder: str, rules: tuple[Rules, ...], entries: Iterable[str]) -> None:
+        """The walk applies these rules to the folder's entries."""
+        self._rules.setdefault(folder, rules)
+        for name in (folder + one for one in entries if one in _RULE_FILES):
+            self._seen.setdefault(name, _status(self._prefix + name))
+
+    def found(self, name: str, about: os.stat_result) -> None:
+        """This is part of the project."""
+        self._seen.setdefault(name, Status.of(about))
+        if not stat.S_ISREG(about.st_mode):
+            return
+        if (about.st_dev, about.st_ino) in self._log_files:
+            self._logs.add(name)
+        elif about.st_nlink > 1 or (self._identity and about.st_dev != self._identity[0]):
+            self._watch(name)  # its folder does not report writes through another path
+
+    def missing(self, names: Iterable[str]) -> None:
+        """These would be part of the project despite the rules, because git tracks them."""
+        for name in names:
+            self._seen.setdefault(name, _status(self._prefix + name))
+
+    def settle(self) -> None:
+        """Call between the walk and reading files: then every later write changes their status."""
+        if self._events is not None and not self._mapped:
+            return
+        time.sleep(TICK_S)
+        now_ns = time.time_ns()
+        for name, status in self._seen.items():
+            if status and name not in self._logs and is_coarse_and_recent(status, now_ns=now_ns):
+                self._change = name or "."
+
+    def change(self) -> str | None:
+        """A path that has changed since `begin`; None if there is none."""
+        if self._change is None:
+            self._change = next(self._changes(), None)
+        return self._change
+
+    def _changes(self) -> Iterator[str]:
+        if _identity(self._root) != self._identity:
+            yield "."
+        for path, status in self._polled.items():
+            if _status(path, follow=True) != status:
+                yield path.removeprefix(self._prefix)
+        if self._events is None:
+            yield from self._differing()
+        elif (events := self._events.read()) is None:
+            yield "."
+        else:
+            for event in events:
+                yield from self._changed_by(event)
+
+    def _differing(self) -> Iterator[str]:
+        for name, status in self._seen.items():
+            if name not in self._logs and _status(self._prefix + name) != status:
+                yield name or "."
+
+    def _changed_by(self, event: Event) -> Iterator[str]:
+        if event.kind == "opened":  # writes through a mapping send no event
+            names = (
+                path.removeprefix(self._prefix) for path in self._mapped_files() - self._mapped
+            )
+            yield from (name for name in names if name in self._seen)
+            return
+        name = (event.watched + event.entry).rstrip("/")
+        if name in self._seen:
+            status, before = _status(self._prefix + name), self._seen[name]
+            if name in self._logs and status and before and status.inode == before.inode:
+                return
+            if event.kind == "changed" or status != before:
+                yield name or "."
+        elif event.entry in _RULE_FILES or (
+            not is_left_out(name, self._rules.get(event.watched, ()), is_dir=event.is_folder)
+            and os.path.lexists(self._prefix + name)  # not a temporary file that is gone again
+        ):
+            yield name
+
+    def _watch(self, name: str) -> None:
+        if self._events is not None:
+            try:
+                self._events.watch(name, self._prefix + name)
+            except FileNotFoundError:
+                pass  # its folder reports that
+            except OSError:
+                self._events = None  # gives the watches back
+
+    def _mapped_files(self) -> set[str]:
+        """The files below the root that this process can write through memory."""
+        try:
+            maps = Path("/proc/self/maps").read_bytes()
+        except OSError:
+            return set()
+        prefix = os.fsencode(self._prefix)
+        rows = (line.split(maxsplit=5) for line in maps.splitlines() if b" rw-s " in line)
+        return {os.fsdecode(row[-1]) for row in rows if row[-1].startswith(prefix)}
+
+
+def _status(path: str, *, follow: bool = False) -> Status | None:
+    try:
+        return Status.of(os.stat(path, follow_symlinks=follow))  # noqa: PTH116 - speed
+    except OSError:
+        return None
+
+
+def _identity(root: Path) -> tuple[int, int] | None:
+    """Another one if a folder above the root was replaced, which no watch reports."""
+    try:
+        about = root.stat()
+    except OSError:
+        return None
+    return about.st_dev, about.st_ino
+
+
+def _own_logs() -> Iterator[tuple[int, int]]:
+    """The device and inode of standard output, standard error and the files of `logging`."""
+    descriptors = [1, 2]
+    for logger in (logging.root, *list(logging.root.manager.loggerDict.values())):
+        for handler in getattr(logger, "handlers", ()):
+            with contextlib.suppress(AttributeError, OSError, ValueError):
+                descriptors.append(handler.stream.fileno())
+    for descriptor in descriptors:
+        with contextlib.suppress(OSError, TypeError):
+            about = os.fstat(descriptor)
+            yield about.st_dev, about.st_ino

@@ -1,0 +1,199 @@
+"""The project as it is now, for each submission of functions. It is packed again only after a change.
+
+One thing does not follow the folder: a module that this process has imported is sent as it was when a
+submission first saw it, until it is imported again. Editing source files during a long loop therefore
+changes the calls no more than it changes the loop.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+import os
+import sys
+import threading
+from importlib.machinery import SourceFileLoader
+from pathlib import Path
+from typing import Any, Final
+
+from titan.errors import Conflict, InvalidSpec, LimitExceeded
+from titan.limits import PROJECT_CHANGES_QUIET_MAX, PROJECT_PACK_TRIES_MAX, PROJECTS_WATCHED_MAX
+from titan.project.bundle import Bundle
+from titan.project.watch import ProjectWatch
+from titan.sdk.graph.project_layout import ProjectLayout, packed
+
+log = logging.getLogger(__name__)
+
+# IPython's %autoreload patches functions in place, and leaves no trace on their module.
+_AUTORELOAD: Final = "IPython.extensions.autoreload"
+
+
+class Imports:
+    """The source of the modules that this process has imported from a folder."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._count = -1
+        self._marks: dict[str, object] = {}  # by module
+        self._sources: dict[str, tuple[str, bytes]] = {}  # by module: its file's name and content
+
+    def have_moved(self) -> bool:
+        """Whether a module may have been imported since `note`."""
+        modules = sys.modules
+        return len(modules) != self._count or any(
+            _mark(modules.get(name)) is not mark for name, mark in self._marks.items()
+        )
+
+    def note(self, names: frozenset[str]) -> None:
+        """Keep the source of newly imported modules, if their files are among `names`."""
+        modules = sys.modules.copy()
+        marks, sources = {}, {}
+        prefix = f"{self._root}{os.sep}"
+        for name, module in () if _AUTORELOAD in modules else modules.items():
+            mark = _mark(module)
+            path = getattr(mark, "origin", None) or getattr(mark, "path", None)
+            if not isinstance(path, str) or not path.endswith(".py") or not path.startswith(prefix):
+                continue
+            file = path.removeprefix(prefix)
+            if self._marks.get(name) is mark:
+                marks[name], sources[name] = mark, self._sources[name]
+            elif file in names and not Path(path).is_symlink():
+                with contextlib.suppress(OSError):
+                    marks[name], sources[name] = mark, (file, Path(path).read_bytes())
+        self._count, self._marks, self._sources = len(modules), marks, sources
+
+    def edited(self) -> dict[str, bytes]:
+        """The source as it was imported, by file name, of those whose files are different now."""
+        found = {}
+        for file, source in dict(self._sources.values()).items():
+            with contextlib.suppress(OSError):
+                if (self._root / file).read_bytes() == source:
+                    continue
+            found[file] = source
+        return found
+
+
+def _mark(module: Any) -> object:
+    """An object that is replaced when the module is imported again. A script has only a loader."""
+    try:
+        variables = object.__getattribute__(module, "__dict__")  # does not load a lazy module
+    except AttributeError:
+        return None
+    if (spec := variables.get("__spec__")) is not None:
+        return spec
+    loader = variables.get("__loader__")
+    return loader if isinstance(loader, SourceFileLoader) else None
+
+
+class LiveProject:
+    """Thread-safe. Get it from `live_project`."""
+
+    def __init__(self, layout: ProjectLayout, *, split: bool) -> None:
+        self._split = split
+        self._cwd = Path.cwd() if layout.imports else layout.root
+        self._lock = threading.Lock()
+        self._follow(layout)
+        self._pinned: dict[str, bytes] = {}
+        self._bundle: Bundle | None = None
+        self._refusal: LimitExceeded | None = None
+        self._is_stale = True
+        self._changes = 0
+
+    def _follow(self, layout: ProjectLayout) -> None:
+        self._layout = layout
+        self._watch = ProjectWatch(layout.root)
+        self._imports = Imports(layout.root)
+
+    def unchanged(self) -> Bundle | None:
+        """What `now` would return, if that is known at once. For event loops."""
+        if not self._watch.is_cheap or not self._lock.acquire(blocking=False):
+            return None
+        try:
+            is_unsure = self._is_stale or self._refusal or self._imports.have_moved()
+            return None if is_unsure or self._watch.change() else self._bundle
+        finally:
+            self._lock.release()
+
+    def now(self) -> Bundle:
+        """The same object for as long as the project is the same. Raises as `bundle_project`."""
+        with self._lock:
+            if self._bundle is not None and self._imports.have_moved():
+                self._imports.note(self._bundle.names)
+                if self._pinned and self._imports.edited() != self._pinned:
+                    self._is_stale = True
+            if (change := self._watch.change()) or self._is_stale:
+                self._renew(change or ".")
+            if self._refusal is not None:
+                raise LimitExceeded(str(self._refusal), hint=self._refusal.hint)
+            assert self._bundle is not None
+            return self._bundle
+
+    def discard(self) -> None:
+        """Pack it again, because a part of the bundle can no longer be read."""
+        with self._lock:
+            self._is_stale, self._bundle = True, None
+
+    def _renew(self, change: str) -> None:
+        self._is_stale, self._refusal = True, None
+        try:
+            bundle = self._pack()
+        except LimitExceeded as error:  # kept, so that each queued call does not pack it in vain
+            grown = f"the project has grown since the last submission ({change} changed): "
+            self._refusal = LimitExceeded(
+                f"{grown if self._bundle else ''}{error}", hint=error.hint
+            )
+            self._is_stale = False
+            return
+        self._imports.note(bundle.names)
+        self._is_stale = self._watch.is_first = False
+        before = self._bundle
+        if before is not None and (before.digest, before.times) == (bundle.digest, bundle.times):
+            return
+        self._bundle = bundle
+        if before is None:
+            return
+        self._changes += 1
+        if self._changes == PROJECT_CHANGES_QUIET_MAX + 1:
+            log.warning(
+                "titan: the project has changed before %d submissions, last at %s. Each change is "
+                "uploaded and starts new processes; add files that calls do not read to %s",
+                self._changes,
+                change,
+                self._layout.root / ".titanignore",
+            )
+
+    def _pack(self) -> Bundle:
+        tries_left = PROJECT_PACK_TRIES_MAX
+        while True:
+            self._watch.begin()
+            self._pinned = self._imports.edited()
+            try:
+                return packed(
+                    self._layout,
+                    pinned=self._pinned,
+                    cwd=self._cwd,
+                    watch=self._watch,
+                    split=self._split,
+                )
+            except Conflict as error:  # another thread or program is writing
+                tries_left -= 1
+                if error.reason != "file_changed" or not tries_left:
+                    raise
+            except (LimitExceeded, InvalidSpec) as error:
+                # Not after a first success: calls would lose files that earlier ones had.
+                root, imports, fallback = self._layout
+                if not imports or fallback is None or fallback == root or not self._watch.is_first:
+                    raise
+                log.warning("uploading only %s, not the whole project: %s", fallback, error)
+                self._follow(ProjectLayout(fallback))
+
+
+def live_project(layout: ProjectLayout, *, split: bool) -> LiveProject:
+    """The one of this process: a fork must not take the events or the lock of its parent."""
+    return _live_project(layout, os.getpid(), split)
+
+
+@functools.lru_cache(maxsize=PROJECTS_WATCHED_MAX)
+def _live_project(layout: ProjectLayout, _pid: int, split: bool) -> LiveProject:
+    return LiveProject(layout, split=split)
