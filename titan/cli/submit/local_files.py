@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import termios
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,6 +23,15 @@ if TYPE_CHECKING:
 
 _SYSTEM_FOLDERS: Final = ("/bin/", "/dev/", "/etc/", "/proc/", "/sys/", "/usr/")
 _NOTES_MAX: Final = 5
+# Their plain arguments are targets, as in `make build`, even if a folder has that name.
+_BUILD_TOOLS: Final = re.compile(
+    r"make|just|ninja|cmake|bazel|npm|pnpm|yarn|bun|cargo|go|dotnet|gradlew?|mvnw?|docker|tox|nox"
+)
+_CLUTTER: Final = re.compile(r"\..*|__pycache__|node_modules|.*\.(pyc|egg-info)")
+_PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore")
+_QUOTED_FOLDER: Final = re.compile(r"""["'](?:\./)?(\w[\w./-]*)""")
+_NOT_FOUND: Final = re.compile(r"no such file|not found|not exist|can(not|'t) open", re.IGNORECASE)
+_PATH: Final = re.compile(r"""'([^']+)'|"([^"]+)"|([^\s'":,()]+)""")
 
 
 def note(text: str) -> None:
@@ -44,29 +54,70 @@ def note_unread_input(command: str = "run") -> bool:
 
 
 def note_missing_arguments(
-    words: Sequence[str], *, folder: Path | None, out: Sequence[str]
+    words: Sequence[str],
+    *,
+    folder: Path | None,
+    out: Sequence[str],
+    program: str = "",
+    script: Path | None = None,
+    is_sent: Callable[[str], bool] = lambda _path: False,
 ) -> None:
-    """Name the arguments that are local files and will not be uploaded.
+    """Name the arguments that are local files and will not be uploaded, and the script's data folders.
 
-    They are not refused: one may be an output, or on a file system that workers share.
+    They are not refused: one may be an output, or on a file system that workers share. `is_sent`: whether
+    `--in` uploads a path.
     """
-    values = (word.partition("=")[2] if word.startswith("-") else word for word in words)
+    values = [word.partition("=")[2] if word.startswith("-") else word for word in words]
+    has_targets = any(_BUILD_TOOLS.fullmatch(Path(one).name) for one in (program, *values))
     paths = [
-        one for one in dict.fromkeys(values) if _is_input(one) and not globs.first_match(out, one)
+        one
+        for one in dict.fromkeys((*values, *_placeholder_folders(script)))
+        if _is_input(one, has_targets=has_targets)
+        and not is_sent(one)
+        and not globs.first_match(out, one)
     ]
-    for text in islice(_why_missing(paths, folder), _NOTES_MAX):
+    for text in islice(_why_missing(paths, folder, is_sent=is_sent), _NOTES_MAX):
         note(text)
 
 
-def _is_input(word: str) -> bool:
+def missing_file_hint(said: str, *, folder: Path | None, is_sent: Callable[[str], bool]) -> str:
+    """Why a failed job did not find a file that exists here; "" if its output names none."""
+    lines = filter(_NOT_FOUND.search, said.splitlines())
+    words = ("".join(groups) for line in lines for groups in _PATH.findall(line))
+    paths: list[str] = []
+    for word in dict.fromkeys(words):
+        parts = word.split("/")
+        # An absolute path begins with the job's folder on the worker.
+        ends = ("/".join(parts[at:]) for at in range(1, len(parts)))
+        paths += islice(filter(os.path.isfile, ends if word.startswith("/") else [word]), 1)
+    return next(
+        _why_missing([one for one in paths if not is_sent(one)], folder, is_sent=is_sent), ""
+    )
+
+
+def _placeholder_folders(script: Path | None) -> Iterator[str]:
+    """The folders that the script names and that git keeps although their content may be ignored."""
+    try:
+        text = "" if script is None else script.read_text(errors="replace")
+    except OSError:
+        return  # packing reports it
+    for path in dict.fromkeys(_QUOTED_FOLDER.findall(text)):
+        folder = path if os.path.isdir(path) else path.rpartition("/")[0]  # noqa: PTH112 - never raises
+        if folder and any(os.path.lexists(f"{folder}/{name}") for name in _PLACEHOLDERS):
+            yield folder.rstrip("/")
+
+
+def _is_input(word: str, *, has_targets: bool) -> bool:
     if word.startswith("/"):  # not a program or a directory, which workers usually have
         is_data = os.path.isfile(word) and not os.access(word, os.X_OK)  # noqa: PTH113 - never raises
         return is_data and not word.startswith(_SYSTEM_FOLDERS)
-    is_path = ("." in word or "/" in word) and bool(word.strip("./"))  # not `make build`
+    is_path = ("." in word or "/" in word or not has_targets) and bool(word.strip("./"))
     return is_path and os.path.exists(word)  # noqa: PTH110
 
 
-def _why_missing(paths: Sequence[str], folder: Path | None) -> Iterator[str]:
+def _why_missing(
+    paths: Sequence[str], folder: Path | None, *, is_sent: Callable[[str], bool]
+) -> Iterator[str]:
     from titan.project.ignore import how_to_include, walk
 
     uploaded: set[str] = set()
@@ -85,6 +136,17 @@ def _why_missing(paths: Sequence[str], folder: Path | None) -> Iterator[str]:
             one.startswith(f"{name}/") or name.startswith(f"{one}/") for one in uploaded
         ):
             yield f"{path} is not uploaded: {how_to_include(name)}, or use --in {path}"
+        elif name not in uploaded:
+            files = (os.path.relpath(one, folder) for one in _data_files(path) if not is_sent(one))
+            if left := next((one for one in files if one not in uploaded), None):
+                yield f"{name}/ has ignored files that are not uploaded, such as {left}; use --in {path}"
+
+
+def _data_files(path: str) -> Iterator[str]:
+    """The files in a folder, without hidden ones and what tools generate."""
+    for parent, folders, names in islice(os.walk(path), BUNDLE_FILES_MAX):
+        folders[:] = sorted(one for one in folders if not _CLUTTER.fullmatch(one))
+        yield from (f"{parent}/{one}" for one in sorted(names) if not _CLUTTER.fullmatch(one))
 
 
 def out_patterns(patterns: Sequence[str]) -> tuple[str, ...]:

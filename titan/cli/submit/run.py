@@ -6,7 +6,6 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -455,9 +454,15 @@ def _of_work(
     arguments = (
         [one.strip("'\";<") for one in words.words[0].split()] if is_line else words.words[1:]
     )
-    arguments = [word for word in arguments if not work.inputs.has(word)]
-    local_files.note_missing_arguments(arguments, folder=work.folder, out=asked.out)
     job = TitanJob(work.name, **work.how)
+    local_files.note_missing_arguments(
+        arguments,
+        folder=work.folder,
+        out=asked.out,
+        program=words.words[0],
+        script=job.source,
+        is_sent=work.inputs.has,
+    )
     spec = job.to_spec()
     check_environment(spec, folder=work.folder, script=job.source, inputs=work.inputs)
     items = items_of(asked.each, asked.array) if asked.each or asked.array else None
@@ -475,6 +480,12 @@ def _of_work(
         named = None if items is None else items.items()
         return await client._submit_copies(job, named, labels=labels, project=project, streams=how)
 
+    def hint(said: str, program: str) -> str:
+        missing = local_files.missing_file_hint(said, folder=work.folder, is_sent=work.inputs.has)
+        return missing or missing_package_hint(
+            said, program, spec=spec, folder=work.folder, script=job.source
+        )
+
     return _Submission(
         submit,
         job=work.name,
@@ -482,7 +493,7 @@ def _of_work(
         is_service=keeps_alive,
         out=asked.out,
         watches_stdin=watches_stdin,
-        hint=partial(missing_package_hint, spec=spec, folder=work.folder, script=job.source),
+        hint=hint,
         debugging=debugging,
     )
 

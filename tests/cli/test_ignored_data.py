@@ -1,0 +1,55 @@
+"""`titan run` says which local data a job does not get."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from titan.cli.submit import local_files
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("data/.gitkeep", "data/a.csv", "src/a.py", "src/__pycache__/a.pyc"):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).touch()
+    Path(".gitignore").write_text("data/*\n!data/.gitkeep\n")
+    Path("count.py").write_text("glob('data/*.csv')")
+
+
+@pytest.mark.parametrize(
+    ("words", "more", "count"),
+    [
+        (["data/"], {}, 1),
+        (["data"], {}, 1),
+        (["--from=data"], {}, 1),
+        ([], {"script": Path("count.py")}, 1),
+        (["src"], {}, 0),
+        (["data"], {"program": "make"}, 0),
+        (["data"], {"is_sent": lambda path: path.endswith("a.csv")}, 0),
+    ],
+)
+def test_a_folder_with_ignored_files_is_named(
+    words: list[str], more: dict[str, Any], count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    notes: list[str] = []
+    monkeypatch.setattr(local_files, "note", notes.append)
+    local_files.note_missing_arguments(words, folder=Path.cwd(), out=(), **more)
+    assert ["--in data" in one for one in notes] == [True] * count
+
+
+@pytest.mark.parametrize(
+    ("said", "is_named"),
+    [
+        ("FileNotFoundError: [Errno 2] No such file or directory: 'data/a.csv'", True),
+        ("cat: /work/job/data/a.csv: No such file or directory", True),
+        ("cat: data/b.csv: No such file or directory", False),
+        ("src/a.py: name not found", False),
+    ],
+)
+def test_a_failure_that_names_an_ignored_file_gets_a_hint(said: str, is_named: bool) -> None:
+    hint = local_files.missing_file_hint(said, folder=Path.cwd(), is_sent=lambda _path: False)
+    assert ("--in data/a.csv" in hint, bool(hint)) == (is_named, is_named)
