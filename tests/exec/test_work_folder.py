@@ -37,6 +37,9 @@ async def test_a_job_cannot_reset_the_repository_of_its_user(
     await start(data_dir=project / data)
     master.say(order(1, shell=b"env -i git reset --hard"))
     assert (await result(master, 1)).exit_code == 128
+    volume = project / data / "volumes" / "checkout"
+    master.say(order(2, shell=f"mkdir -p {volume} && cd {volume} && git reset --hard".encode()))
+    assert (await result(master, 2)).exit_code == 128
     assert (project / "notes.txt").read_text() == "uncommitted"
 
 

@@ -175,9 +175,10 @@ class WorkerParts:
             roots=lambda: "" if credentials is None else credentials.roots.decode("ascii"),
             shown_path=self._workspaces.told.of,
         )
+        if is_in_project(data.root):  # volumes stay there, even if job folders do not
+            self._variables.base["GIT_CEILING_DIRECTORIES"] = str(data.root)
         if is_in_project(self._work):
             log.warning("jobs can see the project above %s; choose another --data", self._work)
-            self._variables.base["GIT_CEILING_DIRECTORIES"] = str(self._work)
         self._tools = HelperPrograms(self.wardens.own, folder=data.private / "tools", user=user)
         self.environments = Environments(
             data.environments,
