@@ -235,7 +235,7 @@ def has_identity(value: Any) -> bool:
 def parts_among(
     value: Any, known: Collection[int], *, with_code: bool
 ) -> tuple[list[Any], list[Any]]:
-    """The objects whose `id` is `known` that pickling the value reaches first, and the others on the way."""
+    """The objects whose `id` is `known` that pickling the value reaches first, and those on the way."""
     reached: dict[int, Any] = {}
 
     class Probe(_code_pickler() if with_code else _Pickler):  # type: ignore[misc]
