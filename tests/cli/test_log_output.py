@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.cluster import wait_until
-from titan.cli.local import LocalCluster
+from titan.cli.local import LocalCluster, quiet_ports
 from titan.cli.log_output import BoundedFile, JsonLines, Lines
 from titan.exec.attempt_errors import AttemptFields
 from titan.ids import AttemptId, JobId, RunId
@@ -89,7 +89,9 @@ def test_a_log_file_keeps_its_place_and_so_many_older_ones(tmp_path: Path) -> No
 
 @pytest.mark.cluster
 async def test_a_master_logs_json_into_its_file(tmp_path: Path) -> None:
-    cluster = LocalCluster(tmp_path, masters=1, workers=0, slots=1, log_format="json")
+    cluster = LocalCluster(
+        tmp_path, masters=1, workers=0, slots=1, ports=quiet_ports(1), log_format="json"
+    )
     cluster.start()
     (master,) = cluster.masters
 
