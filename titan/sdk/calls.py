@@ -426,8 +426,11 @@ class CallsApi(RunsApi, ValuesApi):
                         return found
                     waiting.narrow(jobs=_last(wanted))
         except TimeoutError:
-            some = next(iter(wanted))
-            raise TimedOut(f"{some} has no result after {timeout} s; run {run} continues") from None
+            if found.failure is None:
+                if not wanted:  # the time ended while the watch was closing
+                    return found
+                text = f"{next(iter(wanted))} has no result after {timeout} s; run {run} continues"
+                raise TimedOut(text) from None
         if found.failure is not None:  # only here, because it may be a remote `TimeoutError`
             raise found.failure
         raise TimedOut(f"run {run} has finished, but its job {next(iter(wanted))} has not")

@@ -1,0 +1,24 @@
+"""A wait for results whose time runs out at the last moment."""
+
+from __future__ import annotations
+
+import asyncio
+
+from titan.sdk import AsyncClient
+
+
+async def test_results_that_have_arrived_are_returned_although_the_time_ends(monkeypatch) -> None:
+    async def moments(_run, _wanted):
+        try:
+            yield [], False
+        finally:
+            await asyncio.Event().wait()  # closing the watch outlasts the timeout
+
+    async def take_over(_run, _told, wanted, found):
+        found["job"] = 7
+        wanted.clear()
+
+    async with AsyncClient("127.0.0.1:1") as client:
+        monkeypatch.setattr(client, "_moments", moments)
+        monkeypatch.setattr(client, "_take_over", take_over)
+        assert await client._results("run", ["job"], timeout=0.01) == {"job": 7}
