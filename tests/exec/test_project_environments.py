@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import io
 import os
@@ -70,8 +71,10 @@ class Project:
             (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
             (self.folder / name).write_bytes(text.encode())
 
-    def lock(self):
-        subprocess.run([uv_program(), "lock", "-q"], cwd=self.folder, check=True)
+    async def lock(self):
+        """In a thread: the worker shares this event loop, and would miss its heartbeats."""
+        command = [uv_program(), "lock", "-q"]
+        await asyncio.to_thread(subprocess.run, command, cwd=self.folder, check=True)
 
     def send(self, command="", inputs=None, **fields):
         buffer = io.BytesIO()
@@ -124,7 +127,7 @@ async def project(files, start):
 
 
 async def test_dependencies_are_cached_and_each_attempt_imports_its_own_code(project):
-    project.lock()
+    await project.lock()
     first = await project.run("shop; pwd", environment=AUTO)
     assert "building the environment from uv.lock" in first
     project.write({"src/shop/__init__.py": CODE.format("two"), "a.py": "import shop; shop.main()"})
@@ -148,7 +151,7 @@ async def test_the_job_after_one_that_installs_finds_a_layer_ready(project):
 
 
 async def test_a_stale_lock_file_fails_once_with_the_reason_and_leaves_nothing(project):
-    project.lock()
+    await project.lock()
     project.write({"pyproject.toml": PYPROJECT.replace('["tiny"]', '["tiny", "other"]')})
     first, second = await project.fail(environment=AUTO), await project.fail(environment=AUTO)
     assert first.cause == second.cause == "start_failed"  # which is not retried
@@ -433,7 +436,7 @@ async def test_with_run_as_the_build_belongs_to_the_worker_afterwards(files, sta
 @needs_bubblewrap
 async def test_a_sandboxed_job_notices_a_stale_lock_file_without_the_backend(project, tmp_path):
     marker = tmp_path / "ran"
-    project.lock()
+    await project.lock()
     how = {"isolation": "sandbox", "env": {"PIP_FIND_LINKS": str(project.folder / "wheels")}}
     await project.run("python -c 'import shop'", environment=AUTO, **how)
     backend = 'requires = []\nbuild-backend = "setup"\nbackend-path = ["."]'
