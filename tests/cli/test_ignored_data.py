@@ -45,7 +45,7 @@ def test_a_folder_with_ignored_files_is_named(
     ("said", "is_named"),
     [
         ("FileNotFoundError: [Errno 2] No such file or directory: 'data/a.csv'", True),
-        ("cat: /work/job/data/a.csv: No such file or directory", True),
+        ("cat: /job/cwd/data/a.csv: No such file or directory", True),
         ("cat: data/b.csv: No such file or directory", False),
         ("src/a.py: name not found", False),
     ],
