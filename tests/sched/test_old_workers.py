@@ -14,7 +14,7 @@ from titan.sched.why.explain import why
 from titan.sdk import task
 from titan.sdk.graph.pipeline import call_graph
 from titan.spec.environments import EnvironmentSpec, SetupSpec
-from titan.spec.fast_paths import OLD_WORKER
+from titan.spec.fast_paths import OLD_WORKER, WORKER_7
 from titan.spec.model import Call, JobSpec
 
 
@@ -51,6 +51,17 @@ def test_a_job_waits_for_a_new_worker_and_blocks_no_other(fields):
     world.planner = world.rebuilt()
     assert world.plan() == []
     describe(world, "old", reads=7)
+    assert world.plan() == [("new", "old")]
+
+
+def test_a_job_of_version_8_passes_over_a_worker_of_version_7(monkeypatch):
+    monkeypatch.setattr(WORKER_7, "allows", lambda spec: spec.id != "new")
+    world = World()
+    run = world.submit(job("new"), job("older", python="3.12"))
+    join(world, "old", reads=7)
+    assert world.plan() == [("older", "old")]
+    assert world.apply(AssignAttempt(run=run, job="new", worker="old")).code == "not_capable"
+    describe(world, "old", reads=8)
     assert world.plan() == [("new", "old")]
 
 

@@ -12,7 +12,7 @@ from titan.spec import fast_paths, model
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.field_rules import Fast, IsInput, NoInput
 from titan.spec.model import Call, JobSpec, Rate, VolumeSpec
-from titan.spec.versions import Since7
+from titan.spec.versions import Since7, Since8
 
 PATHS = {one.name for one in Fast}
 ON_MASTERS = {"LOOKAHEAD", "PREFILL", "LOCAL_RESULT"}
@@ -41,6 +41,16 @@ def with_field(monkeypatch, hint, *, of="JobSpec"):
 def test_a_field_without_a_rule_fails_the_import(monkeypatch, of):
     with pytest.raises(TypeError, match=rf"{of}\.pinned"):
         with_field(monkeypatch, Since7[bool], of=of)
+
+
+@pytest.mark.parametrize(
+    ("since", "old_workers", "allowed"),
+    [(Since7, None, True), (Since8, None, False), (Since8, True, True)],
+)
+def test_a_field_of_version_8_needs_a_worker_of_version_8(monkeypatch, since, old_workers, allowed):
+    job, derived = with_field(monkeypatch, Annotated[since[bool], IsInput(old_workers=old_workers)])
+    assert derived["WORKER_7"].allows(job(id="a", pinned=True)) == allowed
+    assert derived["WORKER_7"].allows(job(id="a"))
 
 
 def test_a_new_field_keeps_its_jobs_off_all_fast_paths_and_old_workers(monkeypatch):

@@ -25,6 +25,7 @@ Since4 = Annotated[_Type, msgspec.Meta(extra={"since": 4})]
 Since5 = Annotated[_Type, msgspec.Meta(extra={"since": 5})]
 Since6 = Annotated[_Type, msgspec.Meta(extra={"since": 6})]
 Since7 = Annotated[_Type, msgspec.Meta(extra={"since": 7})]
+Since8 = Annotated[_Type, msgspec.Meta(extra={"since": 8})]
 
 
 def newer_values(since: Mapping[str, int]) -> msgspec.Meta:

@@ -17,7 +17,7 @@ class JobTraits(NamedTuple):
 
     namespace: str
     is_isolated: bool
-    needs_new_worker: bool = False
+    worker_version: int = 0  # that a worker must read at least
     time_ms: int = 0  # that a worker must have left; only the scheduler sets it
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER
+from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER, OLD_WORKER, WORKER_7
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
@@ -35,7 +35,8 @@ class Feature:
     TAKES_RESULTS: Final = 1 << 14  # a call whose arguments are results of other jobs
     TRANSIENT: Final = 1 << 15
     VOLUME: Final = 1 << 20  # a persistent one
-    NEW_WORKER: Final = 1 << 28  # a worker of an earlier release must not run it
+    NEEDS_WORKER_7: Final = 1 << 28  # a worker of an earlier version must not run it
+    NEEDS_WORKER_8: Final = 1 << 29
     WARM: Final = 1 << 24  # a call with `setup` or `keep_warm`
 
 
@@ -76,7 +77,9 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
     if spec.bundle or spec.bundle_times or (spec.call is not None and spec.call.blobs):
         found |= Feature.BLOBS
     if version >= NEW_WORKER and not OLD_WORKER.allows(spec):
-        found |= Feature.NEW_WORKER
+        found |= Feature.NEEDS_WORKER_7
+    if version >= LATEST_WORKER and not WORKER_7.allows(spec):
+        found |= Feature.NEEDS_WORKER_8
     if version < Since.EXACT_FEATURES:
         for pattern, bits in _VERSION_6_MATCHES:
             found |= bits if pattern in encoded else 0

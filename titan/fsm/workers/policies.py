@@ -6,7 +6,7 @@ from typing import Final
 
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, Worker
-from titan.spec.fast_paths import NEW_WORKER
+from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
 from titan.spec.worker_policy import JobTraits
 
 _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
@@ -14,15 +14,17 @@ _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 
 def traits_of(run: Run, job: Job) -> JobTraits:
     """Reads the spec, not the demand: any job can require the `sandbox` capability."""
-    is_new = job.features & Feature.NEW_WORKER or (
-        run.has_transient and job.features & _TAKES_INPUTS
-    )
-    return JobTraits(run.namespace, bool(job.features & Feature.ISOLATED), bool(is_new))
+    features, version = job.features, 0
+    if features & Feature.NEEDS_WORKER_8:
+        version = LATEST_WORKER
+    elif features & Feature.NEEDS_WORKER_7 or (run.has_transient and features & _TAKES_INPUTS):
+        version = NEW_WORKER
+    return JobTraits(run.namespace, bool(features & Feature.ISOLATED), version)
 
 
 def is_old(worker: Worker) -> bool:
     """Whether the worker is known to be of an earlier release."""
-    return 0 < worker.reads < NEW_WORKER
+    return 0 < worker.reads < LATEST_WORKER
 
 
 def is_selective(worker: Worker) -> bool:
@@ -32,13 +34,13 @@ def is_selective(worker: Worker) -> bool:
 
 def accepts(worker: Worker, run: Run, job: Job) -> bool:
     """Whether the worker's policy and version allow the job."""
-    if worker.policy is None and worker.reads >= NEW_WORKER:  # nearly every assignment
+    if worker.policy is None and worker.reads >= LATEST_WORKER:  # nearly every assignment
         return True
     return not is_selective(worker) or allows(worker, traits_of(run, job))
 
 
 def allows(worker: Worker, traits: JobTraits) -> bool:
     """The same for any job with these traits."""
-    if traits.needs_new_worker and is_old(worker):
+    if 0 < worker.reads < traits.worker_version:
         return False
     return worker.policy is None or not worker.policy.refuses(traits)

@@ -47,7 +47,7 @@ from titan.master.leader.proposer import Answer
 from titan.master.secrets import Secrets
 from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
-from titan.spec.fast_paths import NEW_WORKER
+from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
 from titan.spec.gpu_shares import MILLI
 from titan.spec.manifest import Manifest
 from titan.spec.operations import ExpressionError
@@ -340,7 +340,7 @@ class WorkerSessions:
         state = self._state
         run = state.runs[attempt.run]
         job = run.jobs[attempt.job]
-        if session.reads < NEW_WORKER and traits_of(run, job).needs_new_worker:
+        if session.reads < LATEST_WORKER and session.reads < traits_of(run, job).worker_version:
             assert session.offers is not None
             self._describe(session, session.offers)  # the state does not know its version yet
             self._insist(session, ReleaseAttempt(attempt=attempt.id, cause="retracted"))

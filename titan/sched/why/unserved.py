@@ -80,7 +80,7 @@ def _words(need: Need) -> str:
 def _amounts(need: Need) -> Iterator[str]:
     if need.traits is not None:
         yield f"namespace {need.traits.namespace}"
-        if need.traits.needs_new_worker:
+        if need.traits.worker_version:
             yield "the current release"
     if need.time_ms:
         yield f"{about(need.time_ms)} of time"

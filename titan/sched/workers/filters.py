@@ -49,12 +49,13 @@ def refuses(load: WorkerLoad, traits: JobTraits | None) -> str:
     """The same for any job with these traits. A job of unknown traits is refused by both."""
     if load.policy is not None and (code := load.policy.refuses(traits)):
         return code
-    return "version" if load.is_old and (traits is None or traits.needs_new_worker) else ""
+    is_too_old = load.old_version and (traits is None or load.old_version < traits.worker_version)
+    return "version" if is_too_old else ""
 
 
 def is_unfit(load: WorkerLoad, need: Need) -> bool:
     """Whether the worker lacks a capability, or its policy or version excludes the job."""
-    if (load.policy is not None or load.is_old) and policy_refuses(load, need):
+    if (load.policy is not None or load.old_version) and policy_refuses(load, need):
         return True
     return bool(lacks_tags(load.capabilities, need.requirement))
 

@@ -36,13 +36,13 @@ class WorkerLoad:
         "free",
         "held",
         "id",
-        "is_old",
         "lenders",
         "lent",
         "level",
         "machine",
         "mode",
         "offers_services",
+        "old_version",
         "online",
         "policy",
         "proposed",
@@ -65,7 +65,7 @@ class WorkerLoad:
         self.serial = serial
         self.capabilities: tuple[str, ...] = tags_of(worker)
         self.policy = worker.policy
-        self.is_old = is_old(worker)
+        self.old_version = worker.reads if is_old(worker) else 0
         self.ends_ms = worker.ends_ms
         self.clock = clock
         self.slots = worker.slots
