@@ -136,6 +136,7 @@ nav:
       - security/rbac.md
       - security/audit.md
   - Reference:
+      - reference/conventions.md
       - reference/cli.md
       - reference/yaml.md
       - reference/python-api.md
