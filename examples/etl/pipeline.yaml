@@ -1,4 +1,5 @@
 # Two sources are read and cleaned side by side, joined, loaded into a database, and reported.
+edition: 2
 name: etl
 defaults:
   retries: 1

@@ -1,4 +1,5 @@
 # A release that a person has to let through.
+edition: 2
 name: release
 parameters:
   target: {type: string, required: true, help: the folder that stands for the world}

@@ -1,3 +1,4 @@
+edition: 2
 name: hello
 parameters:
   version: "1"

@@ -1,4 +1,5 @@
 # Both stores trust every client and listen on loopback. Add passwords before you use several machines.
+edition: 2
 name: shop-stores
 project: false
 jobs:

@@ -17,6 +17,7 @@ from titan.spec.model import JobSpec
 from tools.docs.pipeline_yaml import job_defaults
 
 UNDECLARED = {
+    "edition",
     "bundle",
     "call",
     "expressions",

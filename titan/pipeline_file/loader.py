@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.limits import INPUTS_MAX, YAML_BYTES_MAX
 from titan.pipeline_file import node_values
+from titan.pipeline_file.edition import apply_edition, edition_of, note_edition
 from titan.pipeline_file.entries import FieldsReader, JobRead
 from titan.pipeline_file.job_files import FilesReader, Locate
 from titan.pipeline_file.jobs import JobsReader
@@ -113,11 +114,13 @@ def parse_pipeline(
     open_world: bool = False,
     problems: Problems | None = None,
     locate: Locate | None = None,
+    notes_edition: bool = False,
 ) -> LoadedPipeline:
     """Read a pipeline from bytes as if `path` held them: names in it are relative to its folder.
 
     `problems` gets what is found, for who wants more than the text of `InvalidSpec`. `locate` finds
-    the files that jobs name, if they are not simply in that folder.
+    the files that jobs name, if they are not simply in that folder. `notes_edition` adds notes on where
+    it matters that the file names no edition.
     """
     problems = Problems(str(path)) if problems is None else problems
     text = SourceText.of(data, problems)
@@ -130,7 +133,8 @@ def parse_pipeline(
         problems.raise_if_any()
         raise AssertionError("unreachable: a problem was just added")
     assert text is not None
-    return _Reader(problems, path, text, open_world=open_world, locate=locate).pipeline(tree)
+    reader = _Reader(problems, path, text, open_world=open_world, locate=locate)
+    return reader.pipeline(tree, notes_edition=notes_edition)
 
 
 def _crontab_hint(when: str) -> str:
@@ -162,7 +166,8 @@ class _Reader:
         self._jobs = JobsReader(problems, self._fields)
         self._files = FilesReader(problems, self._folder, locate)
 
-    def pipeline(self, tree: Node) -> LoadedPipeline:
+    def pipeline(self, tree: Node, *, notes_edition: bool) -> LoadedPipeline:
+        edition = edition_of(tree, self._problems)
         root = dict(self._fields.known(tree, ROOT_FIELD, label="", root=True))
         plain = {
             name: self._fields.value(ROOT_FIELD[name], node, label=name)
@@ -186,6 +191,7 @@ class _Reader:
                 parents = read.attrs.get("depends_on", ())
                 read.attrs["depends_on"] = tuple(names.get(one, one) for one in parents)
         files = self._files.files(reads, is_project=is_project is not False)
+        apply_edition(reads, edition, self._problems)
         check_services(reads, self._problems)
         check_graph(reads, self._problems, open_world=self._open_world)
         check_expressions(reads, self._problems, text=self._text)
@@ -212,6 +218,8 @@ class _Reader:
         )
         self._problems.raise_if_any()
         note_jobs(reads, self._problems)
+        if notes_edition and "edition" not in root:
+            note_edition(reads, self._problems)
         folder = None if is_project is False else self._folder
         source = SourceFile(
             text=self._text.text,

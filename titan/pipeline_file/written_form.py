@@ -14,7 +14,7 @@ import yaml
 
 from titan.errors import UserError
 from titan.ids import Digest, JobId
-from titan.spec import environments, job_texts, more_memory, secrets, sharing, volumes
+from titan.spec import editions, environments, job_texts, more_memory, secrets, sharing, volumes
 from titan.spec.budgets import BudgetSpec
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.gpu_shares import GPUS, MILLI, WHOLE
@@ -69,6 +69,13 @@ def pipeline_form(
     form["jobs"] = [
         job_form(_as_declared(job, after.get(job.id), put)) for job in jobs if job.id not in put
     ]
+    if any(job.edition >= editions.STRICT for job in jobs) and all(
+        job.strict for job in jobs if job.shell
+    ):
+        form = {"edition": editions.STRICT, **form}
+        for job in form["jobs"]:
+            if "type" not in job:
+                job.setdefault("retries", _PLAIN.retries)
     return form
 
 

@@ -21,7 +21,7 @@ from titan.spec.gpu_shares import GPUS, MEMORY, MILLI
 from titan.spec.more_memory import MoreMemory
 from titan.spec.notify import Rules
 from titan.spec.service import DEFAULT_DRAIN_MS, HealthSpec, ReplicasSpec, RestartSpec
-from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, Since7, newer_values
+from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, Since7, Since8, newer_values
 
 JOB_TYPES: Final = ("run", "service", "gate", "pipeline")
 UNATTENDED: Final = ("gate", "pipeline")  # these ask for no worker
@@ -346,6 +346,8 @@ class JobSpec(
     watch: Annotated[Since7[tuple[str, ...] | None], NoInput(ALL, old_workers=True)] = None
     # services of its namespace whose addresses it gets
     uses: Annotated[Since7[tuple[JobId, ...]], IsInput(ALL, old_workers=True)] = ()
+    # of its file, where `strict` is not enough: for the shell of an image, and for a health check
+    edition: Annotated[Since8[int], IsInput(ALL)] = 1
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing

@@ -1,3 +1,4 @@
+edition: 2
 name: shop-web
 jobs:
   - id: web

@@ -20,6 +20,7 @@ _TEXT: Final = """\
 # titan run pipeline.yaml
 # titan run pipeline.yaml --param who=moon
 
+edition: 2
 name: first
 parameters: {who: world}
 
@@ -109,10 +110,17 @@ def pipeline_for(folder: Path) -> Detected | None:
     if not parts:
         return None
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", folder.resolve().name).strip("-._")[:60] or "project"
-    lines = ["# titan run pipeline.yaml", "", f"name: {json.dumps(name)}", "", "jobs:"]
+    lines = [
+        "# titan run pipeline.yaml",
+        "",
+        "edition: 2",
+        f"name: {json.dumps(name)}",
+        "",
+        "jobs:",
+    ]
     for part in parts:
         first, *rest = part.job
-        lines += [f"  - {first}", *(f"    {line}" for line in rest), "    retries: 0"]
+        lines += [f"  - {first}", *(f"    {line}" for line in rest)]
     return Detected(" and ".join(part.found for part in parts), "\n".join(lines) + "\n")
 
 

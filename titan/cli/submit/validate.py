@@ -22,8 +22,8 @@ from titan.spec.problems import Problem, Problems
 def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
     """Check pipeline files for errors.
 
-    Reports every error with its line and column, and exits with 2 if a file is invalid. Does not
-    need a cluster.
+    Reports every error with its line and column, and exits with 2 if a file is invalid. Notes where
+    a file would behave differently with `edition: 2`. Does not need a cluster.
 
     \b
     Examples:
@@ -47,7 +47,7 @@ def _looked_at(file: Path) -> dict[str, Any]:
     problems, jobs = Problems(str(file)), 0
     more: list[str] = []  # what only packing its files tells
     try:
-        loaded = parse_pipeline(file.read_bytes(), path=file, problems=problems)
+        loaded = parse_pipeline(file.read_bytes(), path=file, problems=problems, notes_edition=True)
         jobs = len(loaded.spec.jobs)
         if (bundle := loaded.pack(split=True)) is not None:
             bundle.close()

@@ -21,7 +21,7 @@ import msgspec
 import titan
 from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
-from titan.spec import fast_paths
+from titan.spec import editions, fast_paths
 from titan.spec.model import JobSpec
 
 CALL_FILE_NAME: Final = (
@@ -41,6 +41,15 @@ _IF_THERE: Final = b'command -v "$1" >/dev/null || { shift; set -- "$0" "$@"; };
 _STOPS: Final = (b"-e", b"-o", b"pipefail")  # at the first line that fails
 # The same for a shell that may not know the second of them.
 _PIPEFAIL_IF_KNOWN: Final = b"(set -o pipefail) 2>/dev/null && set -o pipefail; "
+_PIPEFAIL_OR_REFUSE: Final = (
+    b"(set -o pipefail) 2>/dev/null || { echo 'titan: this shell cannot detect a failing pipe stage;"
+    b" use bash, or a shell with `set -o pipefail`' >&2; exit 2; }; set -o pipefail; "
+)
+# Runs the script $2 by bash, or else by the shell that there is, after the commands in $1.
+_BASH_IF_THERE: Final = (
+    b'command -v bash >/dev/null && { shift; exec bash -e -o pipefail -c "$@"; }; '
+    b'titan_script=$1$2; shift 2; exec "$0" -e -c "$titan_script" "$@"'
+)
 _SEARCHES_MAX: Final = 256  # found programs remembered
 
 
@@ -81,6 +90,9 @@ def command_elsewhere(
     """
     _check_work(spec)
     if spec.shell:
+        if spec.edition >= editions.STRICT:
+            script = (_pipefail_for(spec.shell), spec.shell, b"titan", *spec.args)
+            return [shell, b"-c", _BASH_IF_THERE, shell, *script]
         if spec.strict:
             return [shell, b"-e", b"-c", _PIPEFAIL_IF_KNOWN + spec.shell, b"titan", *spec.args]
         return [shell, b"-c", spec.shell, b"titan", *spec.args]
@@ -94,6 +106,11 @@ def command_elsewhere(
         case ".sh":
             return [*_shell_elsewhere(read_shebang(file), shell=shell), path, *spec.args]
     return [path, *spec.args]
+
+
+def _pipefail_for(script: bytes) -> bytes:
+    """What a strict script begins with in a shell that may lack `pipefail`."""
+    return _PIPEFAIL_OR_REFUSE if editions.has_pipe(script) else _PIPEFAIL_IF_KNOWN
 
 
 def _shell_elsewhere(asked: Shebang, *, shell: bytes) -> list[bytes]:
@@ -128,6 +145,8 @@ def _by_its_first_line(spec: JobSpec, *, python: str) -> list[bytes]:
     options = _STOPS if spec.strict else ()
     if not asked.program or asked.program in SHELLS:
         by = _shell_for(asked, name="its command")
+        if spec.strict and asked.program not in (b"", b"sh", b"bash"):
+            return [*by, b"-e", b"-c", _pipefail_for(spec.shell) + spec.shell, b"titan"]
         return [*by, *options, b"-c", spec.shell, b"titan"]
     if asked.program.startswith(_PYTHONS):
         return [*_python_for(asked, python=python), b"-c", spec.shell]

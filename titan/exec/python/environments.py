@@ -147,7 +147,8 @@ class Environments:
             if spec.setup is not None and spec.setup.run:
                 if user is not None:
                     await asyncio.to_thread(target.hand_over)
-                step = JobSpec(id=spec.id, shell=os.fsencode(spec.setup.run), strict=True)
+                script = os.fsencode(spec.setup.run)
+                step = JobSpec(id=spec.id, shell=script, strict=True, edition=spec.edition)
                 await self._set_up(python, target, command_for(step, self._setup_env(target)))
         finally:
             self.building.pop(order.attempt, None)

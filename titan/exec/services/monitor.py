@@ -23,6 +23,7 @@ from titan.exec.services.thresholds import STARTING, HealthThresholds
 from titan.exec.warden.custody import now_ms
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.ids import AttemptId
+from titan.spec import editions
 from titan.spec.durations import in_words
 from titan.spec.model import JobSpec
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HealthSpec
@@ -145,7 +146,14 @@ class ServiceMonitor:
 
         It is killed when the caller stops waiting. Its output goes nowhere.
         """
-        spec = JobSpec(id=context.order.spec.id, argv=health.argv, shell=health.shell)
+        job = context.order.spec
+        spec = JobSpec(
+            id=job.id,
+            argv=health.argv,
+            shell=health.shell,
+            strict=job.edition >= editions.STRICT,
+            edition=job.edition,
+        )
         try:
             launch = self._isolation.probe(context, spec, self._variables.of_attempt(context))
         except (TitanError, OSError) as error:

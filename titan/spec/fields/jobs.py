@@ -81,7 +81,7 @@ WORK: Final[tuple[Field, ...]] = (
         "strict",
         values.strictness,
         {"enum": ["bash", "strict"]},
-        "strict stops a multi-line command at the first failure, including failures in a pipe.",
+        "In edition 1, strict stops a command at a failing line or pipe stage. Edition 2 always does.",
     ),
     Field(
         "args",
@@ -221,7 +221,10 @@ _STOP_TIMEOUT: Final = seconds()
 
 ATTEMPTS: Final[tuple[Field, ...]] = (
     Field(
-        "retries", "retries", *whole(0, RETRIES_MAX), "Number of retries after the first attempt."
+        "retries",
+        "retries",
+        *whole(0, RETRIES_MAX),
+        "Number of retries after the first attempt. In edition 2 the default is 0.",
     ),
     Field(
         "retry_backoff_ms",

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.spec import budgets, labels, notify, schedules, sharing, triggers, values
+from titan.spec import budgets, editions, labels, notify, schedules, sharing, triggers, values
 from titan.spec.fields.field import INPUT, SCALAR_OR_NULL, Field
 
 ROOT_FIELDS: Final[tuple[Field, ...]] = (
+    Field(
+        "edition",
+        "edition",
+        editions.read_edition,
+        {"enum": list(editions.EDITIONS), "default": editions.FIRST},
+        "With 2, a failing line or pipe stage fails a command, and `retries` defaults to 0.",
+    ),
     Field(
         "name",
         "name",

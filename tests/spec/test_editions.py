@@ -1,0 +1,141 @@
+"""`edition: 2` selects safer defaults, and a file without it keeps its released meaning."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from titan.errors import InvalidSpec
+from titan.exec.launch.command_line import command, command_elsewhere
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.written_form import pipeline_form, to_yaml
+from titan.spec.model import JobSpec
+from titan.spec.problems import Problems
+from titan.spec.versions import needed_version
+
+BOX = "isolation: container, image: debian"
+
+
+def jobs_in(text: str, problems: Problems | None = None) -> tuple[JobSpec, ...]:
+    data = f"project: false\n{text}".encode()
+    loaded = parse_pipeline(data, path=Path("p.yaml"), problems=problems, notes_edition=True)
+    return loaded.spec.jobs
+
+
+def job_of(line: str, *, fields: str = "", edition: int = 2) -> JobSpec:
+    job = to_yaml({"command": line}).replace("\n", "\n    ")
+    return jobs_in(f"edition: {edition}\ndefaults: {{{fields}}}\njobs:\n  - id: a\n    {job}")[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "released", "second"),
+    [
+        ("jobs: [{id: a, command: x}]", (False, 3), (True, 0)),
+        ("jobs: {a: {command: x, foreach: [1, 2]}}", (False, 3), (True, 0)),
+        ("defaults: {command: x}\njobs: [{id: a}]", (False, 3), (True, 0)),
+        ("defaults: {retries: 3}\njobs: [{id: a, command: x}]", (False, 3), (True, 3)),
+        ("jobs: [{id: a, command: x, retries: 1, shell: bash}]", (False, 1), (True, 1)),
+        ("jobs: [{id: a, command: x, retries: }]", (False, 3), (True, 0)),
+        ("jobs: [{id: a, command: [x]}]", (False, 3), (False, 0)),
+        ("jobs: [{id: a, command: x, type: service, port: 0}]", (False, 3), (True, 3)),
+    ],
+)
+def test_the_edition_selects_the_defaults(
+    text: str, released: tuple[bool, int], second: tuple[bool, int]
+) -> None:
+    for head, expected in (("", released), ("edition: 1\n", released), ("edition: 2\n", second)):
+        (job,) = jobs_in(head + text)
+        assert (job.strict, job.retries) == expected
+        assert needed_version(job) <= 7  # it runs during an upgrade too
+
+
+@pytest.mark.parametrize("value", ["3", "0", "two", "2.5", "true", "[2]", ""])
+def test_an_unknown_edition_is_the_only_problem_reported(value: str) -> None:
+    with pytest.raises(InvalidSpec) as raised:
+        jobs_in(f"edition: {value}\njobs: [{{id: a, field_of_the_future: 1}}]")
+    (problem,) = raised.value.problems
+    assert "edition: must be 1 or 2" in problem
+
+
+def test_more_memory_for_a_retry_that_never_happens_is_refused() -> None:
+    fields = "resources: {memory_mb: 100}, on_oom: x2"
+    with pytest.raises(InvalidSpec, match="on_oom: needs `retries`"):
+        job_of("x", fields=fields)
+    assert (
+        job_of("x", fields=f"{fields}, retries: 2").on_oom
+        == job_of("x", fields=fields, edition=1).on_oom
+    )
+
+
+def test_the_written_form_keeps_the_meaning() -> None:
+    jobs = jobs_in(
+        f"edition: 2\njobs: [{{id: a, command: x | y, {BOX}}}, {{id: b, command: [x], retries: 3}},"
+        " {id: c, type: service, port: 0, command: [x], health: {command: x | y}}]"
+    )
+    assert [job.edition for job in jobs] == [2, 1, 2]
+    assert jobs_in(to_yaml(pipeline_form("p", jobs, parameters={}))) == jobs
+
+
+@pytest.mark.parametrize(
+    ("fields", "noted"),
+    [
+        ("command: x", ["edition"]),
+        ("command: [x, '|'], retries: 0", []),
+        ("command: x | y, retries: 1", ["jobs[0].command"]),
+        ('command: "x\\ny", retries: 0', ["jobs[0].command"]),
+        ("command: x; y, retries: 0", ["jobs[0].command"]),
+        ("command: x && y || echo 'a|b', retries: 0", []),
+        ('command: "set -euo pipefail\\nx | y\\nz", retries: 0', []),
+        ('command: "set -e\\nx | y", retries: 0', ["jobs[0].command"]),
+        ("command: x | y, shell: strict, retries: 0", []),
+        (f"command: x | y, shell: strict, retries: 0, {BOX}", ["jobs[0].command"]),
+        ('command: "#!/usr/bin/env python\\nx\\ny", retries: 0', []),
+    ],
+)
+def test_validation_says_where_the_edition_matters(fields: str, noted: list[str]) -> None:
+    for head, expected in (("", noted), ("edition: 1\n", []), ("edition: 2\n", [])):
+        problems = Problems()
+        jobs_in(f"{head}jobs: [{{id: a, {fields}}}]", problems)
+        assert [one.field for one in problems.noted] == expected
+
+
+def ended(argv: list[bytes], *, path: str) -> tuple[int, bytes]:
+    done = subprocess.run(argv, env={"PATH": path}, capture_output=True, check=False)
+    return done.returncode, done.stdout
+
+
+BLOCKS = [
+    "echo a\nfalse\necho b",
+    "cat missing | cat\necho b",
+    "yes | head -1\necho b",
+    "echo a | grep b\necho c",
+    "echo a | grep b || true\nif ! grep -q x missing; then echo c; fi",
+    "set +e +o pipefail\nfalse\nfalse | cat",
+    "[[ -n $0 ]] && echo $# {a,b}",
+]
+
+
+@pytest.mark.parametrize("text", BLOCKS)
+def test_a_block_ends_as_with_bash_eo_pipefail(tmp_path: Path, text: str) -> None:
+    path = os.environ["PATH"]
+    expected = ended([b"bash", b"-eo", b"pipefail", b"-c", text.encode()], path=path)
+    here = command(job_of(text), cwd=tmp_path, env={}, python="")
+    boxed = command_elsewhere(
+        job_of(text, fields=BOX), cwd=tmp_path, seen=tmp_path, python="", shell=b"sh"
+    )
+    assert ended(here, path=path) == ended(boxed, path=path) == expected
+
+
+@pytest.mark.parametrize("text", ["echo a\nfalse\necho b", "echo a\nfalse | true\necho b"])
+def test_no_failure_is_lost_in_an_image_without_bash(tmp_path: Path, text: str) -> None:
+    shell = os.fsencode(str(shutil.which("sh")))
+    job = job_of(text, fields=BOX)
+    argv = command_elsewhere(job, cwd=tmp_path, seen=tmp_path, python="", shell=shell)
+    code, output = ended(argv, path=str(tmp_path))
+    assert code
+    assert b"b" not in output
+    assert output == b"a\n" or "|" in text  # a shell without pipefail refuses the pipe

@@ -1,0 +1,90 @@
+"""The `edition` of a pipeline file: the defaults that it gives jobs, and where omitting it matters."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from titan.pipeline_file.entries import JobRead
+from titan.pipeline_file.tree import Node
+from titan.spec import editions
+from titan.spec.problems import Place, Problems
+
+_NO_SHELL: Final = re.compile(rb"#!(?![^\n]*sh\b)")
+_SETS_ERREXIT: Final = re.compile(rb"(?:^\s*set|\A#!)[^\n;]* (?:-[a-z]*e|-o errexit)", re.MULTILINE)
+_SETS_PIPEFAIL: Final = re.compile(rb" -[a-zA-Z]*o pipefail")
+_ADVICE: Final = f"with `edition: {editions.STRICT}`"
+
+
+def edition_of(tree: Node, problems: Problems) -> int:
+    """Raises `InvalidSpec` at once for an unknown edition, whose other fields may be unknown too."""
+    node = tree.entries.get("edition")
+    try:
+        return editions.FIRST if node is None else editions.read_edition(node.plain())
+    except ValueError as why:
+        problems.add(str(why), field="edition", place=None if node is None else node.place)
+        problems.raise_if_any()
+        raise
+
+
+def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) -> None:
+    """Write the edition's defaults into the jobs."""
+    if edition < editions.STRICT:
+        return
+    for read in reads:
+        attrs = read.attrs
+        if attrs.get("shell"):
+            attrs["strict"] = True  # also for `shell: bash`, which is strict in GitHub Actions
+        if _needs_workers_to_know(attrs):
+            attrs["edition"] = edition
+        if _is_retried(attrs):
+            if attrs.get("on_oom") and "retries" not in attrs:
+                message = f"needs `retries`, which is 0 by default in edition {edition}"
+                place = read.places.get("on_oom", read.place)
+                problems.add(message, field=f"{read.label}.on_oom", place=place)
+            attrs.setdefault("retries", 0)
+
+
+def _is_retried(attrs: Mapping[str, Any]) -> bool:
+    return bool(attrs.get("type", "run") == "run")
+
+
+def _needs_workers_to_know(attrs: Mapping[str, Any]) -> bool:
+    """`strict` covers neither health checks nor the shell of an image. Other jobs do not name their
+    edition, so that they still run on clusters and workers of version 7."""
+    health = attrs.get("health")
+    check = b"" if health is None else health.shell
+    if attrs.get("isolation") == "container":
+        return bool(attrs.get("shell") or attrs.get("setup") or check)
+    return bool(check) and (editions.has_pipe(check) or editions.has_steps(check))
+
+
+def note_edition(reads: Sequence[JobRead], problems: Problems) -> None:
+    """Where the jobs of a file that names no edition would behave differently in the latest."""
+    retried = [read for read in reads if _is_retried(read.attrs) and "retries" not in read.attrs]
+    if retried:
+        more = f" and {len(retried) - 1} more" if retried[1:] else ""
+        jobs = f"job {retried[0].attrs['id']!r}{more}"
+        message = f"is not set, so a failure of {jobs} is retried 3 times; {_ADVICE} it is not"
+        problems.note(message, field="edition", place=Place(1, 1))
+    for read in reads:
+        if what := _passed_over(read.attrs):
+            message = f"a failing {what} does not fail the job; {_ADVICE} it does"
+            place = read.places.get("command", read.place)
+            problems.note(message, field=f"{read.label}.command", place=place)
+
+
+def _passed_over(attrs: Mapping[str, Any]) -> str:
+    """The parts of its command whose failure is ignored."""
+    script, is_strict = attrs.get("shell", b""), attrs.get("strict", False)
+    if not script or _NO_SHELL.match(script):
+        return ""
+    stops = is_strict or _SETS_ERREXIT.search(script)
+    has_pipefail = is_strict and attrs.get("isolation") != "container"
+    parts = {
+        "line": not stops and editions.has_steps(script),
+        "pipe stage": not (has_pipefail or _SETS_PIPEFAIL.search(script))
+        and editions.has_pipe(script),
+    }
+    return " or ".join(name for name, is_ignored in parts.items() if is_ignored)
