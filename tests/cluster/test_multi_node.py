@@ -87,9 +87,46 @@ async def test_users_hear_of_what_happens_on_other_ranks(pair, tmp_path):
     assert b"rank 1: exit code 7" in err
     assert b"--rank 1" in err
 
-    shards = "touch shard-$NODE_RANK $TITAN_CHECKPOINT_DIR/$NODE_RANK"
-    job = TitanJob("shards", command=shards, nodes=2, artifacts={"out": ["shard-*"]})
-    run = await pair.client.submit_job(job)
-    assert (await pair.wait_over(run.id, timeout_s=30)).state == "COMPLETED"
-    remark = "rank 1: wrote shard-1 and a checkpoint, but only rank 0's files are kept"
-    assert (await pair.client.get_job("shards", run)).reason == remark
+
+async def test_files_come_from_all_ranks_and_each_resumes_from_its_own_checkpoint(pair, tmp_path):
+    # Both ranks fail at once, then rank 0 alone while rank 1 saves on SIGTERM. Only rank 0 saves `model`.
+    train = f"""
+        r=$NODE_RANK n=$TITAN_ATTEMPT_NUMBER c=$TITAN_CHECKPOINT_DIR
+        echo found $(cat $c/position $c/model 2>/dev/null)
+        [ $r = 1 ] || echo model-$n > $c/model
+        [ $r$n = 12 ] || echo $r-$n > $c/position
+        [ $n = 1 ] || trap 'echo stopped > $c/position; exit 1' TERM
+        touch {tmp_path}/$n.$r; until [ -e {tmp_path}/$n.$((1 - r)) ]; do sleep 0.02; done
+        [ $r$n != 12 ] || {{ sleep 60 & wait; }}
+        [ $n = 3 ] || exit 1
+        echo new-$r > out/part-$r; echo same > out/same; echo $r > out/train.log; echo $r > own
+        mkdir many; for i in $(seq 150); do echo $r-$i > many/$r-$i; done
+        [ $r = 0 ] || touch last
+    """
+    stale = "mkdir out; echo old > out/part-0; echo old > out/part-1"
+    merge = "echo $(cat out/* many/1-150) $(ls many | wc -l) $(cat rank-*/own)"
+    files = {"in": ["seed:out"], "out": ["out", "many", "own", "last"]}
+    wanted = ["train:out", "train:many", "train:rank-*"]
+    jobs = [
+        TitanJob("seed", command=stale, artifacts={"out": ["out"]}),
+        TitanJob("train", command=train, nodes=2, retries=2, parents=["seed"], artifacts=files),
+        TitanJob("merge", command=merge, parents=["train"], artifacts={"in": wanted}),
+        TitanJob("mixed", command="true", parents=["train"], artifacts={"in": ["train:own"]}),
+    ]
+    client = pair.client
+    run = await client.submit_dag("shards", jobs)
+    await pair.wait_over(run.id, timeout_s=60)
+    found = [
+        await client.fetch_logs("train", run, attempt=attempt, rank=rank)
+        for attempt in (2, 3)
+        for rank in (0, 1)
+    ]
+    assert [text.splitlines()[0] for text in found] == [
+        "found 0-1 model-1",
+        "found 1-1 model-1",
+        "found 0-2 model-2",
+        "found stopped model-2",
+    ]
+    mixed = await client.get_job("mixed", run)
+    assert await client.fetch_logs("merge", run) == "new-0 new-1 same 0 1-150 300 0 1\n"
+    assert (mixed.state, mixed.history[-1].cause) == ("FAILED", "start_failed")

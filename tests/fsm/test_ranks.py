@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
-from titan.api.files import PublishBlob, PublishCheckpoint
+from titan.api.files import KeepRankFiles, PublishBlob, PublishCheckpoint
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.steps import RecordStep
@@ -120,6 +120,22 @@ def test_a_lost_worker_restarts_all_ranks_from_one_checkpoint(machine, worker):
     assert not ranks.has_missed_start(machine.state, machine.state.attempts[again + 1])
 
 
+def test_the_files_of_each_rank_are_held_for_as_long_as_they_are_needed(machine):
+    run, first = start(machine)
+    saved, left = (manifest_of([FileEntry("f", one * 64, 1, 0o644)]) for one in "ab")
+    for digest in "ab":
+        machine.do(PublishBlob(digest=digest * 64, size=1, holders=("m1",)))
+    machine.do(PublishCheckpoint(attempt=first + 1, manifest=saved, taken_ms=1, is_own=True))
+    machine.do(KeepRankFiles(attempt=first + 2, manifest=left))
+    machine.do(FinishAttempt(attempt=first + 2, exit_code=0))
+    assert machine.state.blob_refs == {"a" * 64: 1, "b" * 64: 1}
+    machine.do(ReleaseAttempt(attempt=first, cause="lost"))
+    assert machine.state.blob_refs == {"a" * 64: 1}
+    again = machine.do(assignment(run))
+    assert [order_of(machine, again + n).own_checkpoint for n in range(3)] == [None, saved, None]
+    assert ranks.why_not_resumed(machine.state, machine.state.attempts[again + 1], reads=7)
+
+
 def test_a_failure_while_a_peer_is_disconnected_spends_no_retry(machine):
     run, first = start(machine, retries=0, lost_after_ms=60_000)
     machine.do(DisconnectWorker(worker="w2", incarnation=1, running=(first + 1,)))
@@ -152,15 +168,15 @@ def test_ranks_neither_share_steps_nor_lend_their_slots(machine):
     assert machine.refuse(LendSlot(waits=(Wait(key="k"),)), attempt=first + 1) == "invalid"
 
 
-def test_only_rank_0_stores_artifacts_and_optional_inputs_stay_optional(machine):
+def test_any_rank_may_write_an_artifact_and_optional_inputs_stay_optional(machine):
     files = {"artifacts_out": ("m.pt",), "artifacts_in": ("a:x", "a:y"), "artifacts_optional": (2,)}
     run = machine.submit([job("a"), job("train", "a", nodes=3, **files)])
     machine.run_job(run, "a")
     first = machine.do(assignment(run))
     specs = [order_of(machine, first + rank).spec for rank in (0, 1)]
     assert [(one.artifacts_out, one.artifacts_optional) for one in specs] == [
-        (("m.pt",), (2,)),
-        ((), (1,)),
+        (("m.pt",), (0, 2)),
+        (("m.pt",), (0, 2)),
     ]
 
 

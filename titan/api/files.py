@@ -11,7 +11,7 @@ from titan.api.rules import ATTEMPT, CLUSTER, LEADER_ONLY, Audit, Can, Growth, R
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.blob_index import BlobIndex
 from titan.spec.manifest import Manifest
-from titan.spec.versions import Since7
+from titan.spec.versions import Since7, Since8
 
 
 class PublishArtifact(ClientCommand, frozen=True, kw_only=True, tag="artifact.publish"):
@@ -80,6 +80,19 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
     attempt: AttemptId
     manifest: Manifest
     taken_ms: int
+    is_own: Since8[bool] = (
+        False  # of a rank other than 0: without the files that it got from rank 0
+    )
+
+
+class KeepRankFiles(Command, frozen=True, kw_only=True, tag="attempt.rank_files"):
+    """A rank has succeeded. Its artifacts are kept until the leader merges those of all ranks."""
+
+    growth = Growth.ONGOING
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 8
+    attempt: AttemptId
+    manifest: Manifest
 
 
 class KeepLogs(ClientCommand, frozen=True, kw_only=True, tag="logs.keep"):

@@ -96,6 +96,8 @@ class Handover:
                 result = ResultRecord(end=execution.end, file=execution.value.name)
             if order is not None and (process or result):
                 # The inputs are in place. Without `checkpoint`, the next worker publishes what it finds.
-                order = msgspec.structs.replace(order, inputs={}, results=(), checkpoint=None)
+                order = msgspec.structs.replace(
+                    order, inputs={}, results=(), checkpoint=None, own_checkpoint=None
+                )
                 gpus = execution.gpus
                 yield Record(order=order, status=status, gpus=gpus, process=process, result=result)

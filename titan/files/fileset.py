@@ -335,10 +335,12 @@ async def store(
     put: Store,
     scratch: Path,
     with_metadata: bool = False,
+    unchanged: Collection[str] = (),
 ) -> Manifest:
     """Upload the files, which are sorted by path, with `put`. Returns their manifest.
 
     `scratch`: a folder for temporary files. `with_metadata`: the cluster can store times and links.
+    `unchanged`: see `FileMetadata`.
     """
     if is_listable(entries):
         manifest = await _store_each(found, entries, put=put)
@@ -352,6 +354,7 @@ async def store(
         times=() if manifest.listing else times,
         times_blob=await _store_value(times if manifest.listing else (), scratch / "times", put),
         links=await _store_value(links, scratch / "links", put),
+        unchanged=await _store_value(sorted(unchanged), scratch / "unchanged", put),
     )
     return msgspec.structs.replace(manifest, metadata=about)
 

@@ -234,6 +234,7 @@ class Master:
         raft, peers, config, now_ms = self.raft, self.member.peers, self.config, self.clock.now_ms
         pages = str(PublicUrl.parse(config.public_url))
         term.sessions.archives = BundleArchives(self.blobs)
+        term.sessions.rank_reports.blobs = self.blobs
         services = [
             KeyEscrow(term, self._keyring, self.keys),
             VersionUpgrade(term, raft, peers, self.status.version),

@@ -34,6 +34,7 @@ from titan.files.file_metadata import (
     restore_times,
 )
 from titan.files.fileset import all_found, hashed, look_at, store
+from titan.files.given_files import GIVEN_CHECKPOINT, own_checkpoint
 from titan.ids import Digest, RunId, is_digest
 from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LIST_PAGE_MAX, PACK_SPAN_BYTES
 from titan.project.bundle import bundle_project
@@ -41,6 +42,7 @@ from titan.sdk.blobs import BlobsApi
 from titan.sdk.left_files import LeftFilesApi
 from titan.spec.file_names import readable, to_name, to_text
 from titan.spec.globs import clean, matches
+from titan.spec.version_gates import Since
 
 UPLOADS: Final = "uploads/"  # keys of files that were uploaded by their own names
 
@@ -250,7 +252,10 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             )
         root, taken_ms = Path(folder), time.time_ns() // 1_000_000
         look = await asyncio.to_thread(look_at, root)
-        found = all_found(look)
+        # A rank other than 0 publishes only what it has written itself.
+        given = Path(os.environ.get("TITAN_CHECKPOINT_DIR", root)).parent / GIVEN_CHECKPOINT
+        is_own = given.exists() and await self._has_version(Since.RANK_CHECKPOINTS)
+        found = all_found(await asyncio.to_thread(own_checkpoint, given, look) if is_own else look)
         entries = await asyncio.to_thread(hashed, found)
         with tempfile.TemporaryDirectory(prefix="titan-") as scratch:
             with_metadata = await self._stores_metadata()
@@ -264,7 +269,9 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         if await asyncio.to_thread(look_at, root) != look:
             raise Conflict("files changed while being published", reason="changed")
         await self._write(
-            PublishCheckpoint(attempt=self._attempt, manifest=manifest, taken_ms=taken_ms)
+            PublishCheckpoint(
+                attempt=self._attempt, manifest=manifest, taken_ms=taken_ms, is_own=is_own
+            )
         )
 
     async def _put_path(self, digest: Digest, path: Path) -> None:

@@ -18,7 +18,7 @@ from titan.ids import Digest, is_digest
 from titan.limits import MANIFEST_BYTES_MAX, MANIFEST_FILES_MAX
 from titan.spec.messages import msg
 from titan.spec.portable import quoted
-from titan.spec.versions import Since7
+from titan.spec.versions import Since7, Since8
 
 _PATH_BYTES_MAX = 4096
 
@@ -44,6 +44,7 @@ class FileMetadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
     times: tuple[int, ...] = ()  # nanoseconds, one for each of the manifest's `files`
     times_blob: Digest = Digest("")  # instead, one for each entry of its listing
     links: Digest = Digest("")
+    unchanged: Since8[Digest] = Digest("")  # until ranks are merged: paths that rank 0 was given
 
 
 class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -59,6 +60,7 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     metadata: Since7[FileMetadata | None] = None
     transient: Since7[bool] = False  # a worker holds the blobs, and no master does
     transient_fingerprint: Since7[str] = ""  # its `fingerprint` before fast digests were replaced
+    clashes: Since8[tuple[str, ...]] = ()  # paths to which ranks wrote different contents
 
     @property
     def content(self) -> tuple[object, ...]:
@@ -88,7 +90,8 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def digests(self) -> Iterator[Digest]:
         """The blobs it needs, each once."""
         own = (self.listing, self.pack) if self.listing else (one.digest for one in self.files)
-        more = (self.metadata.times_blob, self.metadata.links) if self.metadata else ()
+        about = self.metadata
+        more = (about.times_blob, about.links, about.unchanged) if about else ()
         return iter(dict.fromkeys(digest for digest in (*own, self.output, *more) if digest))
 
 
@@ -157,7 +160,7 @@ def why_not_manifest(manifest: Manifest) -> str:
     if not is_listable(list(manifest.files)):
         return f"more than {MANIFEST_FILES_MAX} files; a larger set has its listing in a blob"
     if (about := manifest.metadata) is not None:
-        blobs = filter(None, (about.times_blob, about.links))
+        blobs = filter(None, (about.times_blob, about.links, about.unchanged))
         if len(about.times) != len(manifest.files) or not all(map(is_digest, blobs)):
             return "the metadata does not match the files"
     for entry in manifest.files:

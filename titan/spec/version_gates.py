@@ -119,3 +119,5 @@ class Since:
     TIME_LIMITS: Final = 7  # workers and pools can have a time limit
     REPLICAS: Final = 7  # services have replicas, and deploys are rollouts
     POOL_PROVIDERS: Final = 7  # providers are plug-ins that check their options and report progress
+
+    RANK_CHECKPOINTS: Final = 8  # every rank of a multi-node job has its own checkpoint

@@ -15,6 +15,7 @@ ON_WORKER: Final = "on_worker"  # after `LEFT_FILES`: its worker keeps large one
 NO_PROGRAM: Final = "no_program"  # followed by the name that is not in PATH
 
 LEFT_BEHIND: Final = "it left behind:"  # followed by the names of the files
+ONLY_RANK_0: Final = "only rank 0's files are kept"  # ends the remark of another rank
 
 
 def program_not_found(name: str, *, path: str) -> str:

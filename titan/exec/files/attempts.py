@@ -10,7 +10,7 @@ import contextlib
 import logging
 import os
 import stat
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -23,7 +23,7 @@ from titan.errors import DiskFull
 from titan.exec.attempt_errors import about, reason_of
 from titan.exec.blobs.cache import FileCache
 from titan.exec.blobs.master_links import MasterLinks
-from titan.exec.files import inputs
+from titan.exec.files import inputs, ranks
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
@@ -34,6 +34,7 @@ from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_o
 from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import Found, Incomplete, Store
+from titan.files.given_files import GIVEN_CHECKPOINT
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
     BLOB_SMALL_BYTES,
@@ -51,6 +52,7 @@ from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
 from titan.wire.attempt_details import LEFT_BEHIND, LEFT_FILES, ON_WORKER, Finding
+from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
@@ -95,7 +97,6 @@ class AttemptFiles:
         ] = {}  # ended attempts that wait for space on the masters
         self._queued: set[AttemptId] = set()
         self._transient = transient
-        self._peers = PeerFiles()
         self.values = CallValues(cache, transient)
         self.checkpoints = Checkpoints(
             put=self._put, publish=self._publish, scratch=scratch / "checkpoints", user=user
@@ -117,13 +118,22 @@ class AttemptFiles:
                 project=workspace.mtimes,
                 movable=order.last_inputs,
             )
-        if order.checkpoint is not None:
+        if order.rank:
+            own, folder = order.own_checkpoint or Manifest(), workspace.checkpoint
+            given = await inputs.place_all(own, folder, cache=self._cache, over=order.checkpoint)
+            await undisturbed(ranks.note_checkpoint, workspace, given)
+        elif order.checkpoint is not None:
             await inputs.place_all(order.checkpoint, workspace.checkpoint, cache=self._cache)
 
     def starts(self, order: RunAttempt, workspace: Workspace) -> None:
         """The process is about to start."""
-        if order.rank:
-            self._peers.starts(order, workspace)
+        if order.is_rank and order.spec.artifacts_out:
+            ranks.note_artifacts(order, workspace)
+        self.watch(order, workspace)
+
+    def watch(self, order: RunAttempt, workspace: Workspace) -> None:
+        """Publish the attempt's checkpoints from now on."""
+        if not ranks.keeps_checkpoint(order):
             return
         is_filled = order.checkpoint is not None
         self.checkpoints.watch(
@@ -132,6 +142,7 @@ class AttemptFiles:
             is_filled=is_filled,
             is_fenced=order.spec.isolation != "process",
             with_metadata=order.version >= Since.FILE_METADATA,
+            given=workspace.root / GIVEN_CHECKPOINT if order.rank else None,
         )
 
     def needs_finishing(
@@ -139,7 +150,8 @@ class AttemptFiles:
     ) -> bool:
         """Whether files have to be stored before the attempt's end may be told."""
         if went_well:
-            return bool(order.rank) or _has_artifacts(order) or workspace.has_large_output()
+            is_rank = order.is_rank or bool(order.rank)
+            return is_rank or _has_artifacts(order) or workspace.has_large_output()
         return (has_failed and _keeps_after_failure(order)) or self.checkpoints.has_news(
             order.attempt
         )
@@ -158,15 +170,13 @@ class AttemptFiles:
         An attempt that was cancelled or preempted has neither succeeded nor failed, and leaves no
         artifacts. `say` adds a line to its log.
         """
-        if order.rank:
-            return Ending(detail=await self._peers.remark(order, workspace))
-        if not went_well:
-            if self.checkpoints.has_news(order.attempt):
-                await self.checkpoints.publish(order.attempt)
-            if not (has_failed and _keeps_after_failure(order)):
-                return Ending()
-        else:
+        # A rank that has succeeded runs again if another one fails.
+        if (order.is_rank or not went_well) and self.checkpoints.has_news(order.attempt):
+            await self.checkpoints.publish(order.attempt)
+        if went_well:
             self._free_last_inputs(order)
+        elif not (has_failed and _keeps_after_failure(order)):
+            return Ending()
         writer = self._writer(order, say)
         put = writer.put if went_well else self._put
         is_fast = went_well and order.has_fast_digests
@@ -177,7 +187,7 @@ class AttemptFiles:
                     ending = await self._store_declared(order, workspace, put, is_fast=is_fast)
                 elif order.spec.keeps_files:
                     ending = await self._store_left_behind(order, workspace, say)
-                if went_well and not ending.cause and workspace.has_large_output():
+                if went_well and not (ending.cause or order.rank) and workspace.has_large_output():
                     beside = ending.artifacts or Manifest()
                     left = await self._store_output(order, workspace.output, beside, put)
                     ending = ending._replace(artifacts=left)
@@ -187,6 +197,9 @@ class AttemptFiles:
                 ending = self._not_stored(order.attempt, error)
         if not went_well and ending.cause == NOT_STORED:
             say(f"artifacts were not stored: {ending.detail}")
+        if went_well and not ending.cause and not ranks.keeps_checkpoint(order):
+            dropped = await asyncio.to_thread(ranks.dropped_by_old_masters, order, workspace)
+            ending = ending._replace(detail=dropped or ending.detail)
         return ending
 
     async def finish_call(self, order: RunAttempt, value: Path, *, digest: str = "") -> Ending:
@@ -236,7 +249,6 @@ class AttemptFiles:
     def over(self, attempt: AttemptId) -> None:
         """Nothing of the attempt is left."""
         self.checkpoints.forget(attempt)
-        self._peers.forget(attempt)
         self._waiting.pop(attempt, None)
 
     async def _store_declared(
@@ -258,7 +270,11 @@ class AttemptFiles:
             is_kept = error.found and _keeps_after_failure(order)
             rest = await self._store(order, error.found, self._put) if is_kept else None
             return Ending(rest, MISSING, str(error))
-        return Ending(await self._store(order, found, put, is_fast=is_fast), detail=_remark(astray))
+        unchanged: set[str] = set()
+        if order.is_rank:
+            found, unchanged = await asyncio.to_thread(ranks.artifacts_of, order, workspace, found)
+        left = await self._store(order, found, put, is_fast=is_fast, unchanged=unchanged)
+        return Ending(left, detail=_remark(astray))
 
     async def _store_left_behind(
         self, order: RunAttempt, workspace: Workspace, say: Callable[[str], None]
@@ -283,6 +299,10 @@ class AttemptFiles:
         except Exception as error:
             self._not_stored(order.attempt, error)
             left = None
+        if large and order.rank:  # clients fetch such files from the worker of rank 0 only
+            return Ending(
+                left, detail=f"too large to keep without --out: {_named(_top_names(large))}"
+            )
         if large and await self._keep_here(order, workspace, large, say):
             names = [*_top_names(large), *(one.path for one in found)]
             return Ending(left, detail=left_behind(names), finding=(LEFT_FILES, ON_WORKER))
@@ -307,7 +327,13 @@ class AttemptFiles:
         return False
 
     async def _store(
-        self, order: RunAttempt, found: Sequence[Found], put: Store, *, is_fast: bool = False
+        self,
+        order: RunAttempt,
+        found: Sequence[Found],
+        put: Store,
+        *,
+        is_fast: bool = False,
+        unchanged: Collection[str] = (),
     ) -> Manifest:
         size = sum(one.size for one in found)
         async with asyncio.timeout(OUTPUTS_TIMEOUT_S + size / UPLOAD_BYTES_PER_S_MIN):
@@ -317,7 +343,12 @@ class AttemptFiles:
             with_metadata = order.version >= Since.FILE_METADATA
             try:
                 return await fileset.store(
-                    found, entries, put=put, scratch=scratch, with_metadata=with_metadata
+                    found,
+                    entries,
+                    put=put,
+                    scratch=scratch,
+                    with_metadata=with_metadata,
+                    unchanged=unchanged,
                 )
             finally:
                 remove_tree(scratch)
@@ -456,48 +487,3 @@ def _has_artifacts(order: RunAttempt) -> bool:
 def _keeps_after_failure(order: RunAttempt) -> bool:
     is_job = order.spec.type != "service"
     return is_job and _has_artifacts(order) and order.version >= Since.FAILED_ARTIFACTS
-
-
-class PeerFiles:
-    """Only rank 0 of a multi-node job has its files stored. This tells users when another rank wrote
-    some.
-
-    What the checkpoint folders of ranks other than 0 held when they started.
-    """
-
-    def __init__(self) -> None:
-        self._before: dict[AttemptId, fileset.Look | None] = {}
-
-    def starts(self, order: RunAttempt, workspace: Workspace) -> None:
-        """The rank is about to start, or was taken over from an earlier worker process."""
-        self._before[order.attempt] = _look(workspace)
-
-    def forget(self, attempt: AttemptId) -> None:
-        """The attempt is over."""
-        self._before.pop(attempt, None)
-
-    async def remark(self, order: RunAttempt, workspace: Workspace) -> str:
-        """What the rank has written in vain; "" if nothing."""
-        written = await asyncio.to_thread(_artifacts, order, workspace)
-        if await asyncio.to_thread(_look, workspace) != self._before.get(order.attempt):
-            written.append("a checkpoint")
-        return f"wrote {' and '.join(written)}, but only rank 0's files are kept" if written else ""
-
-
-def _look(workspace: Workspace) -> fileset.Look | None:
-    try:
-        refuse_link(workspace.checkpoint)
-        return fileset.look_at(workspace.checkpoint)
-    except OSError:
-        return None  # the job has replaced the folder
-
-
-def _artifacts(order: RunAttempt, workspace: Workspace) -> list[str]:
-    patterns = order.rank_0_artifacts
-    try:
-        refuse_link(workspace.cwd)
-        found = fileset.find(workspace.cwd, patterns, optional=patterns) if patterns else []
-    except (OSError, fileset.Incomplete):
-        return ["artifacts"]
-    paths = [one.path for one in found if not one.is_folder]
-    return [f"{readable(paths[0])}{', …' * (len(paths) > 1)}"] if paths else []

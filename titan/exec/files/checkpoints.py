@@ -25,6 +25,7 @@ from titan.exec.attempt_errors import about, reason_of
 from titan.exec.host.job_user import JobUser
 from titan.exec.workspaces.workspace import refuse_link
 from titan.files.fileset import Look, Seen, Store, all_found, look_at, sha256_of, store
+from titan.files.given_files import own_checkpoint
 from titan.ids import AttemptId, Digest
 from titan.limits import MANIFEST_FILES_MAX
 from titan.spec.manifest import FileEntry, Manifest
@@ -46,6 +47,7 @@ class _Watched:
         self.digests: dict[Seen, Digest] = {}
         self.busy = asyncio.Lock()
         self.with_metadata = False  # whether the cluster stores modification times
+        self.given: Path | None = None  # of a rank other than 0: notes what is not its own
         self.complaint = ""  # what the log was told last
 
     @functools.cached_property
@@ -60,7 +62,8 @@ class _Watched:
         """What is in the folder now."""
         refuse_link(self.folder)
         with self.acting():
-            return look_at(self.folder)
+            look = look_at(self.folder)
+            return look if self.given is None else own_checkpoint(self.given, look)
 
     def open(self, source: Path) -> int:
         """A file that was seen there. Raises `OSError` when something else is in its place by now."""
@@ -94,12 +97,13 @@ class Checkpoints:
         is_filled: bool,
         is_fenced: bool = False,
         with_metadata: bool = False,
+        given: Path | None = None,
     ) -> None:
         """The attempt is about to start; what is in the folder now is what was published. `is_fenced`: it
         runs as the worker's user all the same."""
         user = None if is_fenced else self._user
         watched = self._watched[attempt] = _Watched(folder, attempt=attempt, user=user)
-        watched.with_metadata = with_metadata
+        watched.with_metadata, watched.given = with_metadata, given
         if is_filled:
             watched.published = watched.look()
 
@@ -176,8 +180,9 @@ class Checkpoints:
             manifest = await self._store(watched, look, taken, scratch)
         finally:
             await asyncio.to_thread(shutil.rmtree, scratch, ignore_errors=True)
+        is_own = watched.given is not None
         await self._publish(
-            PublishCheckpoint(attempt=attempt, manifest=manifest, taken_ms=taken_ms)
+            PublishCheckpoint(attempt=attempt, manifest=manifest, taken_ms=taken_ms, is_own=is_own)
         )
         watched.published = look
         watched.digests = {one.seen: taken[path].digest for path, one in look.items()}

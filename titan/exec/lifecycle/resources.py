@@ -215,12 +215,12 @@ class FileResource(Resource[Execution]):
 
     def acquire(self, execution: Execution) -> Wait | None:
         order = execution.order
-        if order.spec.artifacts_in or order.checkpoint is not None:
+        if order.spec.artifacts_in or order.checkpoint is not None or order.rank:
             return self.files.prepare(order, execution.workspace)
         return None
 
     def adopt(self, execution: Execution, record: Record) -> None:
-        self.files.starts(execution.order, execution.workspace)
+        self.files.watch(execution.order, execution.workspace)
 
     def release(self, execution: Execution) -> None:
         self.files.over(execution.key)

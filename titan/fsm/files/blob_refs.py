@@ -140,11 +140,15 @@ def batches_of(state: State, run: Run) -> Iterator[Iterable[Digest]]:
     yield of_run(msgspec.structs.replace(run, jobs={}))
     jobs = list(run.jobs.values())
     for start in range(0, len(jobs), _JOBS_PER_BATCH):
-        yield of_jobs(jobs[start : start + _JOBS_PER_BATCH])
+        batch = jobs[start : start + _JOBS_PER_BATCH]
+        yield of_jobs(batch)
+        for job in batch:
+            if job.live and (attempt := state.attempts.get(job.live)) and attempt.rank_files:
+                yield [digest for one in attempt.rank_files.values() for digest in one.digests]
     for manifest in list(state.artifacts.get(run.id, {}).values()):
         yield manifest.digests
     for checkpoint in list(state.checkpoints.get(run.id, {}).values()):
-        yield checkpoint.manifest.digests
+        yield checkpoint.digests
     for steps in list(state.steps.get(run.id, {}).values()):
         yield [step.blob for step in steps.made.values() if step.blob]
 

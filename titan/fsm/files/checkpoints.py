@@ -8,12 +8,13 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending
-from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import Checkpoint
-from titan.ids import JobId, RunId
+from titan.fsm.state.model import Attempt, Job, Run, State
+from titan.fsm.state.records import Checkpoint, RankCheckpoint
+from titan.ids import AttemptId, JobId, RunId
 from titan.limits import CHECKPOINT_KEEP_MS
-from titan.spec.manifest import why_not_manifest
+from titan.spec.manifest import Manifest, why_not_manifest
 from titan.spec.messages import msg
+from titan.spec.version_gates import Since
 
 
 @handles(PublishCheckpoint)
@@ -23,8 +24,8 @@ def publish_checkpoint(state: State, cmd: PublishCheckpoint, at: Stamp) -> Outco
     if refusal is not None:
         return refusal
     attempt = state.attempts[cmd.attempt]
-    if attempt.rank:
-        return Applied(False)  # a multi-node job has one checkpoint, that of rank 0
+    if attempt.rank and not (cmd.is_own or _is_on_old_worker(state, attempt)):
+        return Applied(False)  # from an older SDK; the worker publishes the rank's own files
     problem = why_not_manifest(cmd.manifest)
     if problem:
         return Rejected("invalid", problem)
@@ -34,6 +35,8 @@ def publish_checkpoint(state: State, cmd: PublishCheckpoint, at: Stamp) -> Outco
             "unknown_blob", msg("blob {} not found on any master; upload it first", unknown)
         )
     turn = Turn(state, at)
+    if attempt.rank:
+        return turn.done(_publish_for_rank(turn, attempt, cmd))
     old = state.checkpoints.get(attempt.run, {}).get(attempt.job)
     if old is not None and old.attempt == cmd.attempt and old.taken_ms > cmd.taken_ms:
         return turn.done(False)
@@ -41,9 +44,28 @@ def publish_checkpoint(state: State, cmd: PublishCheckpoint, at: Stamp) -> Outco
     if old is not None:
         blob_refs.release(turn, old.manifest.digests)
     state.checkpoints.setdefault(attempt.run, {})[attempt.job] = Checkpoint(
-        cmd.manifest, cmd.attempt, cmd.taken_ms, at.now_ms
+        cmd.manifest, cmd.attempt, cmd.taken_ms, at.now_ms, ranks=old.ranks if old else {}
     )
     return turn.done(True)
+
+
+def _is_on_old_worker(state: State, attempt: Attempt) -> bool:
+    since = Since.RANK_CHECKPOINTS
+    return state.version >= since and 0 < state.workers[attempt.worker].reads < since
+
+
+def _publish_for_rank(turn: Turn, attempt: Attempt, cmd: PublishCheckpoint) -> bool:
+    none_yet = Checkpoint(Manifest(), AttemptId(0), 0, turn.at.now_ms)
+    whole = turn.state.checkpoints.setdefault(attempt.run, {}).setdefault(attempt.job, none_yet)
+    old = whole.ranks.get(attempt.rank)
+    if old is not None and old.attempt == cmd.attempt and old.taken_ms > cmd.taken_ms:
+        return False
+    blob_refs.hold(turn.state, cmd.manifest.digests)
+    if old is not None:
+        blob_refs.release(turn, old.manifest.digests)
+    is_mixed = not cmd.is_own and attempt.number > 1  # the first attempt was given nothing
+    whole.ranks[attempt.rank] = RankCheckpoint(cmd.manifest, cmd.attempt, cmd.taken_ms, is_mixed)
+    return True
 
 
 def job_is_over(turn: Turn, run: Run, job: Job) -> None:
@@ -67,7 +89,7 @@ def discard(turn: Turn, run: RunId, job: JobId) -> None:
     of_run = turn.state.checkpoints.get(run, {})
     if job not in of_run:
         return
-    blob_refs.release(turn, of_run.pop(job).manifest.digests)
+    blob_refs.release(turn, of_run.pop(job).digests)
     if not of_run:
         del turn.state.checkpoints[run]
 
@@ -75,4 +97,4 @@ def discard(turn: Turn, run: RunId, job: JobId) -> None:
 def run_is_forgotten(turn: Turn, run: RunId) -> None:
     """The run is gone: so are its checkpoints."""
     for checkpoint in turn.state.checkpoints.pop(run, {}).values():
-        blob_refs.release(turn, checkpoint.manifest.digests)
+        blob_refs.release(turn, checkpoint.digests)

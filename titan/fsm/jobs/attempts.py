@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from titan.api.blockers import BlockerKind
+from titan.api.files import KeepRankFiles
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.states import AttemptRecord, JobState, RankRecord
 from titan.fsm.blockers.find import first_blocker, may_be_limited
 from titan.fsm.budgets import payments
 from titan.fsm.coordination import locks
-from titan.fsm.files import artifacts
+from titan.fsm.files import artifacts, blob_refs
 from titan.fsm.files import log_packs as logs
 from titan.fsm.inputs import cache, code, progress
 from titan.fsm.jobs import call_records, ranks
@@ -290,6 +291,23 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     return turn.done()
 
 
+@handles(KeepRankFiles)
+def keep_rank_files(state: State, cmd: KeepRankFiles, at: Stamp) -> Outcome:
+    """Hold the artifacts of a rank for as long as its job's attempt is live."""
+    attempt = state.attempts.get(cmd.attempt)
+    if attempt is None:
+        return NOT_LIVE
+    if not ranks.is_rank(attempt) or cmd.manifest.transient:
+        return Rejected("invalid", "only ranks leave such files, and on the masters")
+    if problem := artifacts.why_not_outputs(state, cmd.manifest):
+        return Rejected("invalid", problem)
+    first = ranks.first_of(state, attempt)
+    if attempt.rank not in first.rank_files:
+        first.rank_files[attempt.rank] = cmd.manifest
+        blob_refs.hold(state, cmd.manifest.digests)
+    return Turn(state, at).done()
+
+
 def _complete_rank(turn: Turn, attempt: Attempt, cmd: FinishAttempt) -> None:
     """A rank other than 0 has succeeded: its worker is free, and the job goes on."""
     run, first = turn.state.runs[attempt.run], ranks.first_of(turn.state, attempt)
@@ -561,6 +579,8 @@ def _close(
                 AttemptRevoked(peer.id, run.id, job.id, peer.worker, ranks.PEER_ENDED)
             )
         ranks.note_end(first, attempt.rank, exit_code=exit_code, cause=cause, log_bytes=log_bytes)
+        for manifest in first.rank_files.values():
+            blob_refs.release(turn, manifest.digests)
     _vacate(turn, attempt, job)
     if job.id in run.services:
         service_life.down(turn, run.services[job.id], detail=detail)

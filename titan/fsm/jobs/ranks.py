@@ -1,8 +1,9 @@
 """Multi-node jobs: one `Attempt` per rank, each on its own worker. `attempts.py` opens and closes them.
 
 The ranks of a try have consecutive ids and share a number and a fence. Rank 0 stands for the job: it is
-`Job.live`, holds the rendezvous port, records how the other ranks end, and supplies the output, the
-artifacts and the checkpoint. Its success is accepted last. Any other end of any rank ends all of them.
+`Job.live`, holds the rendezvous port, records how the other ranks end, and supplies the output.
+Its success is accepted last. Any other end of any rank ends all of them. The leader merges the artifacts
+of all ranks into the report that ends the job's attempt (`titan/master/leader/rank_reports.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import msgspec
 from titan.api.states import AttemptRecord, RankRecord
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Attempt, Demand, Job, State
+from titan.fsm.state.records import RankCheckpoint
 from titan.ids import AttemptId
 from titan.spec.messages import amount_of
 
@@ -44,6 +46,12 @@ def peers_of(state: State, attempt: Attempt) -> list[Attempt]:
 def has_offline_peer(state: State, attempt: Attempt) -> bool:
     """Whether the worker of another live rank is disconnected."""
     return any(not state.workers[peer.worker].online for peer in peers_of(state, attempt))
+
+
+def checkpoint_of(state: State, attempt: Attempt) -> RankCheckpoint | None:
+    """Return what a rank other than 0 has saved itself."""
+    checkpoint = state.checkpoints.get(attempt.run, {}).get(attempt.job)
+    return None if checkpoint is None else checkpoint.ranks.get(attempt.rank)
 
 
 def note_end(

@@ -76,7 +76,7 @@ from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.objects import StoredObject
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -242,6 +242,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     rank: Since7[int] = 0  # in a multi-node job: see `jobs/ranks.py`
     ranks: Since7[tuple[RankRecord, ...]] = ()  # of rank 0 only: all of them
     building: Since7[str] = ""  # its environment or setup, while it waits for that
+    rank_files: Since8[dict[int, Manifest]] = {}  # of rank 0 only: what the ranks have left so far
 
 
 class LostAttempt(msgspec.Struct, kw_only=True):

@@ -15,7 +15,7 @@ from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
 from titan.spec.service import ReplicasSpec
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -77,6 +77,15 @@ class ArtifactKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
     job: JobId = JobId("")
 
 
+class RankCheckpoint(msgspec.Struct, frozen=True, array_like=True):
+    """The files that a rank other than 0 has written itself and published last."""
+
+    manifest: Manifest
+    attempt: AttemptId
+    taken_ms: int
+    is_mixed: bool = False  # an older worker has included those that the rank got from rank 0
+
+
 class Checkpoint(msgspec.Struct, array_like=True):
     """The files that a job's attempts have published last."""
 
@@ -85,6 +94,18 @@ class Checkpoint(msgspec.Struct, array_like=True):
     taken_ms: int  # by the clock of the worker: orders what one attempt has published
     published_ms: int
     expires_ms: int = 0  # once the job is over
+    ranks: Since8[dict[int, RankCheckpoint]] = {}  # the fields above are those of rank 0
+
+    @property
+    def digests(self) -> list[Digest]:
+        """The blobs that it holds, once for each rank that needs them."""
+        manifests = (self.manifest, *(one.manifest for one in self.ranks.values()))
+        return [digest for manifest in manifests for digest in manifest.digests]
+
+    @property
+    def last_attempt(self) -> AttemptId:
+        """The newest attempt, of any rank, that has published."""
+        return max([self.attempt, *(one.attempt for one in self.ranks.values())])
 
 
 class TailLog(msgspec.Struct, frozen=True, array_like=True, gc=False):

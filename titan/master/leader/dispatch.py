@@ -158,7 +158,9 @@ def _order(
         results=_results(state, run, spec.call) if spec.call is not None else (),
         large_results=_large_results(state, run, spec.call) if spec.call is not None else {},
     )
-    return order_for_rank(state, attempt, order) if attempt.rank or attempt.ranks else order
+    if attempt.rank or attempt.ranks:
+        return order_for_rank(state, attempt, order, reads=reads)
+    return order
 
 
 def _has_result(state: State, run: Run, job: Job) -> bool:
@@ -196,12 +198,27 @@ def _inputs(state: State, run: Run, spec: JobSpec) -> dict[JobId, Manifest]:
     names = [JobId(name) for name in needs_of(spec.artifacts_in)]
     sources = {name: source_of(run, spec, name).id for name in names if name in run.jobs}
     found = {name: left[one] for name, one in sources.items() if one in left}
+    for name, manifest in found.items():
+        _refuse_clashes(spec, name, manifest)
     for name in names:
         if name in run.foreach and sources.get(name, name) == name:
             wanted = [one for one in map(read_input, spec.artifacts_in) if one.job == name]
             those = {one: left[one] for one in instances(run, name) if one in left}
+            for manifest in those.values():
+                _refuse_clashes(spec, name, manifest)
             found |= _narrowed(those, [one.pattern for one in wanted])
     return found
+
+
+def _refuse_clashes(spec: JobSpec, source: JobId, manifest: Manifest) -> None:
+    """Raises `ExpressionError` if the job takes a path about which the source's ranks disagree."""
+    for path in manifest.clashes:
+        patterns = (one.pattern for one in map(read_input, spec.artifacts_in) if one.job == source)
+        if first_match(patterns, path) is not None:
+            raise ExpressionError(
+                f"{path!r} comes from several ranks of job '{source}', with different content; "
+                f"name files by $NODE_RANK, or take one version, as in '{source}:rank-0/{path}'"
+            )
 
 
 def _narrowed(left: dict[JobId, Manifest], patterns: list[str]) -> dict[JobId, Manifest]:

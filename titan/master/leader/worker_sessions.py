@@ -44,6 +44,7 @@ from titan.master.leader.bundle_archives import BundleArchives, unreadable_bundl
 from titan.master.leader.dispatch import kill_message, run_message
 from titan.master.leader.last_inputs import with_last_inputs
 from titan.master.leader.proposer import Answer
+from titan.master.leader.rank_reports import RankReports
 from titan.master.secrets import Secrets
 from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
@@ -219,7 +220,7 @@ class WorkerSessions:
         self.archives: BundleArchives | None = None  # the master sets it
         self._masters = masters
         self._by_worker: dict[WorkerId, WorkerSession] = {}
-        self._rank_reports = ranks.RankReports(leadership)
+        self.rank_reports = RankReports(leadership)
         self._preparing: set[asyncio.Task[None]] = set()
 
     def get(self, worker: WorkerId) -> WorkerSession | None:
@@ -413,7 +414,8 @@ class WorkerSessions:
         return msgspec.structs.replace(order, token=self._token_of(attempt))
 
     def _may_start_rank(self, session: WorkerSession, attempt: Attempt) -> bool:
-        if why := ranks.why_unreachable(self._state, attempt):
+        why = ranks.why_unreachable(self._state, attempt)
+        if why := why or ranks.why_not_resumed(self._state, attempt, reads=session.reads):
             self._never_start(session, attempt, cause="start_failed", detail=why)
             return False
         if ranks.has_missed_start(self._state, attempt):
@@ -496,8 +498,6 @@ class WorkerSessions:
             store_ms=message.store_ms,
             finding=message.finding,
         )
-        if self._state.version < VERSION:  # the result itself must not wait for an upgrade
-            finish = known_to(finish, version=self._state.version)
         self._report(session, finish, then=lambda: session.confirm(message.attempt))
 
     def on_released(self, session: WorkerSession, message: AttemptReleased) -> None:
@@ -515,11 +515,16 @@ class WorkerSessions:
         *,
         then: Callable[[], None] = lambda: None,
     ) -> None:
+        def propose(due: FinishAttempt | ReleaseAttempt) -> None:
+            if self._state.version < VERSION:  # the result itself must not wait for an upgrade
+                due = known_to(due, version=self._state.version)
+            self._insist(session, due, then=then)
+
         live = self._state.attempts.get(end.attempt)
         if live is not None and (live.rank or live.ranks):
-            self._rank_reports.when_due(end, lambda: self._insist(session, end, then=then))
+            self.rank_reports.when_due(end, propose)
         else:
-            self._insist(session, end, then=then)
+            propose(end)
 
     def on_result_lost(self, session: WorkerSession, message: ResultLost) -> None:
         """Drop the result, so that it is recomputed before the job's next attempt."""
@@ -679,6 +684,7 @@ class WorkerSessions:
         """The leadership is over: let every worker look for the new leader."""
         for task in self._preparing:
             task.cancel()
+        self.rank_reports.close()
         sessions, self._by_worker = list(self._by_worker.values()), {}
         for session in sessions:
             session.is_heard = session.is_open = False

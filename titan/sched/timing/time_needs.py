@@ -109,7 +109,7 @@ class TimeNeeds:
     def _has_saved(self, run: Run, job: Job, record: AttemptRecord) -> bool:
         """Whether the attempt left a checkpoint or a step, or the job has added others to the run."""
         checkpoint = self._state.checkpoints.get(run.id, {}).get(job.id)
-        if checkpoint is not None and checkpoint.attempt >= record.attempt:
+        if checkpoint is not None and checkpoint.last_attempt >= record.attempt:
             return True
         steps = self._state.steps.get(run.id, {}).get(job.id)
         if steps and steps.made and next(reversed(steps.made.values())).attempt >= record.attempt:

@@ -171,8 +171,8 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     token: str = ""  # what the job shows to a safe cluster; an older leader gives none
     secrets: dict[str, str] = {}  # what `spec.secrets` refers to; only for workers that read that
     borrows_cards: bool = False  # it may have GPUs of attempts that wait
-    rank: int = 0  # in a multi-node job; only rank 0 publishes checkpoints
-    rank_0_artifacts: tuple[str, ...] = ()  # for other ranks: patterns whose files are not stored
+    rank: int = 0  # in a multi-node job
+    rank_0_artifacts: tuple[str, ...] = ()  # from masters of version 7, which keep no other rank's
     version: int = msgspec.field(default=0, name="v")  # of the cluster; 0 from masters before 7
     is_transient: bool = False  # its result stays on the worker
     held_inputs: tuple[HeldInputs, ...] = ()  # where its transient inputs are
@@ -180,6 +180,8 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     services: dict[str, ServiceRoute] = {}  # by variable; `env` has their direct addresses
     is_recomputed: bool = False  # its result is compared with a lost transient one
     last_inputs: tuple[Digest, ...] = ()  # large inputs that no other job of the run still needs
+    is_rank: bool = False  # its artifacts are merged with those of other ranks
+    own_checkpoint: Manifest | None = None  # of a rank other than 0: laid over `checkpoint`
 
     @property
     def has_fast_digests(self) -> bool:

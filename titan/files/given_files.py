@@ -1,0 +1,57 @@
+"""Files that a rank of a multi-node job was given and has not changed. They are not its own work.
+
+Every rank gets the project, the inputs and the checkpoint of rank 0. Its unchanged copy must never replace
+what another rank has written. The notes lie in the workspace, where a restarted worker and the task's SDK
+find them. Everything blocks.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from titan.files.fileset import Found, Look, all_found
+from titan.limits import METADATA_BYTES_MAX
+
+GIVEN_CHECKPOINT: Final = "given-checkpoint"  # names of the notes, beside the folders
+GIVEN_ARTIFACTS: Final = "given-artifacts"
+
+_decode: Final = msgspec.msgpack.Decoder(dict[str, tuple[int, int]]).decode
+
+
+def note(path: Path, found: Iterable[Found]) -> None:
+    """Record these files as they are now, before the job starts."""
+    path.write_bytes(msgspec.msgpack.encode({one.path: _stamp(one) for one in found}))
+    path.chmod(0o644)
+
+
+def unchanged(path: Path, found: Iterable[Found]) -> set[str]:
+    """The paths among `found` that are still as noted. Raises `OSError`."""
+    # The job may have put anything in the place of the note.
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        try:
+            given = _decode(file.read(METADATA_BYTES_MAX) or b"")
+        except msgspec.DecodeError:
+            raise OSError(f"{path.name} in the job's workspace is damaged") from None
+    return {one.path for one in found if given.get(one.path) == _stamp(one)}
+
+
+def own_paths(path: Path, found: Iterable[Found]) -> set[str]:
+    """The paths that are new or changed, with the folders above them. Raises `OSError`."""
+    listed = list(found)
+    own = {one.path for one in listed} - unchanged(path, listed)
+    return own | {name[:at] for name in own for at, char in enumerate(name) if char == "/"}
+
+
+def own_checkpoint(path: Path, look: Look) -> Look:
+    """The part of a checkpoint folder that the rank has written. Raises `OSError`."""
+    return {name: look[name] for name in own_paths(path, all_found(look))}
+
+
+def _stamp(one: Found) -> tuple[int, int]:
+    # Not the inode's change time: handing the workspace to the job's user sets that.
+    return (-1, 0) if one.is_folder else (one.size, one.mtime_ns)

@@ -1,0 +1,274 @@
+"""When the end of a rank is proposed, and with which files.
+
+When one rank disappears, the others fail with connection errors, often before the leader knows why. Their
+reports are held until the cause is in the log, so that a lost worker or a preemption spends no retry.
+The report that ends a try first lets the other ranks stop and publish their last checkpoints, and takes
+the artifacts of all. A held result stays in its worker's outbox, and therefore survives a failover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from titan.api.files import KeepRankFiles
+from titan.api.jobs import FinishAttempt, ReleaseAttempt
+from titan.backoff import Backoff
+from titan.errors import TitanError
+from titan.fsm.jobs import ranks
+from titan.fsm.jobs.filling import filled_spec
+from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state.model import Attempt
+from titan.ids import AttemptId, Digest
+from titan.limits import OUTPUTS_TIMEOUT_S, RANK_REPORT_HOLD_S, RANK_STOP_WAIT_S
+from titan.master.leader import rank_files
+from titan.spec.globs import matches
+from titan.spec.manifest import Manifest
+from titan.spec.model import optional_artifacts
+from titan.spec.operations import ExpressionError
+from titan.wire.attempt_details import LEFT_FILES, ONLY_RANK_0
+from titan.wire.messages import Retract
+
+if TYPE_CHECKING:
+    from titan.master.blobs.keeper import BlobKeeper
+    from titan.master.leader.leadership import Leadership
+
+Report = FinishAttempt | ReleaseAttempt
+
+_POLL_S: Final = 0.05
+_BACKOFF_S: Final = Backoff(0.1, cap=5.0)
+_NOT_STORED: Final = "artifacts_not_stored"
+
+
+class _Held(NamedTuple):
+    report: Report
+    propose: Callable[[Report], None]
+    task: asyncio.Task[None]
+
+
+class RankReports:
+    """Holds the reports of ranks whose meaning depends on their peers; at most one per live rank."""
+
+    blobs: BlobKeeper  # the master sets it
+
+    def __init__(self, leadership: Leadership) -> None:
+        self._leadership = leadership
+        self._held: dict[AttemptId, _Held] = {}
+        self._enders: dict[AttemptId, AttemptId] = {}  # by rank 0: the rank that ends the try
+
+    def when_due(self, report: Report, propose: Callable[[Report], None]) -> None:
+        """Call `propose` once the report need not wait, unless a repeat of it comes first."""
+        if (held := self._held.get(report.attempt)) is not None:
+            self._held[report.attempt] = held._replace(propose=propose)
+            return
+        attempt = self._leadership.state.attempts[report.attempt]
+        task = asyncio.create_task(self._hold(attempt, report), name=f"end of rank {attempt.id}")
+        self._held[report.attempt] = _Held(report, propose, task)
+
+    def close(self) -> None:
+        """The leadership is over."""
+        for held in self._held.values():
+            held.task.cancel()
+
+    async def _hold(self, attempt: Attempt, report: Report) -> None:
+        try:
+            if isinstance(report, FinishAttempt) and _is_success(report):
+                report = await self._succeeded(attempt, report)
+            if not _is_success(report):
+                await self._stop_peers(attempt, report)
+            is_last = not (attempt.rank and _is_success(report))
+            if is_last and isinstance(report, FinishAttempt) and self._is_live(attempt):
+                report = await self._merged(attempt, report)
+            self._held[attempt.id].propose(report)
+        finally:
+            del self._held[attempt.id]
+
+    # --- waiting ------------------------------------------------------------------------------
+
+    def _is_live(self, attempt: Attempt) -> bool:
+        return attempt.id in self._leadership.state.attempts
+
+    def _peers(self, attempt: Attempt) -> list[Attempt]:
+        return ranks.peers_of(self._leadership.state, attempt) if self._is_live(attempt) else []
+
+    async def _while(
+        self, condition: Callable[[], object], *, limit_s: float | None = None
+    ) -> None:
+        """Without a limit, the end of the ranks ends the wait."""
+        began_s = time.monotonic()
+        while condition() and (limit_s is None or time.monotonic() < began_s + limit_s):
+            await asyncio.sleep(_POLL_S)
+
+    async def _stop_peers(self, attempt: Attempt, report: Report) -> None:
+        """Return when the other ranks have stopped, or when another report has ended the try."""
+        leadership = self._leadership
+        if isinstance(report, FinishAttempt):
+            await self._while(
+                lambda: any(map(self._is_leaving, self._peers(attempt))), limit_s=RANK_REPORT_HOLD_S
+            )
+        live = leadership.state.attempts
+        self._enders = {first: one for first, one in self._enders.items() if first in live}
+        if self._enders.setdefault(AttemptId(attempt.id - attempt.rank), attempt.id) != attempt.id:
+            await self._while(lambda: self._is_live(attempt), limit_s=2 * RANK_STOP_WAIT_S)
+            return
+        told: dict[AttemptId, object] = {}
+
+        def stop_running() -> bool:
+            running = [
+                peer
+                for peer in self._peers(attempt)
+                if peer.id not in self._held and leadership.state.workers[peer.worker].online
+            ]
+            for peer in running:
+                session = leadership.sessions.get(peer.worker)
+                if session is not None and session.is_open and told.get(peer.id) is not session:
+                    told[peer.id] = session
+                    session.tell(
+                        Retract(attempt=peer.id, epoch=leadership.epoch, is_displaced=True)
+                    )
+            return any(leadership.sessions.get(peer.worker) is not None for peer in running)
+
+        await self._while(stop_running, limit_s=RANK_STOP_WAIT_S)
+
+    def _is_leaving(self, peer: Attempt) -> bool:
+        """Whether the log is about to say that the rank was lost, given back or preempted."""
+        leadership = self._leadership
+        if not leadership.state.workers[peer.worker].online:
+            return False  # it says so already
+        return (
+            leadership.sessions.get(peer.worker) is None
+            or peer.worker in leadership.stopping
+            or leadership.has_displaced(peer.id)
+        )
+
+    # --- files --------------------------------------------------------------------------------
+
+    async def _succeeded(self, attempt: Attempt, report: FinishAttempt) -> FinishAttempt:
+        """Return the report to propose. It is a failure if the rank's files cannot be kept."""
+        if report.detail.endswith(ONLY_RANK_0) and not report.detail.startswith("wrote a check"):
+            why = f"{report.detail}, because it started before the masters were upgraded"
+            return _failed(report, cause=_NOT_STORED, detail=why)
+        if report.artifacts is not None and report.artifacts.count:
+            if self._leadership.state.version >= KeepRankFiles.since:
+                report = await self._kept(attempt, report, report.artifacts)
+            elif attempt.rank:
+                report = await self._checked_for_old_masters(attempt, report)
+        if not attempt.rank and _is_success(report):
+            await self._while(lambda: self._peers(attempt))
+        return report
+
+    async def _kept(self, attempt: Attempt, report: FinishAttempt, left: Manifest) -> FinishAttempt:
+        """Put the files into the state: other ranks may outlast this leader, and the blobs' leases."""
+        keep, retries = KeepRankFiles(attempt=attempt.id, manifest=left), 0
+        while self._is_live(attempt):
+            try:
+                outcome = (await self._leadership.propose(keep)).outcome
+            except TitanError:
+                pass
+            else:
+                if not isinstance(outcome, Rejected):
+                    break
+                if outcome.code == "invalid":
+                    return _failed(report, cause="artifacts_lost", detail=outcome.why)
+            await asyncio.sleep(_BACKOFF_S.delay(retries))
+            retries += 1
+        return report
+
+    async def _checked_for_old_masters(
+        self, attempt: Attempt, report: FinishAttempt
+    ) -> FinishAttempt:
+        """Before version 8 only the files of rank 0 can be kept. Fail if they lack any of this rank's."""
+        first = AttemptId(attempt.id - attempt.rank)
+        await self._while(lambda: self._is_live(attempt) and first not in self._held)
+        zero = self._held[first].report if first in self._held else None
+        if not isinstance(zero, FinishAttempt) or not _is_success(zero):
+            await self._while(lambda: self._is_live(attempt))
+            return report
+        assert report.artifacts is not None
+        parts = {0: zero.artifacts or Manifest(), attempt.rank: report.artifacts}
+        try:
+            union = await rank_files.union_of(self.blobs, parts)
+        except (TitanError, OSError, ValueError) as error:
+            return _failed(report, cause=_NOT_STORED, detail=str(error))
+        versions = {f"rank-{attempt.rank}/{path}" for path in union.differing}
+        for path, one in union.files.items():
+            if one.rank and one.entry.digest and path not in versions:
+                why = f"{path!r} can be kept only after all masters are upgraded"
+                is_declared = LEFT_FILES not in report.finding
+                return _failed(report, cause=_NOT_STORED, detail=why) if is_declared else report
+        if union.differing:
+            return replace(report, detail=f"wrote {union.differing[0]}, but {ONLY_RANK_0}")
+        return report
+
+    async def _merged(self, attempt: Attempt, report: FinishAttempt) -> FinishAttempt:
+        """The report that ends the try, with the files of all ranks that have left any."""
+        state = self._leadership.state
+        first = ranks.first_of(state, attempt)
+        parts = dict(first.rank_files)
+        for rank in range(len(first.ranks)):
+            held = self._held.get(AttemptId(first.id + rank))
+            if held and isinstance(held.report, FinishAttempt) and held.report.artifacts:
+                parts[rank] = held.report.artifacts
+        run = state.runs[attempt.run]
+        spec = decode_spec(run.jobs[attempt.job])
+        if spec.expressions:
+            with suppress(ExpressionError):  # then no rank has started
+                spec = filled_spec(state, run, spec)
+        if not parts and not spec.artifacts_out:
+            return report
+        began_s, retries = time.monotonic(), 0
+        while True:
+            try:
+                union = await rank_files.union_of(self.blobs, parts)
+                report = await self._with_files(report, union, parts=parts)
+                break
+            except (TitanError, OSError, ValueError) as error:
+                is_passing = isinstance(error, TitanError) and error.retryable
+                if not _is_success(report):
+                    return report
+                if not is_passing or time.monotonic() > began_s + OUTPUTS_TIMEOUT_S:
+                    if not spec.artifacts_out:  # undeclared files never fail a job
+                        return replace(report, detail=f"{error}, so {ONLY_RANK_0}")
+                    return _failed(report, cause=_NOT_STORED, detail=str(error))
+            await asyncio.sleep(_BACKOFF_S.delay(retries))
+            retries += 1
+        required = [one for one in spec.artifacts_out if one not in optional_artifacts(spec)]
+        missing = [one for one in required if not any(matches(one, at) for at in union.files)]
+        if missing and _is_success(report):
+            why = f"no file matches {', '.join(map(repr, missing))} on any rank"
+            return _failed(report, cause="artifact_missing", detail=why)
+        if spec.keeps_files and not spec.artifacts_out and union.files and not report.finding:
+            return replace(report, finding=(LEFT_FILES,))
+        return report
+
+    async def _with_files(
+        self, report: FinishAttempt, union: rank_files.Union, *, parts: dict[int, Manifest]
+    ) -> FinishAttempt:
+        if not any(one.rank for one in union.files.values()):
+            left = parts.get(0)
+            if left is not None and left.metadata is not None:
+                left = replace(left, metadata=replace(left.metadata, unchanged=Digest("")))
+        else:
+            left = await rank_files.store(self.blobs, union)
+        if left is not None and report.artifacts is not None:
+            own = report.artifacts
+            left = replace(left, output=own.output, output_size=own.output_size)
+        if _is_success(report) and union.differing:
+            more = f" and {len(union.differing) - 1} more" * (len(union.differing) > 1)
+            remark = f"ranks differ in {union.differing[0]}{more}; each version is in rank-N/"
+            report = replace(report, detail="; ".join(filter(None, (report.detail, remark))))
+        return replace(report, artifacts=left)
+
+
+def _is_success(report: Report) -> bool:
+    return isinstance(report, FinishAttempt) and not report.exit_code and not report.cause
+
+
+def _failed(report: FinishAttempt, *, cause: str, detail: str) -> FinishAttempt:
+    return replace(report, exit_code=1, cause=cause, detail=detail)
