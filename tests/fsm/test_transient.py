@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,7 +21,7 @@ from titan.fsm.state.model import is_ready
 from titan.limits import LAST_INPUT_BYTES_MIN
 from titan.master.leader.dispatch import run_message
 from titan.master.leader.last_inputs import with_last_inputs
-from titan.master.leader.transient import lost_in_restart, may_stay
+from titan.master.leader.transient import ResultCollector, lost_in_restart, may_stay
 from titan.sched.placing.locality import nearest
 from titan.spec.manifest import FileEntry, Manifest, manifest_of
 from titan.spec.model import Call, JobSpec
@@ -300,3 +301,19 @@ def test_only_the_last_consumer_may_take_a_large_input(cache_ms: int) -> None:
     assert last_inputs("b") == last_inputs("c") == ()
     case.finish("b")
     assert last_inputs("c") == (() if cache_ms else (large.output,))
+
+
+async def test_a_recomputed_input_is_kept_until_its_lost_consumers_are_recomputed() -> None:
+    case = Case(call("a"), call("b", "a"), call("c", "a"), call("d", "b", "c"), call("e", "c", "d"))
+    for name in "abcd":
+        case.finish(name, value(name))
+    case.drop("a", "b", "c", "d")
+    for name in "ec":
+        assert not case.start(name)
+    for name in "ac":
+        case.finish(name, value(name))
+    collector = ResultCollector(SimpleNamespace(state=case.machine.state))
+    assert not (await collector._unneeded(case.machine.run(case.run))).results
+    assert not case.start("d")
+    case.finish("b", value("b"))
+    assert list((await collector._unneeded(case.machine.run(case.run))).results) == ["a"]

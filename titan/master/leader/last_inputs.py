@@ -22,6 +22,8 @@ def with_last_inputs(state: State, order: RunAttempt) -> RunAttempt:
     """Returns the order with its `last_inputs`."""
     if not order.inputs and not order.large_results:
         return order
+    if order.is_recomputed:  # a completed consumer of its inputs may have to run again too
+        return order
     run = state.runs[order.run]
     job = run.jobs[state.attempts[order.attempt].job]
     last: list[Digest] = []

@@ -18,6 +18,7 @@ from titan.api.transient import DropResults
 from titan.errors import AccessDenied, NotFound, Unavailable
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State
+from titan.fsm.state.records import instance_id
 from titan.fsm.transient import consumers, held
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import (
@@ -192,12 +193,27 @@ class ResultCollector(LeaderService):
                 needed.update(consumers.consumed_by(run, job))
             if count % TRANSIENT_SCAN_JOBS == 0:
                 await asyncio.sleep(0)
+        await self._add_inputs_of_missing(run, needed)
         unneeded = {
             name: one.attempt
             for name, one in rows.items()
             if not any(known in needed for known in consumers.names_of(run, name))
         }
         return DropResults(run=run.id, results=unneeded)
+
+    async def _add_inputs_of_missing(self, run: Run, needed: dict[JobId, None]) -> None:
+        """A needed result that is gone will be recomputed, though its job may not be reopened yet."""
+        state, names = self.term.state, list(needed)
+        for count, name in enumerate(names, start=1):
+            listed = run.foreach[name].listed if name in run.foreach else 0
+            for one in (name, *[instance_id(name, place) for place in range(listed)]):
+                job = run.jobs.get(one)
+                if job and held.is_transient(state, run, one) and not held.holder(state, run, one):
+                    more = [it for it in consumers.consumed_by(run, job) if it not in needed]
+                    needed.update(dict.fromkeys(more))
+                    names += more
+            if count % TRANSIENT_SCAN_JOBS == 0:
+                await asyncio.sleep(0)
 
     def _tell_workers(self) -> None:
         state = self.term.state
