@@ -162,6 +162,7 @@ class Master:
                 self.state,
                 secret=self.secrets.of_bucket,
                 record=partial(forwarding.at_leader, here=self.ledger.record),
+                catch_up=forwarding.catch_up,
                 now_ms=clock.now_ms,
             ),
             is_current=member.is_current,

@@ -53,6 +53,7 @@ class ObjectStorage:
         *,
         secret: Callable[[str], Awaitable[str]],
         record: Record,
+        catch_up: Callable[[], Awaitable[None]],
         now_ms: Callable[[], int],
     ) -> None:
         self.state = state
@@ -60,6 +61,7 @@ class ObjectStorage:
         self.read_bytes = 0  # by this master, since the process began
         self._secret = secret
         self._record = record
+        self._catch_up = catch_up
         self._now_ms = now_ms
 
     async def bucket(self, settings: BucketSettings, store: str) -> Bucket:
@@ -108,7 +110,10 @@ class ObjectStorage:
                 async for piece in pieces:
                     yield piece
         except BadObject as error:
-            if blob.stored == stored and not blob.is_damaged:
+            # This master may not know yet that the object was moved or collected.
+            await self._catch_up()
+            now = self.state().blobs.get(blob.digest)
+            if now is not None and now.stored == stored and not now.is_damaged:
                 log.error("%s: %s", error, object_key(blob.digest, stored.name))
                 with suppress(TitanError):  # the next reader reports it again
                     await self._record(ObjectDamaged(digest=blob.digest, name=stored.name))
