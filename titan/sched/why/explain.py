@@ -14,6 +14,7 @@ import msgspec
 from titan.api.blockers import Blocker, BlockerKind
 from titan.fsm.blockers.find import blockers
 from titan.fsm.jobs.ranks import too_few_words
+from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.sharing.waiting import blocks_below
 from titan.fsm.state.model import Job, Run, State
 from titan.limits import WHY_WORKERS_MAX
@@ -98,6 +99,11 @@ def _for_worker(
 ) -> Why:
     queued = planner.queue.find(job.seq)
     if queued is None and (first := planner.ahead_for_volume(run.id, job.id)):
+        usable = [one for one in state.workers.values() if one.online and one.mode == "open"]
+        tags = job.demand.requirement
+        if not any(all(tag in one.capabilities for tag in tags) for one in usable):
+            code = "capability" if usable else "no_workers"  # its turn would not help
+            return _answer(run, job, Binding(code, Reasons(state).of(run, job)))
         text = f"jobs that need the same volume go first, starting with '{first.job}' of run {first.run}"
         return _answer(run, job, Binding("behind", text))
     if queued is None:
