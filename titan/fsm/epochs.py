@@ -10,6 +10,7 @@ from titan.fsm.files import blob_refs
 from titan.fsm.kernel.events import EpochOpened, SpansSent
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.pipelines.rules import record_rules
 from titan.fsm.runs import retention
 from titan.fsm.security.ownership import learn_issuers
 from titan.fsm.state.model import State
@@ -56,6 +57,8 @@ def raise_version(state: State, cmd: RaiseVersion, at: Stamp) -> Outcome:
     learn_kinds(state, version=cmd.version)
     if state.version < Since.TOKEN_ISSUERS <= cmd.version:
         learn_issuers(state)
+    if state.version < Since.SAVED_RULES <= cmd.version:
+        record_rules(state)
     state.version = cmd.version
     blob_refs.lease_all(state)
     return Turn(state, at).done(cmd.version)

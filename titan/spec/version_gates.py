@@ -121,3 +121,9 @@ class Since:
     POOL_PROVIDERS: Final = 7  # providers are plug-ins that check their options and report progress
 
     RANK_CHECKPOINTS: Final = 8  # every rank of a multi-node job has its own checkpoint
+    SAVED_RULES: Final = 8  # a saved pipeline keeps the rules that it was saved under
+
+
+# The cluster versions that changed what a declaration means, such as the quoting of expressions.
+# Their gates compare with `rules_of` (`titan/fsm/pipelines/rules.py`) instead of `state.version`.
+RULES_VERSIONS: Final = (1, 2, 3, 4, 5, 6, 7)

@@ -23,6 +23,7 @@ from titan.fsm.jobs.filling import data_for
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.triggers import assess
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs.admission import demand_of
 from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, inputs_of
@@ -90,7 +91,7 @@ def _list(turn: Turn, run: Run, spec: JobSpec) -> tuple[bytes, ...]:
         if source.state is JobState.SKIPPED and not foreach.has_list(turn, run, source.id):
             raise NotTaken(source, field="foreach")
         return foreach.followed(turn, run, spec)
-    found = _items(turn, spec) if spec.foreach_items else None
+    found = _items(turn, run, spec) if spec.foreach_items else None
     if spec.foreach:
         found = value(turn, run, spec, field="foreach")
         if found is None:
@@ -153,7 +154,9 @@ def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
     """See that the texts of the job have values, and ask of workers what those say. Answers the declaration
     with them."""
     try:
-        known = filled(spec, lambda one: look_up(turn, run, spec, one), version=turn.state.version)
+        known = filled(
+            spec, lambda one: look_up(turn, run, spec, one), version=rules_of(turn.state, run)
+        )
     except ExpressionError:
         for field, expression in of_spec(spec):
             refuse_untaken(run, expression, field=field)
@@ -162,9 +165,9 @@ def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
     return known
 
 
-def _items(turn: Turn, spec: JobSpec) -> Any:
+def _items(turn: Turn, run: Run, spec: JobSpec) -> Any:
     """The list as it was declared."""
-    is_typed = turn.state.version >= Since.TYPED_VALUES
+    is_typed = rules_of(turn.state, run) >= Since.TYPED_VALUES
     return (typed_json if is_typed else msgspec.json.decode)(spec.foreach_items)
 
 

@@ -17,6 +17,7 @@ from titan.fsm.files.artifacts import large_output
 from titan.fsm.jobs.retry_policy import decode_spec, has_expressions
 from titan.fsm.jobs.triggers import as_parent
 from titan.fsm.kernel.handlers import Budget
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs.admission import demand_of
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import Job, Run, State
@@ -55,7 +56,7 @@ def data_for(
         budget.read_bytes += size
     if size > EXPRESSION_DATA_BYTES_MAX:
         raise ExpressionError(msg("reads more than {} bytes of outputs", EXPRESSION_DATA_BYTES_MAX))
-    is_typed = state.version >= Since.TYPED_VALUES
+    is_typed = rules_of(state, run) >= Since.TYPED_VALUES
     read = typed_output if is_typed else as_value
     parameters = run.parameters
     if is_typed:
@@ -67,7 +68,7 @@ def data_for(
         },
         "params": parameters,
     }
-    if state.version >= Since.TRIMMED_OUTPUTS:
+    if rules_of(state, run) >= Since.TRIMMED_OUTPUTS:
         for name, job in asked.items():
             names["outputs"][name] = _as_at_source(state, run, job, names["outputs"][name])
     if spec.instance_of:
@@ -177,7 +178,7 @@ def filled_spec(state: State, run: Run, spec: JobSpec, *, for_people: bool = Fal
     return filled(
         spec,
         lambda one: one.value(data_for(state, run, spec, one)),
-        version=state.version,
+        version=rules_of(state, run),
         for_people=for_people,
     )
 

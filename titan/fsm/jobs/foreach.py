@@ -25,6 +25,7 @@ from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations.edges import relink
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs.admission import make_jobs
 from titan.fsm.runs.attach import grow
 from titan.fsm.state.model import Job, Run
@@ -250,7 +251,7 @@ def _make_some(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) 
         )
         for place, element in enumerate(known.elements[:many], start=first)
     ]
-    made = make_jobs(specs, version=turn.state.version)
+    made = make_jobs(specs, version=turn.state.version, rules=run.saved_rules)
     if isinstance(made, Rejected):  # their ids and sizes are known to be right
         raise ExpressionError(f"foreach: {made.why}")
     run.foreach[job.id] = Expansion(known.count, known.elements[many:])
@@ -315,7 +316,7 @@ def _join(turn: Turn, run: Run, job: Job, spec: JobSpec, known: Expansion) -> No
         job.upstream_failed = is_upstream_failed(run, declared, culprit)
         to, reason = JobState.SKIPPED, why_never(declared, culprit)
     elif to is JobState.COMPLETED:
-        job.output, reason = _outputs(run, job, version=turn.state.version)
+        job.output, reason = _outputs(run, job, version=rules_of(turn.state, run))
     lifecycle.end(turn, run, job, to=to, reason=reason)
     lifecycle.settle(turn, run, [job])
 

@@ -75,7 +75,9 @@ def redeclared(state: State, run: Run, edit: UseCode) -> dict[JobId, Job] | Reje
         if refusal := _why_not_fields(old, new, changes):
             return refusal
         for one, spec in _specs(run, job, new, changes):
-            found = _why_not_now(run, one, changes) or make_job(spec, version=state.version)
+            found = _why_not_now(run, one, changes) or make_job(
+                spec, version=state.version, rules=run.saved_rules
+            )
             if isinstance(found, Rejected):
                 return found
             made[one.id] = found

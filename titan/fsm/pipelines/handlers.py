@@ -17,6 +17,7 @@ from titan.fsm.files import blob_refs
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.pipelines import capacity
+from titan.fsm.pipelines.rules import rules_to_save
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
 from titan.fsm.runs.admission import make_jobs
@@ -126,6 +127,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         concurrency=cmd.concurrency,
         source=cmd.source,
         source_file=source_file,
+        rules=rules_to_save(state),
     )
 
 
@@ -243,20 +245,21 @@ def prepare(
     """A run of this version with all of its jobs, ready for `runs.launch`, or what is wrong with the
     parameters: everything at once. `name` is qualified."""
     namespace, name = namespace_of(name), plain(name)
+    rules = version.rules or state.version
     given = _meant(version, given, cluster=state.version)
     refusal = why_not_given(name, version, given, cluster=state.version)
     if refusal is not None:
         return refusal
     values, _ = fill(version.inputs, given)
     values |= as_typed(values, given, names=version.undeclared)
-    if state.version >= Since.SCHEDULED_TIME and USES_SCHEDULED_TIME in version.jobs:
+    if rules >= Since.SCHEDULED_TIME and USES_SCHEDULED_TIME in version.jobs:
         values.setdefault(SCHEDULED_TIME, state.now_ms)
     refusal = runs.why_not_parameters(values) or allowances.why_not_expand(
         state, namespace, size=allowances.size_of_run(version)
     )
     if refusal is not None:
         return refusal
-    made = make_jobs(jobs_of(version), version=state.version)
+    made = make_jobs(jobs_of(version), version=state.version, rules=rules)
     if isinstance(made, Rejected):
         return made  # it was saved by masters that allowed more
     refusal = why_not_jobs(state.secrets, made, run=name, namespace=namespace)
@@ -265,6 +268,7 @@ def prepare(
     stage = staging.new_stage(run, namespace)
     stage.run.name = stage.run.pipeline = name
     stage.run.pipeline_version = version.number
+    stage.run.saved_rules = version.rules
     stage.run.bundle = version.bundle
     stage.run.source_file = version.source_file
     stage.run.bundle_times = version.bundle_times

@@ -8,6 +8,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
 from titan.ids import RunId
@@ -59,7 +60,8 @@ def start_saved(
     stage.run.is_backfill = is_backfill and state.version >= Since.KEY_LINEAGE
     stage.run.schedule, stage.run.trigger, stage.run.hops = plain(schedule), plain(trigger), hops
     stage.run.parameters = {**(also or {}), **stage.run.parameters}
-    if also and state.version >= Since.SCHEDULED_TIME:  # a declared default is for manual runs
+    # A declared default is for manual runs.
+    if also and rules_of(state, stage.run) >= Since.SCHEDULED_TIME:
         stage.run.parameters |= {name: one for name, one in also.items() if name not in parameters}
     runs.launch(turn, stage, last, above=above, own=found.budget, due_ms=due_ms)
     return ""

@@ -49,12 +49,13 @@ def demand_of(spec: JobSpec) -> Demand:
     return Demand(tuple(sorted(tags)), tuple(sorted(resources.items())))
 
 
-def make_job(spec: JobSpec, *, version: int) -> Job | Rejected:
+def make_job(spec: JobSpec, *, version: int, rules: int = 0) -> Job | Rejected:
     """The job that a declaration asks for, or why there cannot be one, whatever its graph.
 
     It is not part of a run yet: `seq` is 0, `parents` are as declared, nobody waits for anybody.
+    `rules`: those of a saved pipeline, if not the cluster's `version`.
     """
-    refusal = _why_not(spec, version=version)
+    refusal = _why_not(spec, version=rules or version)
     if refusal is not None:
         return refusal
     data = encode_spec(spec)
@@ -79,7 +80,7 @@ def make_job(spec: JobSpec, *, version: int) -> Job | Rejected:
     )
 
 
-def make_jobs(specs: Sequence[JobSpec], *, version: int) -> list[Job] | Rejected:
+def make_jobs(specs: Sequence[JobSpec], *, version: int, rules: int = 0) -> list[Job] | Rejected:
     """All the jobs, or the first refusal. Equal demands are one object."""
     if len(specs) > limits.JOBS_PER_COMMAND_MAX:
         why = msg(
@@ -91,7 +92,7 @@ def make_jobs(specs: Sequence[JobSpec], *, version: int) -> list[Job] | Rejected
     made: list[Job] = []
     shared: dict[Demand, Demand] = {}
     for spec in specs:
-        job = make_job(spec, version=version)
+        job = make_job(spec, version=version, rules=rules)
         if isinstance(job, Rejected):
             return job
         if job.demand is not PLAIN:

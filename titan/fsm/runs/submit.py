@@ -30,6 +30,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.mutations import edges, revisions
 from titan.fsm.mutations.followup import run_again
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import added, cancel, open_runs
 from titan.fsm.runs import staging as stages
@@ -108,6 +109,8 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.no_cache = cmd.no_cache
     if cmd.rerun_of and state.version >= Since.RERUN_ORIGIN:
         run.rerun_of = RunId(cmd.rerun_of[:NAME_CHARS_MAX])
+        if (original := state.runs.get(run.rerun_of)) is not None:
+            run.saved_rules = original.saved_rules
     launch(turn, stage, made, above=above, own=cmd.budget)
     if cmd.open_ms > 0 and state.version >= Since.OPEN_RUNS and not is_over(run):
         open_runs.lease(turn, run, open_ms=cmd.open_ms)
@@ -147,8 +150,8 @@ def launch(
     stages.build(turn.state, stage, last)
     run.created_ms = turn.at.now_ms
     run.revision = turn.at.index
-    run.rules = max(run.rules, turn.state.version)
-    if run.labels and turn.state.version >= Since.LABEL_EXPRESSIONS:
+    run.rules = max(run.rules, rules_of(turn.state, run))
+    if run.labels and rules_of(turn.state, run) >= Since.LABEL_EXPRESSIONS:
         run.labels = filled_labels(run)
     turn.state.runs[run.id] = run
     if run.bundle_times:

@@ -21,6 +21,7 @@ from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs import cancel, subrun_links
 from titan.fsm.runs import submit as runs
 from titan.fsm.state.model import Job, Run, inputs_of
@@ -188,7 +189,7 @@ def _runs_for(child: Run, run: Run, job: Job) -> bool:
 
 def _end(turn: Turn, run: Run, job: Job, child: Run) -> None:
     to = JobState.SKIPPED if child.skipped else _END.get(child.state, JobState.FAILED)
-    output, left_out = outputs_of(child, version=turn.state.version)
+    output, left_out = outputs_of(child, version=rules_of(turn.state, run))
     reason = f"run {child.id} is {child.state.value}" if to is not JobState.COMPLETED else ""
     if to is JobState.COMPLETED:
         job.output = output

@@ -233,6 +233,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
+    rules: Since8[int] = 0  # see `pipelines/rules.py`
 
     @property
     def size(self) -> int:
@@ -251,6 +252,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
             "undeclared",
             "notify",
             "concurrency",
+            "rules",
         )
         return all(getattr(self, name) == getattr(other, name) for name in names)
 

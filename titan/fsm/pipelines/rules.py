@@ -1,0 +1,35 @@
+"""Which cluster version's rules give a declaration its meaning.
+
+A saved version records the rules that held when it was saved, and its runs follow them after any
+upgrade. Other runs follow the cluster.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from titan.fsm.state.model import Run, State
+from titan.spec.version_gates import RULES_VERSIONS, Since
+
+
+def rules_of(state: State, run: Run) -> int:
+    """The version to compare with a gate that changes what the run's declarations mean."""
+    return run.saved_rules or state.version
+
+
+def rules_to_save(state: State) -> int:
+    """What a version records if it is saved now."""
+    return _rules_at(state.version) if state.version >= Since.SAVED_RULES else 0
+
+
+def record_rules(state: State) -> None:
+    """Give the existing versions the rules that they follow now, just before the cluster is upgraded."""
+    rules = _rules_at(state.version)
+    for saved in state.pipelines.values():
+        for number, version in saved.versions.items():
+            saved.versions[number] = msgspec.structs.replace(version, rules=rules)
+
+
+def _rules_at(version: int) -> int:
+    """An upgrade that changes no rule keeps the number, so saving again adds no version."""
+    return max(one for one in RULES_VERSIONS if one <= version)
