@@ -59,7 +59,7 @@ def test_a_single_value(saved, monkeypatch, command, text, expected):
     client = AsyncMock()
     for method in (client.set_user, client.set_secret, client.set_sign_in, client.test_trigger):
         method.side_effect = UserError("received")
-    monkeypatch.setattr(ask, "run", lambda _, work: asyncio.run(work(client)))
+    monkeypatch.setattr(ask, "run", lambda work: asyncio.run(work(client)))
     cli_main.run([*command.split(), str(saved(text))])
     call = client.mock_calls[-1]
     assert expected in (*call.args, *call.kwargs.values())

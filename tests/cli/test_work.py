@@ -12,6 +12,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from titan.cli import main as cli_main
+from titan.cli.output import JSON_KEY
 from titan.cli.servers import process
 from titan.cli.submit.embedded import embedded
 from titan.cli.submit.many import download_outputs, items_of
@@ -39,14 +40,14 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize(
     ("typed", "is_pipeline", "words", "own"),
     [
-        ("p.yaml --param a=1 --json", True, ("p.yaml",), {"as_json": True}),
-        ("--json p.yaml --label a=b", True, ("p.yaml",), {"as_json": True}),
+        ("p.yaml --param a=1 --json", True, ("p.yaml",), {"json": True}),
+        ("--json p.yaml --label a=b", True, ("p.yaml",), {"json": True}),
         ("-- p.yaml", True, ("p.yaml",), {}),
         (
             "train.py --epochs 3 --json",
             False,
             ("train.py", "--epochs", "3", "--json"),
-            {"as_json": False},
+            {"json": False},
         ),
         ("--gpus 1 tool -v", False, ("tool", "-v"), {"gpus": 1.0}),
         ("--env A=1 -- make -j4", False, ("make", "-j4"), {"env": ("A=1",)}),
@@ -61,7 +62,8 @@ def test_options_before_a_script_are_titans(
     context = run_command.make_context("run", typed.split())
     found = context.params["file"]
     assert (found.words, found.pipeline is not None) == (words, is_pipeline)
-    assert {name: context.params[name] for name in own} == own
+    given = {**context.params, "json": JSON_KEY in context.meta}
+    assert {name: given[name] for name in own} == own
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,8 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
+import click
+
 from titan.config import split_address
 from titan.errors import Unavailable
 from titan.sdk import caller
@@ -19,37 +21,39 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Client = TypeVar("Client", bound="ReadingClient")
-Masters = tuple[str, ...] | None  # as --masters gives them; None: from the environment
+Masters = tuple[str, ...] | None  # as --masters gives them; None: the default
 
+MASTERS_KEY: Final = "titan.masters"  # in `click.Context.meta`
 DEADLINE_S: Final = 15.0  # a fail-over takes well under this; nobody waits longer for an error
 KNOCK_TIMEOUT_S: Final = 1.0
 
 
-def run(masters: Masters, work: Callable[[AsyncClient], Awaitable[T]]) -> T:
+def given_masters() -> Masters:
+    """The value of `--masters` or TITAN_MASTERS for the running command."""
+    ctx = click.get_current_context(silent=True)
+    return ctx.meta.get(MASTERS_KEY) if ctx else None
+
+
+def run(work: Callable[[AsyncClient], Awaitable[T]], *, masters: Masters = None) -> T:
     """Do `work(client)` and close the client. Raises `Unavailable` at once when nobody listens."""
-    return asyncio.run(with_client(masters, work))
+    return asyncio.run(with_client(work, masters=masters))
 
 
-async def with_client(masters: Masters, work: Callable[[AsyncClient], Awaitable[T]]) -> T:
+async def with_client(work: Callable[[AsyncClient], Awaitable[T]], *, masters: Masters = None) -> T:
     """`run`, for code that is in an event loop already."""
     from titan.sdk.async_client import AsyncClient
 
     return await _served(AsyncClient, masters, work, deadline_s=DEADLINE_S)
 
 
-def look(
-    masters: Masters,
-    work: Callable[[ReadingClient], Awaitable[T]],
-    *,
-    deadline_s: float = DEADLINE_S,
-) -> T:
+def look(work: Callable[[ReadingClient], Awaitable[T]], *, deadline_s: float = DEADLINE_S) -> T:
     """`run` for what only looks at runs, jobs and workers: half as much is loaded."""
     from titan.sdk.reading import ReadingClient
 
-    return asyncio.run(_served(ReadingClient, masters, work, deadline_s=deadline_s))
+    return asyncio.run(_served(ReadingClient, None, work, deadline_s=deadline_s))
 
 
-async def transport(masters: Masters) -> Transport:
+async def transport(masters: Masters = None) -> Transport:
     """For messages that no client has a method for. Raises `Unavailable` at once when nobody listens."""
     from titan.sdk.transport.retry import Transport
 
@@ -58,7 +62,7 @@ async def transport(masters: Masters) -> Transport:
 
 
 async def _found(masters: Masters) -> tuple[str, ...]:
-    addresses = first_masters(masters)
+    addresses = first_masters(masters or given_masters())
     # A job retries its own cluster through a network outage.
     is_own = "TITAN_ATTEMPT" in os.environ and addresses == first_masters(None)
     if not is_own and not await anyone_listens(addresses):

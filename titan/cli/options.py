@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from titan.cli import ask, output
 from titan.cli.log_output import FORMATS, LogOutput
 from titan.cli.paths import EXISTING_FILE
 from titan.config import split_addresses
@@ -63,25 +64,45 @@ def _enter_namespace(ctx: click.Context, _param: click.Parameter, name: str | No
         ctx.call_on_close(lambda: os.environ.update({VARIABLE: before}))
 
 
-def masters_option(*, with_namespace: bool = True) -> Decorator:
-    """`--masters a,b,c`: any of them is enough, the rest is learnt. With it comes `--namespace`, which the
-    command need not take: its clients do."""
-    namespace = click.option(
+def masters_option(**settings: Any) -> Decorator:
+    """`--masters a,b,c` as a parameter of the command. One is enough: the others are discovered."""
+    return click.option(
+        "--masters",
+        envvar="TITAN_MASTERS",
+        metavar="H:P,…",
+        help="Master addresses; one reachable master is enough.  [default: $TITAN_MASTERS or "
+        "127.0.0.1:9090]",
+        **{"callback": _addresses, **settings},
+    )
+
+
+def _choose_masters(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    # In `titan pools --masters A list`, A beats the environment's value for `list`.
+    is_typed = ctx.get_parameter_source("masters") is click.core.ParameterSource.COMMANDLINE
+    if is_typed or not ctx.meta.get(ask.MASTERS_KEY):
+        ctx.meta[ask.MASTERS_KEY] = _addresses(ctx, param, value)
+
+
+def client_options(*, namespace: bool = True, json: bool = False) -> Decorator:
+    """The options of a command that talks to a cluster: `--masters`, `--namespace` and `--json`.
+
+    The command takes no parameter for them. `ask.run` connects accordingly, and `output.wants_json`
+    says what to print. Given to a group, they hold for its subcommand too.
+    """
+    namespace_option = click.option(
         "--namespace",
         metavar="NAME",
         callback=_enter_namespace,
         expose_value=False,
         help="Namespace to work in.  [default: $TITAN_NAMESPACE or default]",
     )
-    masters = click.option(
-        "--masters",
-        envvar="TITAN_MASTERS",
-        metavar="H:P,…",
-        callback=_addresses,
-        help="Master addresses; one reachable master is enough.  [default: $TITAN_MASTERS or "
-        "127.0.0.1:9090]",
-    )
-    return (lambda command: masters(namespace(command))) if with_namespace else masters
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        command = json_option()(command) if json else command
+        command = namespace_option(command) if namespace else command
+        return masters_option(callback=_choose_masters, expose_value=False)(command)
+
+    return add
 
 
 def no_cache_option() -> Decorator:
@@ -93,9 +114,20 @@ def no_cache_option() -> Decorator:
     )
 
 
+def _choose_json(ctx: click.Context, _param: click.Parameter, is_given: bool) -> None:
+    if is_given:
+        ctx.meta[output.JSON_KEY] = True
+
+
 def json_option() -> Decorator:
-    """`--json`: for programs."""
-    return click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
+    """`--json`, which the command reads with `output.wants_json`."""
+    return click.option(
+        "--json",
+        is_flag=True,
+        callback=_choose_json,
+        expose_value=False,
+        help="Print JSON instead of a table.",
+    )
 
 
 def _labels(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, ...]) -> dict[str, str]:

@@ -23,6 +23,7 @@ from titan.spec.namespaces import VARIABLE, as_option
 if TYPE_CHECKING:
     from rich.console import Console
 
+JSON_KEY: Final = "titan.json"  # in `click.Context.meta`
 PIPE_WIDTH: Final = 160  # columns when nobody's terminal says otherwise
 
 STATE_STYLES: Final = {
@@ -116,6 +117,12 @@ def console(*, stderr: bool = False) -> Console:
 def styled(state: str) -> Styled:
     """The state in its colour."""
     return Styled(state, STATE_STYLES.get(state, ""))
+
+
+def wants_json() -> bool:
+    """Whether the running command, or its group, was given `--json`."""
+    ctx = click.get_current_context(silent=True)
+    return ctx is not None and JSON_KEY in ctx.meta
 
 
 def print_json(value: Any) -> None:

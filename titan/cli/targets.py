@@ -67,29 +67,22 @@ def read_target(words: Sequence[str], *, in_run: str = "", may_be_run: bool = Fa
 
 
 def target_named(
-    masters: ask.Masters,
-    words: Sequence[str],
-    *,
-    in_run: str = "",
-    pick: Pick = Pick.NEWEST,
-    may_be_run: bool = False,
+    words: Sequence[str], *, in_run: str = "", pick: Pick = Pick.NEWEST, may_be_run: bool = False
 ) -> Target:
     """`read_target`, resolved. Raises `Conflict` with the candidates if it is ambiguous."""
     target = read_target(words, in_run=in_run, may_be_run=may_be_run)
-    return _resolved(masters, target, pick=pick, may_be_run=may_be_run)
+    return _resolved(target, pick=pick, may_be_run=may_be_run)
 
 
-def run_named(masters: ask.Masters, text: str, *, pick: Pick = Pick.NEWEST) -> str:
+def run_named(text: str, *, pick: Pick = Pick.NEWEST) -> str:
     """The id of the run that a RUN argument names; "" for none. Raises as `target_named`."""
-    return _resolved(masters, Target(text, ""), pick=pick, may_be_run=False).run
+    return _resolved(Target(text, ""), pick=pick, may_be_run=False).run
 
 
-def _resolved(masters: ask.Masters, target: Target, *, pick: Pick, may_be_run: bool) -> Target:
+def _resolved(target: Target, *, pick: Pick, may_be_run: bool) -> Target:
     if is_settled(target, may_be_run=may_be_run):
         return target
-    return ask.look(
-        masters, lambda client: resolve(client, target, pick=pick, may_be_run=may_be_run)
-    )
+    return ask.look(lambda client: resolve(client, target, pick=pick, may_be_run=may_be_run))
 
 
 def job_arguments() -> Callable[[Command], Command]:
@@ -229,6 +222,7 @@ def _complete(ctx: click.Context, incomplete: str, *, with_jobs: bool) -> list[C
         return [item for item in found if item.value.startswith(incomplete)]
 
     try:
-        return ask.look(ctx.params.get("masters"), work, deadline_s=ask.KNOCK_TIMEOUT_S)
+        with ctx.scope(cleanup=False):
+            return ask.look(work, deadline_s=ask.KNOCK_TIMEOUT_S)
     except (TitanError, OSError):
         return []

@@ -10,7 +10,7 @@ import click
 
 from titan.api.printed import as_printed
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 
 if TYPE_CHECKING:
     from titan.cli.checkup.findings import Finding
@@ -20,15 +20,14 @@ _WIDTH: Final = 7  # of "wrong", and a little
 
 
 @click.command()
-@masters_option()
+@client_options(json=True)
 @click.option("--data", "folders", multiple=True, metavar="DIR",
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="Data directory of a master or worker; may be repeated.  [default: those of "
               "local processes]")  # fmt: skip
 @click.option("--container-engine", "engine", default="", metavar="COMMAND",
               help="Container engine to check, or none.  [default: that of local workers]")  # fmt: skip
-@json_option()
-def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_json: bool) -> None:
+def doctor(*, folders: tuple[Path, ...], engine: str) -> None:
     """Run troubleshooting checks and suggest fixes.
 
     Checks this machine and the cluster, and exits with 1 if it finds a problem. Run it as the
@@ -38,8 +37,8 @@ def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_j
     Examples:
       titan doctor --data /var/lib/titan
     """
-    findings = _look(masters, folders, engine)
-    if as_json:
+    findings = _look(folders, engine)
+    if output.wants_json():
         output.print_json([as_printed(one) for one in findings])
     else:
         _print(findings)
@@ -47,7 +46,7 @@ def doctor(*, masters: ask.Masters, folders: tuple[Path, ...], engine: str, as_j
         raise click.exceptions.Exit(FOUND_WRONG)
 
 
-def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[Finding]:
+def _look(folders: tuple[Path, ...], engine: str) -> list[Finding]:
     from titan.cli.checkup import job_users, machine, services
     from titan.cli.checkup import masters as cluster
     from titan.cli.checkup.findings import OK, Finding
@@ -62,8 +61,8 @@ def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[
             or Process(WORKER if (folder / "worker-id").exists() else MASTER, folder)
             for folder in folders
         ]
-    addresses = masters or first_masters(None)
-    if not masters and (started := [one for one in processes if one.masters]):
+    addresses = ask.given_masters() or first_masters(None)
+    if not ask.given_masters() and (started := [one for one in processes if one.masters]):
         first = (members(started, addresses) or started)[0]
         own = started if folders else members(started, (*first.masters, *first.peers))
         addresses = tuple(address for one in own for address in one.masters)
@@ -71,7 +70,7 @@ def _look(masters: ask.Masters, folders: tuple[Path, ...], engine: str) -> list[
     found = [
         *machine.look(report.processes, engine=engine),
         *job_users.look(report.processes),
-        *services.look(report.masters if masters else ()),
+        *services.look(report.masters if ask.given_masters() else ()),
     ]
     if others := len(processes) - len(report.processes):
         found.append(

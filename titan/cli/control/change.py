@@ -10,7 +10,7 @@ import click
 
 from titan.cli import ask
 from titan.cli.monitor.graph import say_revision
-from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.options import Decorator, client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import (
     about,
@@ -31,8 +31,7 @@ if TYPE_CHECKING:
 def _change_options() -> Decorator:
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         for option in (
-            json_option(),
-            masters_option(),
+            client_options(json=True),
             click.option("--note", default="", help="A reason to record in the run's history."),
             click.option("--if-revision", type=int, default=0, metavar="N",
                          help="Apply the change only if the run is still at revision N."),
@@ -44,13 +43,7 @@ def _change_options() -> Decorator:
 
 
 def _mutate(
-    masters: ask.Masters,
-    target: Target,
-    edit: Callable[[str], RunEdits],
-    *,
-    if_revision: int,
-    note: str,
-    as_json: bool,
+    target: Target, edit: Callable[[str], RunEdits], *, if_revision: int, note: str
 ) -> None:
     """Change the job that is meant: `edit` makes the change from its id."""
 
@@ -58,8 +51,8 @@ def _mutate(
         run, job = await find(client, target)
         return run, await client.mutate(run, edit(job), if_revision=if_revision, note=note)
 
-    run, revision = ask.run(masters, about(target, work))
-    say_revision(run, revision, as_json=as_json)
+    run, revision = ask.run(about(target, work))
+    say_revision(run, revision)
 
 
 def _listed(text: str | None) -> list[str] | None:
@@ -110,8 +103,6 @@ def set_command(
     env: tuple[str, ...],
     if_revision: int,
     note: str,
-    masters: ask.Masters,
-    as_json: bool,
     **plain: Any,
 ) -> None:
     """Change a job's priority, resources or other settings.
@@ -136,12 +127,10 @@ def set_command(
     if env:
         fields["env"] = _pairs(env, what="--env")
     _mutate(
-        masters,
-        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().set(name, **fields),
         if_revision=if_revision,
         note=note,
-        as_json=as_json,
     )
 
 
@@ -158,9 +147,7 @@ def _number(text: str, *, what: str) -> float | str:
 @click.argument("run", shell_complete=complete_run)
 @click.argument("file", type=EXISTING_FILE)
 @_change_options()
-def add(
-    *, run: str, file: Path, if_revision: int, note: str, masters: ask.Masters, as_json: bool
-) -> None:
+def add(*, run: str, file: Path, if_revision: int, note: str) -> None:
     """Add jobs from a pipeline file to a run.
 
     The new jobs can depend on existing jobs.
@@ -169,20 +156,18 @@ def add(
     Examples:
       titan add RUN extra.yaml
     """
-    run = run_named(masters, run, pick=Pick.ACTIVE)
+    run = run_named(run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> int:
         return await client.add_yaml(run, file, if_revision=if_revision, note=note)
 
-    say_revision(run, ask.run(masters, work), as_json=as_json)
+    say_revision(run, ask.run(work))
 
 
 @click.command()
 @job_arguments()
 @_change_options()
-def skip(
-    *, run: str, job: str, if_revision: int, note: str, masters: ask.Masters, as_json: bool
-) -> None:
+def skip(*, run: str, job: str, if_revision: int, note: str) -> None:
     """Skip a job.
 
     Its children run or are skipped according to their trigger rules.
@@ -194,12 +179,10 @@ def skip(
     from titan.sdk import RunEdits
 
     _mutate(
-        masters,
-        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().skip(name),
         if_revision=if_revision,
         note=note,
-        as_json=as_json,
     )
 
 
@@ -222,8 +205,6 @@ def reroute(
     restart: bool,
     if_revision: int,
     note: str,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> None:
     """Move a job to another worker.
 
@@ -241,10 +222,8 @@ def reroute(
             "specify where to run the job", hint="--requirement, --affinity or --restart"
         )
     _mutate(
-        masters,
-        target_named(masters, (run, job), pick=Pick.ACTIVE),
+        target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().reroute(name, where, affinity=affinity, restart=restart),
         if_revision=if_revision,
         note=note,
-        as_json=as_json,
     )

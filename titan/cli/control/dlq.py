@@ -11,7 +11,7 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.moments import moment_ms
 from titan.cli.monitor.jobs import show_job
-from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.options import Decorator, client_options
 from titan.cli.targets import about, complete_job, run_named, target_named
 from titan.errors import UserError
 from titan.sdk.names import Pick, Target
@@ -55,30 +55,19 @@ def _filters() -> Decorator:
 @_filters()
 @click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
               help="Maximum number of dead letters to list.")  # fmt: skip
-@masters_option()
-@json_option()
-def list_letters(
-    *,
-    in_run: str,
-    name: str,
-    since: str,
-    reason: str,
-    text: str,
-    limit: int,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def list_letters(*, in_run: str, name: str, since: str, reason: str, text: str, limit: int) -> None:
     """List dead letters, the latest first."""
     moment = moment_ms(since)
-    in_run = run_named(masters, in_run)
+    in_run = run_named(in_run)
 
     async def work(client: AsyncClient) -> list[DeadView]:
         return await client.dead_letters(
             limit, run=in_run, name=name, since_ms=moment, reason=reason, text=text
         )
 
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(work)
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(
@@ -102,11 +91,10 @@ def list_letters(
 @dlq.command()
 @click.argument("job", nargs=-1, required=True, metavar="[RUN] JOB", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
-@masters_option()
-@json_option()
-def show(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show(*, job: tuple[str, ...], in_run: str) -> None:
     """Show a dead letter's failure reason and attempts."""
-    show_job(masters, target_named(masters, job, in_run=in_run), as_json=as_json)
+    show_job(target_named(job, in_run=in_run))
 
 
 @dlq.command()
@@ -115,8 +103,7 @@ def show(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bo
     "--all", "everything", is_flag=True, help="Replay all dead letters that match the filters."
 )
 @_filters()
-@masters_option()
-@json_option()
+@client_options(json=True)
 def replay(
     *,
     job: tuple[str, ...],
@@ -126,8 +113,6 @@ def replay(
     since: str,
     reason: str,
     text: str,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> None:
     """Replay dead letters in their original runs.
 
@@ -141,9 +126,9 @@ def replay(
         raise UserError("a job cannot be combined with --all or a filter", hint="choose one")
 
     if job:
-        target = target_named(masters, job, in_run=in_run, pick=Pick.ONLY)
+        target = target_named(job, in_run=in_run, pick=Pick.ONLY)
     else:
-        target = Target(run_named(masters, in_run, pick=Pick.ONLY), "")
+        target = Target(run_named(in_run, pick=Pick.ONLY), "")
 
     async def work(client: AsyncClient) -> int:
         if target.job:
@@ -153,8 +138,8 @@ def replay(
             run=target.run, name=name, since_ms=moment, reason=reason, text=text
         )
 
-    count = ask.run(masters, about(target, work) if job else work)
-    if as_json:
+    count = ask.run(about(target, work) if job else work)
+    if output.wants_json():
         output.print_json({"replayed": count})
     else:
         output.say(f"{count} dead letter{'' if count == 1 else 's'} will run again")

@@ -10,7 +10,7 @@ import click
 from titan.api.gates import GateView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
-from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.options import Decorator, client_options
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import about, complete_job, run_named, target_named
 from titan.sdk.names import Pick
@@ -23,9 +23,8 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run.")
-@masters_option()
-@json_option()
-def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def gates(*, in_run: str) -> None:
     """List pending approvals.
 
     Shows human-in-the-loop gates, newest runs first. Decide with `titan approve` or `titan
@@ -35,13 +34,13 @@ def gates(*, in_run: str, masters: ask.Masters, as_json: bool) -> None:
     Examples:
       titan gates --run RUN
     """
-    in_run = run_named(masters, in_run)
+    in_run = run_named(in_run)
 
     async def work(client: AsyncClient) -> tuple[list[GateView], bool]:
         return await client.pending_gates(in_run or None), client.is_safe
 
-    found, is_safe = ask.run(masters, work)
-    if as_json:
+    found, is_safe = ask.run(work)
+    if output.wants_json():
         output.print_json([as_printed(gate) for gate in found])
         return
     output.print_table(
@@ -95,11 +94,10 @@ def _who_options() -> Decorator:
 @click.option("--seen", "seen_pairs", multiple=True, metavar="NAME=VALUE",
               help="Approve only if the field still has this value; may be repeated.")  # fmt: skip
 @_who_options()
-@masters_option()
-@json_option()
+@client_options(json=True)
 def approve(
-    *, gate: tuple[str, ...], pairs: tuple[str, ...], in_run: str, comment: str, by: str, role: str,
-    seen_pairs: tuple[str, ...], masters: ask.Masters, as_json: bool,
+    *, gate: tuple[str, ...], pairs: tuple[str, ...], in_run: str, comment: str, by: str,
+    role: str, seen_pairs: tuple[str, ...],
 ) -> None:  # fmt: skip
     """Approve a pending gate.
 
@@ -112,7 +110,7 @@ def approve(
     """
     answers = read_pairs(pairs, option="--answer")
     seen = read_pairs(seen_pairs, option="--seen")
-    target = target_named(masters, gate, in_run=in_run, pick=Pick.ACTIVE)
+    target = target_named(gate, in_run=in_run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
         before = await client.get_gate(target.job, target.run or None)
@@ -125,11 +123,11 @@ def approve(
             role=role,
             seen=seen,
         )
-        if before.form and not as_json:
+        if before.form and not output.wants_json():
             _show_answers(before, await client.get_gate(done.gate, done.run))
         return done, client.is_safe
 
-    _tell(*ask.run(masters, about(target, work)), as_json=as_json)
+    _tell(*ask.run(about(target, work)))
 
 
 def _show_answers(before: GateView, after: GateView) -> None:
@@ -146,18 +144,8 @@ def _show_answers(before: GateView, after: GateView) -> None:
 @click.command()
 @click.argument("gate", nargs=-1, required=True, metavar="[RUN] GATE", shell_complete=complete_job)
 @_who_options()
-@masters_option()
-@json_option()
-def reject(
-    *,
-    gate: tuple[str, ...],
-    in_run: str,
-    comment: str,
-    by: str,
-    role: str,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def reject(*, gate: tuple[str, ...], in_run: str, comment: str, by: str, role: str) -> None:
     """Reject a pending gate.
 
     GATE is the ID of the approval gate or of the job it follows. The gate fails and is not
@@ -167,7 +155,7 @@ def reject(
     Examples:
       titan reject RUN review --comment 'Accuracy is too low'
     """
-    target = target_named(masters, gate, in_run=in_run, pick=Pick.ACTIVE)
+    target = target_named(gate, in_run=in_run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
         done = await client.reject(
@@ -175,11 +163,11 @@ def reject(
         )
         return done, client.is_safe
 
-    _tell(*ask.run(masters, about(target, work)), as_json=as_json)
+    _tell(*ask.run(about(target, work)))
 
 
-def _tell(done: Decided, is_safe: bool, /, *, as_json: bool) -> None:
-    if as_json:
+def _tell(done: Decided, is_safe: bool, /) -> None:
+    if output.wants_json():
         output.print_json(done._asdict())
         return
     if done.state == "WAITING":

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import about, complete_run, run_named
 from titan.cli.text import Styled
 from titan.errors import NotFound, UserError
@@ -23,11 +23,8 @@ if TYPE_CHECKING:
 @click.argument("run", shell_complete=complete_run)
 @click.argument("text", nargs=-1)
 @click.option("--remove", type=click.IntRange(1, 10**9), metavar="N", help="Remove note N.")
-@masters_option()
-@json_option()
-def note(
-    *, run: str, text: tuple[str, ...], remove: int | None, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def note(*, run: str, text: tuple[str, ...], remove: int | None) -> None:
     """Add a note to a run, or list its notes.
 
     \b
@@ -36,7 +33,7 @@ def note(
     """
     if text and remove:
         raise UserError("TEXT and --remove are mutually exclusive")
-    run = run_named(masters, run, pick=Pick.ONLY if text or remove else Pick.NEWEST)
+    run = run_named(run, pick=Pick.ONLY if text or remove else Pick.NEWEST)
 
     async def work(client: AsyncClient) -> list[NoteView]:
         if text:
@@ -45,8 +42,8 @@ def note(
             raise NotFound(f"run {run} has no note {remove}", hint=f"`titan note {run}` lists them")
         return await client.list_notes(run)
 
-    notes = ask.run(masters, work if remove else about(Target(run, ""), work))
-    if as_json:
+    notes = ask.run(work if remove else about(Target(run, ""), work))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(notes))
         return
     if not notes:

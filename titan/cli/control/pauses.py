@@ -10,7 +10,7 @@ import msgspec
 
 from titan.api.pauses import PauseView, how_to_end, how_to_resume, pause_words, paused_thing
 from titan.cli import ask, output
-from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.options import Decorator, client_options
 from titan.cli.targets import complete_run, run_named
 from titan.errors import UserError
 from titan.sdk.names import Pick
@@ -39,11 +39,8 @@ def _what_options() -> Decorator:
 @click.command()
 @_what_options()
 @click.option("--reason", default="", metavar="TEXT", help="A reason to show with the pause.")
-@masters_option()
-@json_option()
-def pause(
-    *, run: str, pipeline: str, everything: bool, reason: str, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def pause(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
     """Pause a run, a pipeline or all runs.
 
     Running jobs continue, but no new jobs start. Without arguments, lists the active pauses.
@@ -56,15 +53,15 @@ def pause(
     if not (run or pipeline or everything):
         if reason:
             raise UserError("specify what to pause: a run, --pipeline NAME or --all")
-        _list(masters, as_json=as_json)
+        _list()
         return
-    run = run_named(masters, run, pick=Pick.ACTIVE)
+    run = run_named(run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> str:
         await client.pause(run or None, pipeline=pipeline, everything=everything, reason=reason)
         return client.namespace
 
-    namespace = ask.run(masters, work)
+    namespace = ask.run(work)
     what = paused_thing(run, pipeline, namespace)
     how = how_to_resume(run, pipeline, namespace)
     output.say(f"{what} is paused: no new jobs start; to resume: {how}")
@@ -72,8 +69,8 @@ def pause(
 
 @click.command()
 @_what_options()
-@masters_option()
-def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -> None:
+@client_options()
+def resume(*, run: str, pipeline: str, everything: bool) -> None:
     """Resume a run, a pipeline or all runs.
 
     \b
@@ -81,13 +78,13 @@ def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -
       titan resume RUN
       titan resume --pipeline etl
     """
-    run = run_named(masters, run, pick=Pick.ACTIVE)
+    run = run_named(run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[bool, list[PauseView], str]:
         was_paused = await client.resume(run or None, pipeline=pipeline, everything=everything)
         return was_paused, await client.list_pauses(), client.namespace
 
-    was_paused, others, namespace = ask.run(masters, work)
+    was_paused, others, namespace = ask.run(work)
     what = paused_thing(run, pipeline, namespace)
     output.say(f"{what} is resumed" if was_paused else f"{what} was not paused")
     for one in others:
@@ -95,12 +92,9 @@ def resume(*, run: str, pipeline: str, everything: bool, masters: ask.Masters) -
             output.say(f"{pause_words(one)}; {how_to_end(one)}")
 
 
-def _list(masters: ask.Masters, *, as_json: bool) -> None:
-    async def work(client: AsyncClient) -> list[PauseView]:
-        return await client.list_pauses()
-
-    found = ask.run(masters, work)
-    if as_json:
+def _list() -> None:
+    found = ask.run(lambda client: client.list_pauses())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(

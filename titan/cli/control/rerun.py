@@ -11,7 +11,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.monitor.graph import say_revision
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.submit.local_files import note
 from titan.cli.targets import about, complete_run, run_named
 from titan.errors import AccessDenied, NotFound, TitanError
@@ -35,11 +35,8 @@ _NAMES_SHOWN: Final = 3
 @click.option(
     "-f", "--follow", is_flag=True, help="Show progress until the run finishes, like `titan run`."
 )
-@masters_option()
-@json_option()
-def rerun(
-    *, run: str, job: str, code: Path | None, follow: bool, masters: ask.Masters, as_json: bool
-) -> int:
+@client_options(json=True)
+def rerun(*, run: str, job: str, code: Path | None, follow: bool) -> int:
     """Rerun the failed jobs of a run.
 
     The jobs run again in the same run, along with the jobs that ended because of them. If no job
@@ -54,7 +51,7 @@ def rerun(
       titan rerun RUN --code .
       titan rerun RUN --from transform
     """
-    run = run_named(masters, run, pick=Pick.ONLY)
+    run = run_named(run, pick=Pick.ONLY)
 
     async def work(client: AsyncClient) -> int:
         revision = await (
@@ -66,11 +63,13 @@ def rerun(
         if follow:
             from titan.cli.submit.follow import follow_to_the_end
 
-            return await follow_to_the_end(client, RunId(run), as_json=as_json, outlives_us=True)
-        say_revision(run, revision, as_json=as_json)
+            return await follow_to_the_end(
+                client, RunId(run), as_json=output.wants_json(), outlives_us=True
+            )
+        say_revision(run, revision)
         return 0
 
-    return ask.run(masters, about(Target(run, job), work))
+    return ask.run(about(Target(run, job), work))
 
 
 async def _note_local_changes(client: AsyncClient, run: str, job: str) -> None:

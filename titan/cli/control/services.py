@@ -11,7 +11,7 @@ from titan.api.printed import as_printed
 from titan.api.services import ServiceChange, ServiceStatus, ServiceView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import about, complete_job, read_target, run_named
 from titan.sdk.names import Pick, Target
@@ -24,10 +24,9 @@ DEPLOY_TIMEOUT_S = 60.0
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def services(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+def services(ctx: click.Context) -> None:
     """List, deploy, scale and stop long-running services.
 
     \b
@@ -36,30 +35,27 @@ def services(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
       titan services scale api 3
       titan services stop api
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        show(masters, "", as_json=as_json)
+        show("")
 
 
 @services.command("list")
 @click.argument("name", default="")
-@masters_option()
-@json_option()
-@click.pass_obj
-def list_services(outer: ask.Masters, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_services(name: str) -> None:
     """List active services, or those named NAME."""
-    show(masters or outer, name, as_json=as_json)
+    show(name)
 
 
-def show(masters: ask.Masters, name: str, *, as_json: bool) -> None:
+def show(name: str) -> None:
     """Print the services."""
 
     async def work(client: AsyncClient) -> tuple[list[ServiceView], dict[str, str]]:
-        names = {} if as_json else await ask.worker_names(client)
+        names = {} if output.wants_json() else await ask.worker_names(client)
         return await client.list_services(name), names
 
-    found, names = ask.run(masters, work)
-    if as_json:
+    found, names = ask.run(work)
+    if output.wants_json():
         output.print_json([as_printed(view) for view in found])
         return
     output.print_table(
@@ -107,11 +103,8 @@ _timeout_option = click.option(
               help="Deploy only this service; may be repeated.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Also replace unchanged services.")
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
-@masters_option()
-@json_option()
-@click.pass_obj
+@client_options(json=True)
 def deploy(
-    outer: ask.Masters,
     *,
     file: Path,
     timeout: float,
@@ -119,8 +112,6 @@ def deploy(
     only: tuple[str, ...],
     force: bool,
     dry_run: bool,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> None:
     """Deploy the services in FILE and wait until they are healthy.
 
@@ -139,7 +130,7 @@ def deploy(
         changes = []
         if dry_run or await client._has_version(Since.REPLICAS):
             changes = await client.plan_services(file, **asked)
-            _show_plan(changes, as_json=as_json, is_all=dry_run)
+            _show_plan(changes, is_all=dry_run)
         if dry_run:
             return None
         run = await client.deploy_services(file, timeout, **asked)
@@ -147,17 +138,17 @@ def deploy(
             return await client.list_services(run=run)
         return [view for one in changes for view in await _replicas(client, one.name)]
 
-    if (found := ask.run(masters or outer, work)) is not None:
-        _show_replicas(found, as_json=as_json)
+    if (found := ask.run(work)) is not None:
+        _show_replicas(found)
 
 
 async def _replicas(client: AsyncClient, name: str) -> list[ServiceView]:
     return (await client.service_status(name)).replicas
 
 
-def _show_plan(changes: list[ServiceChange], *, as_json: bool, is_all: bool) -> None:
+def _show_plan(changes: list[ServiceChange], *, is_all: bool) -> None:
     """Beside a deployment's result, the plan goes to standard error."""
-    if as_json:
+    if output.wants_json():
         if is_all:
             output.print_json([as_printed(one) for one in changes])
         return
@@ -167,8 +158,8 @@ def _show_plan(changes: list[ServiceChange], *, as_json: bool, is_all: bool) -> 
         output.say(line, err=not is_all)
 
 
-def _show_replicas(found: list[ServiceView], *, as_json: bool) -> None:
-    if as_json:
+def _show_replicas(found: list[ServiceView]) -> None:
+    if output.wants_json():
         output.print_json([as_printed(view) for view in found])
         return
     for view in found:
@@ -183,11 +174,8 @@ def _show_replicas(found: list[ServiceView], *, as_json: bool) -> None:
 @click.option("--max", "high", type=int, metavar="N", help="Autoscale up to this many replicas.")
 @click.option("--cpu", type=int, metavar="PERCENT", help="Target CPU use per replica.")
 @click.option("--connections", type=int, metavar="N", help="Target open connections per replica.")
-@masters_option()
-@json_option()
-@click.pass_obj
+@client_options(json=True)
 def scale(
-    outer: ask.Masters,
     *,
     name: str,
     replicas: int | None,
@@ -195,8 +183,6 @@ def scale(
     high: int | None,
     cpu: int | None,
     connections: int | None,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> None:
     """Set the number of replicas of a service, or a range for autoscaling.
 
@@ -216,8 +202,8 @@ def scale(
         before = await client.service_status(name)
         return await client.scale_service(name, {"min": before.min, "max": before.max, **given})
 
-    status = ask.run(masters or outer, work)
-    if as_json:
+    status = ask.run(work)
+    if output.wants_json():
         output.print_json(as_printed(status))
         return
     count = str(status.min) if status.min == status.max else f"{status.min}-{status.max}"
@@ -227,19 +213,15 @@ def scale(
 @services.command()
 @click.argument("name")
 @_timeout_option
-@masters_option()
-@json_option()
-@click.pass_obj
-def restart(
-    outer: ask.Masters, *, name: str, timeout: float, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def restart(*, name: str, timeout: float) -> None:
     """Replace the replicas of a service one by one, with the same version."""
 
     async def work(client: AsyncClient) -> list[ServiceView]:
         await client.restart_service(name, timeout)
         return await _replicas(client, name)
 
-    _show_replicas(ask.run(masters or outer, work), as_json=as_json)
+    _show_replicas(ask.run(work))
 
 
 @services.command()
@@ -247,36 +229,24 @@ def restart(
 @click.option("--to", "revision", type=click.IntRange(min=1), metavar="REVISION",
               help="A revision from `titan services history`. Default: the previous one.")  # fmt: skip
 @_timeout_option
-@masters_option()
-@json_option()
-@click.pass_obj
-def rollback(
-    outer: ask.Masters,
-    *,
-    name: str,
-    revision: int | None,
-    timeout: float,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def rollback(*, name: str, revision: int | None, timeout: float) -> None:
     """Deploy an earlier revision of a service."""
 
     async def work(client: AsyncClient) -> list[ServiceView]:
         await client.rollback_service(name, revision, timeout)
         return await _replicas(client, name)
 
-    _show_replicas(ask.run(masters or outer, work), as_json=as_json)
+    _show_replicas(ask.run(work))
 
 
 @services.command()
 @click.argument("name")
-@masters_option()
-@json_option()
-@click.pass_obj
-def history(outer: ask.Masters, *, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def history(*, name: str) -> None:
     """List the revisions of a service, newest first."""
-    found = ask.run(masters or outer, lambda client: client.service_history(name))
-    if as_json:
+    found = ask.run(lambda client: client.service_history(name))
+    if output.wants_json():
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
@@ -300,17 +270,16 @@ def history(outer: ask.Masters, *, name: str, masters: ask.Masters, as_json: boo
 @services.command()
 @click.argument("name", nargs=-1, required=True, metavar="[RUN] NAME", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the service belongs to.")
-@masters_option()
-@click.pass_obj
-def stop(outer: ask.Masters, name: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
+@client_options()
+def stop(name: tuple[str, ...], in_run: str) -> None:
     """Stop all replicas of a service and their child processes.
 
     The service is not restarted.
     """
     run, job = read_target(name, in_run=in_run)
-    target = Target(run_named(masters or outer, run, pick=Pick.ACTIVE), job)
+    target = Target(run_named(run, pick=Pick.ACTIVE), job)
 
     async def work(client: AsyncClient) -> str:
         return await client.stop_service(job, target.run or None)
 
-    output.say(ask.run(masters or outer, about(target, work)))
+    output.say(ask.run(about(target, work)))

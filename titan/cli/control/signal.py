@@ -9,21 +9,21 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.groups import ValueCommand
-from titan.cli.options import masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import target_named
 from titan.errors import UserError
 from titan.sdk.names import Pick
 
 if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
+    pass
 
 
 @click.command(cls=ValueCommand)
 @click.argument("whom", metavar="RUN[/JOB]")
 @click.argument("name")
 @click.argument("payload", required=False, metavar="[JSON]")
-@masters_option()
-def signal(*, whom: str, name: str, payload: str | None, masters: ask.Masters) -> None:
+@client_options()
+def signal(*, whom: str, name: str, payload: str | None) -> None:
     """Send a signal to a run or job.
 
     Prints the signal's number. The signal and its JSON payload are queued until a task calls
@@ -36,12 +36,8 @@ def signal(*, whom: str, name: str, payload: str | None, masters: ask.Masters) -
     """
     value = _payload(payload)
     words, in_run = ((whom,), "") if "/" in whom else ((), whom)
-    run, job = target_named(masters, words, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
-
-    async def work(client: AsyncClient) -> int:
-        return await client.signal(run, name, value, job=job or None)
-
-    output.say(str(ask.run(masters, work)))
+    run, job = target_named(words, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
+    output.say(str(ask.run(lambda client: client.signal(run, name, value, job=job or None))))
 
 
 def _payload(text: str | None) -> Any:

@@ -9,7 +9,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.submit.left_files import download_run
 from titan.errors import NotFound
@@ -27,9 +27,8 @@ _PATH = click.Path(exists=True, path_type=Path)
 @click.command()
 @click.argument("path", type=_PATH)
 @click.option("--key", default="", help="Publish it under this key.  [default: uploads/<name>]")
-@masters_option()
-@json_option()
-def upload(*, path: Path, key: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def upload(*, path: Path, key: str) -> None:
     """Upload a file or project folder.
 
     Prints the digest. A folder is stored as a bundle. Data that the cluster already has is
@@ -47,8 +46,8 @@ def upload(*, path: Path, key: str, masters: ask.Masters, as_json: bool) -> None
             return await client.publish_artifact(key, path)
         return await client.upload_file(path)
 
-    digest = ask.run(masters, work)
-    if as_json:
+    digest = ask.run(work)
+    if output.wants_json():
         output.print_json({"digest": digest, "key": key or f"uploads/{path.resolve().name}"})
     else:
         output.say(digest)
@@ -69,9 +68,8 @@ def artifacts() -> None:
 
 @artifacts.command("list")
 @click.argument("what", default="")
-@masters_option()
-@json_option()
-def list_artifacts(*, what: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_artifacts(*, what: str) -> None:
     """List a run's artifacts or published keys.
 
     WHAT is a key prefix or a run.
@@ -83,8 +81,8 @@ def list_artifacts(*, what: str, masters: ask.Masters, as_json: bool) -> None:
             return [_file_row(file) for file in await client.run_artifacts(run)], True
         return [_key_row(key) for key in keys], False
 
-    rows, is_run = ask.run(masters, work)
-    if as_json:
+    rows, is_run = ask.run(work)
+    if output.wants_json():
         output.print_json(rows)
         return
     columns = ("JOB", "PATH", "SIZE", "DIGEST") if is_run else ("KEY", "SIZE", "DIGEST")
@@ -110,8 +108,8 @@ def _shown(column: str, value: Any) -> str:
 @click.argument("to", default=".", type=click.Path(path_type=Path))
 @click.option("--run", "in_run", default="", metavar="RUN",
               help="The run to use for JOB:PATH.  [default: the latest run with that job]")  # fmt: skip
-@masters_option()
-def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
+@client_options()
+def get(*, name: str, to: Path, in_run: str) -> None:
     """Download artifacts.
 
     NAME is a key, a digest, JOB:PATH, or a run for all of a run's artifacts. TO is the
@@ -129,7 +127,7 @@ def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
         run = await resolve_run(client, name)
         return await download_run(client, run, to=to) if is_run_id(run) else []
 
-    written = ask.run(masters, work)
+    written = ask.run(work)
     if not written:
         raise NotFound(f"no artifact {name!r}", hint="list artifacts with `titan artifacts list`")
     output.print_data("".join(f"{path}\n" for path in written))
@@ -138,30 +136,22 @@ def get(*, name: str, to: Path, in_run: str, masters: ask.Masters) -> None:
 @artifacts.command()
 @click.argument("key")
 @click.argument("file", type=EXISTING_FILE)
-@masters_option()
-def publish(*, key: str, file: Path, masters: ask.Masters) -> None:
+@client_options()
+def publish(*, key: str, file: Path) -> None:
     """Publish FILE under KEY and print its digest.
 
     Replaces any existing artifact with that key.
     """
-
-    async def work(client: AsyncClient) -> str:
-        return await client.publish_artifact(key, file)
-
-    output.say(ask.run(masters, work))
+    output.say(ask.run(lambda client: client.publish_artifact(key, file)))
 
 
 @artifacts.command()
 @click.argument("key")
-@masters_option()
-def delete(*, key: str, masters: ask.Masters) -> None:
+@client_options()
+def delete(*, key: str) -> None:
     """Delete an artifact key.
 
     The file is deleted once nothing else references it.
     """
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.delete_artifact(key)
-
-    if not ask.run(masters, work):
+    if not ask.run(lambda client: client.delete_artifact(key)):
         raise NotFound(f"no artifact {key!r}")

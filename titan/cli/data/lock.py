@@ -11,10 +11,10 @@ from titan.api.coordination import ClaimView, LockView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 
 if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
+    pass
 
 
 @click.group(cls=Group)
@@ -31,19 +31,14 @@ def lock() -> None:
 
 @lock.command("list")
 @click.argument("prefix", default="")
-@masters_option()
-@json_option()
-def list_locks(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_locks(*, prefix: str) -> None:
     """List locks with their holders, fencing tokens and waiters.
 
     Pass PREFIX to filter by name.
     """
-
-    async def work(client: AsyncClient) -> list[LockView]:
-        return await client.list_locks(prefix)
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_locks(prefix))
+    if output.wants_json():
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(

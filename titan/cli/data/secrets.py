@@ -9,18 +9,17 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 import msgspec
 
-from titan.api.secrets import SecretView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.files.text_files import read_stream
 from titan.limits import SECRET_BYTES_MAX, SECRET_BYTES_MIN
 from titan.spec.secrets import why_not_name, why_not_value
 
 if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
+    pass
 
 
 @click.group(cls=Group)
@@ -43,10 +42,8 @@ def secrets() -> None:
 @click.option("--for", "patterns", multiple=True, metavar="PATTERN",
               help="Restrict the secret to pipelines that match a pattern, such as 'etl-*'; "
               "may be repeated.")  # fmt: skip
-@masters_option()
-def set_secret(
-    *, name: str, file: Path | None, patterns: tuple[str, ...], masters: ask.Masters
-) -> None:
+@client_options()
+def set_secret(*, name: str, file: Path | None, patterns: tuple[str, ...]) -> None:
     """Create or update a secret.
 
     Prompts for the value, or reads it from a pipe or file.
@@ -60,11 +57,7 @@ def set_secret(
     value = _value(name, file)
     if problem := why_not_value(value):
         raise UserError(problem)
-
-    async def work(client: AsyncClient) -> None:
-        await client.set_secret(name, value, pipelines=patterns or None)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.set_secret(name, value, pipelines=patterns or None))
     output.say(f"{name} is set; jobs with `secrets: [{name}]` receive it as ${name}")
     if len(value.encode()) < SECRET_BYTES_MIN:
         output.say("the value is too short to be masked in logs", err=True)
@@ -89,16 +82,11 @@ def _text(source: BinaryIO) -> str:
 
 
 @secrets.command("list")
-@masters_option()
-@json_option()
-def list_secrets(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_secrets() -> None:
     """List secrets with their scope, author and last use."""
-
-    async def work(client: AsyncClient) -> list[SecretView]:
-        return await client.list_secrets()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_secrets())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
@@ -120,31 +108,23 @@ def list_secrets(*, masters: ask.Masters, as_json: bool) -> None:
 
 @secrets.command()
 @click.argument("name")
-@masters_option()
-def remove(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, name: str) -> None:
     """Delete a secret.
 
     Jobs that request it fail before they start.
     """
-
-    async def work(client: AsyncClient) -> None:
-        await client.delete_secret(name)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.delete_secret(name))
     output.say(f"{name} is removed")
 
 
 @secrets.command()
-@masters_option()
-def rotate(*, masters: ask.Masters) -> None:
+@client_options()
+def rotate() -> None:
     """Re-encrypt all secrets with a new key.
 
     Their values do not change.
     """
-
-    async def work(client: AsyncClient) -> int:
-        return await client.rotate_secrets()
-
-    count = ask.run(masters, work)
+    count = ask.run(lambda client: client.rotate_secrets())
     output.say(f"{count} secret{'' if count == 1 else 's'} re-encrypted with a new key")
-    recovery_key.warn(masters, after_rotation=True)
+    recovery_key.warn(after_rotation=True)

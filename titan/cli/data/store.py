@@ -13,7 +13,7 @@ from titan.api.coordination import KvView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.groups import Group, ValueCommand
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.readers import while_somebody_reads
 from titan.errors import Conflict, NotFound, UserError
@@ -39,9 +39,8 @@ def store() -> None:
 
 @store.command()
 @click.argument("key")
-@masters_option()
-@json_option()
-def get(*, key: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def get(*, key: str) -> None:
     """Print the value of KEY.
 
     Prints a set as one member per line. Exits with 4 if the key does not exist.
@@ -55,10 +54,10 @@ def get(*, key: str, masters: ask.Masters, as_json: bool) -> None:
                 raise
             return await client.store_smembers(key)
 
-    found = ask.run(masters, work)
+    found = ask.run(work)
     if found is None:
         raise NotFound(f"no key {key}")
-    if as_json:
+    if output.wants_json():
         output.print_json({"key": key, **_value_json(found)})
     elif isinstance(found, bytes):
         output.print_data(found)
@@ -74,49 +73,34 @@ def get(*, key: str, masters: ask.Masters, as_json: bool) -> None:
               help="Read the value from a file.")  # fmt: skip
 @click.option("--ttl", type=click.FloatRange(min=0.001), default=None, metavar="SECONDS",
               help="Expire the key after this time.")  # fmt: skip
-@masters_option()
-def set_key(
-    *, key: str, value: str | None, path: Path | None, ttl: float | None, masters: ask.Masters
-) -> None:
+@client_options()
+def set_key(*, key: str, value: str | None, path: Path | None, ttl: float | None) -> None:
     """Set KEY to VALUE or to the contents of a file."""
     if (value is None) == (path is None):
         raise UserError("specify either VALUE or --file")
     content = path.read_bytes() if path is not None else os.fsencode(str(value))
-
-    async def work(client: AsyncClient) -> int:
-        return await client.store_put(key, text_if_text(content), ttl_s=ttl)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.store_put(key, text_if_text(content), ttl_s=ttl))
 
 
 @store.command()
 @click.argument("key")
-@masters_option()
-def delete(*, key: str, masters: ask.Masters) -> None:
+@client_options()
+def delete(*, key: str) -> None:
     """Delete KEY.
 
     Exits with 4 if the key does not exist.
     """
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.store_delete(key)
-
-    if not ask.run(masters, work):
+    if not ask.run(lambda client: client.store_delete(key)):
         raise NotFound(f"no key {key}")
 
 
 @store.command("list")
 @click.argument("prefix", default="")
-@masters_option()
-@json_option()
-def list_keys(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_keys(*, prefix: str) -> None:
     """List the keys that start with PREFIX."""
-
-    async def work(client: AsyncClient) -> list[KvView]:
-        return await client.store_list(prefix)
-
-    items = ask.run(masters, work)
-    if as_json:
+    items = ask.run(lambda client: client.store_list(prefix))
+    if output.wants_json():
         output.print_json([as_printed(item) for item in items])
         return
     output.print_table(
@@ -128,9 +112,8 @@ def list_keys(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
 
 @store.command()
 @click.argument("prefix", default="")
-@masters_option()
-@json_option()
-def watch(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def watch(*, prefix: str) -> None:
     """Watch the keys that start with PREFIX.
 
     Prints the current values, then each change until interrupted. --json prints one object per
@@ -140,7 +123,7 @@ def watch(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
     async def work(client: AsyncClient) -> None:
         async with while_somebody_reads():
             async for change in client.watch(prefix):
-                if as_json:
+                if output.wants_json():
                     shape = (
                         as_printed(change.item)
                         if change.item
@@ -151,7 +134,7 @@ def watch(*, prefix: str, masters: ask.Masters, as_json: bool) -> None:
                     shown = _shown(change.item) if change.item else "(gone)"
                     output.say(f"{change.index}  {change.key}  {shown}")
 
-    ask.run(masters, work)
+    ask.run(work)
 
 
 def _value_json(content: str | bytes | list[str]) -> dict[str, Any]:

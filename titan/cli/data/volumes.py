@@ -9,7 +9,7 @@ import msgspec
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import NotFound, UserError
 from titan.spec.byte_sizes import format_size
 
@@ -20,10 +20,9 @@ _yes = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def volumes(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+def volumes(ctx: click.Context) -> None:
     """List, snapshot, restore and delete volumes.
 
     \b
@@ -31,32 +30,27 @@ def volumes(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
       titan volumes snapshot pgdata --stop
       titan volumes restore pgdata --snapshot 3
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        _show(masters, as_json=as_json)
+        _show()
 
 
 @volumes.command("list")
-@masters_option()
-@json_option()
-@click.pass_obj
-def list_volumes(outer: ask.Masters, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_volumes() -> None:
     """List volumes with their workers and the jobs that use them."""
-    _show(masters or outer, as_json=as_json)
+    _show()
 
 
 @volumes.command()
 @click.argument("name")
-@masters_option()
-@json_option()
-@click.pass_obj
-def snapshots(outer: ask.Masters, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def snapshots(name: str) -> None:
     """List the snapshots of a volume."""
-    found = ask.run(masters or outer, lambda client: client.list_volumes())
+    found = ask.run(lambda client: client.list_volumes())
     volume = next((one for one in found if one.name == name), None)
     if volume is None:
         raise NotFound(f"volume '{name}' not found", hint="titan volumes list")
-    if as_json:
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(volume.snapshots))
         return
     rows = [
@@ -71,18 +65,14 @@ def snapshots(outer: ask.Masters, name: str, masters: ask.Masters, as_json: bool
 @volumes.command()
 @click.argument("name")
 @_stop
-@masters_option()
-@json_option()
-@click.pass_obj
-def snapshot(
-    outer: ask.Masters, /, *, name: str, stop: bool, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def snapshot(*, name: str, stop: bool) -> None:
     """Archive a volume in the blob store.
 
     Waits until the job that uses the volume has ended. A service needs --stop.
     """
-    made = ask.run(masters or outer, lambda client: client.snapshot_volume(name, stop=stop))
-    if as_json:
+    made = ask.run(lambda client: client.snapshot_volume(name, stop=stop))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(made))
     else:
         output.say(f"took snapshot {made.number} of {name} ({format_size(made.size_bytes)})")
@@ -94,30 +84,17 @@ def snapshot(
               help="The snapshot to restore.  [default: the latest]")  # fmt: skip
 @_stop
 @_yes
-@masters_option()
-@json_option()
-@click.pass_obj
-def restore(
-    outer: ask.Masters,
-    /,
-    *,
-    name: str,
-    number: int | None,
-    stop: bool,
-    yes: bool,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def restore(*, name: str, number: int | None, stop: bool, yes: bool) -> None:
     """Replace a volume's content with a snapshot.
 
     The next job that uses the volume gets that content, on any worker.
     """
     _confirm(f"discards all changes to {name} since the snapshot", yes=yes)
     restored = ask.run(
-        masters or outer,
         lambda client: client.restore_volume(name, snapshot=number or 0, stop=stop),
     )
-    if as_json:
+    if output.wants_json():
         output.print_json({"name": name, "snapshot": restored})
     else:
         output.say(f"the next job that uses {name} starts from snapshot {restored}")
@@ -126,19 +103,15 @@ def restore(
 @volumes.command()
 @click.argument("name")
 @_yes
-@masters_option()
-@json_option()
-@click.pass_obj
-def delete(
-    outer: ask.Masters, /, *, name: str, yes: bool, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def delete(*, name: str, yes: bool) -> None:
     """Delete a volume and its snapshots.
 
     A job that names the volume afterwards, or waits for it now, gets an empty one.
     """
     _confirm(f"deletes the data of {name} and all its snapshots", yes=yes)
-    ask.run(masters or outer, lambda client: client.delete_volume(name))
-    if as_json:
+    ask.run(lambda client: client.delete_volume(name))
+    if output.wants_json():
         output.print_json({"name": name, "deleted": True})
     else:
         output.say(f"deleted {name}")
@@ -152,9 +125,9 @@ def _confirm(effect: str, *, yes: bool) -> None:
     click.confirm(f"This {effect}. Continue?", abort=True, err=True)
 
 
-def _show(masters: ask.Masters, *, as_json: bool) -> None:
-    found = ask.run(masters, lambda client: client.list_volumes())
-    if as_json:
+def _show() -> None:
+    found = ask.run(lambda client: client.list_volumes())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     rows = [

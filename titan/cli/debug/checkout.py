@@ -15,7 +15,7 @@ import click
 
 from titan.api.attempts import assignment_number
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.submit.local_files import note
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.errors import UserError
@@ -40,17 +40,8 @@ _UNBOUNDED: Final = 1 << 62
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run that has the job.")
 @click.option("--attempt", type=click.IntRange(min=1), metavar="N",
               help="Use the code of this attempt.  [default: the latest]")  # fmt: skip
-@masters_option()
-@json_option()
-def checkout(
-    *,
-    what: tuple[str, ...],
-    folder: Path,
-    in_run: str,
-    attempt: int | None,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def checkout(*, what: tuple[str, ...], folder: Path, in_run: str, attempt: int | None) -> None:
     """Reproduce a job's folder and command locally.
 
     Downloads the job's code, input artifacts and checkpoint into DIR, which must be new or empty.
@@ -61,7 +52,7 @@ def checkout(
     Examples:
       titan checkout train debug && debug/.titan/run
     """
-    target, place = target_named(masters, what, in_run=in_run), folder.resolve()
+    target, place = target_named(what, in_run=in_run), folder.resolve()
     if folder.exists() and any(folder.iterdir()):
         raise UserError(f"{folder} is not empty", hint="name a new folder")
 
@@ -78,8 +69,8 @@ def checkout(
         await _build(client, order, place)
         return order, job.command
 
-    order, command = ask.run(masters, about(target, work))
-    _report(order, folder, command=command, as_json=as_json)
+    order, command = ask.run(about(target, work))
+    _report(order, folder, command=command)
 
 
 def _has_instances(order: RunAttempt) -> bool:
@@ -88,9 +79,9 @@ def _has_instances(order: RunAttempt) -> bool:
     return is_foreach(order.spec) or bool(order.spec.result_from)
 
 
-def _report(order: RunAttempt, folder: Path, *, command: str, as_json: bool) -> None:
+def _report(order: RunAttempt, folder: Path, *, command: str) -> None:
     spec, script = order.spec, folder / _SCRIPT
-    if as_json:
+    if output.wants_json():
         about = {"run": order.run, "job": spec.id, "code": order.bundle, "command": command}
         output.print_json(about | {"script": str(script), "secrets": list(spec.secrets)})
         return

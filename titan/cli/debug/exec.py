@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from titan.cli import ask, output
-from titan.cli.options import masters_option
+from titan.cli.options import client_options
 from titan.cli.submit.work import is_shell_line, variable
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled
@@ -44,7 +44,7 @@ class _ExecCommand(click.Command):
 @click.option("--timeout", default="", metavar="TIME", help="Kill the command after this time.")
 @click.option("--rank", type=click.IntRange(min=0), default=0, metavar="N",
               help="The node of a multi-node job.  [default: 0]")  # fmt: skip
-@masters_option()
+@client_options()
 @click.pass_context
 def exec_command(
     ctx: click.Context,
@@ -57,7 +57,6 @@ def exec_command(
     env: tuple[str, ...],
     timeout: str,
     rank: int,
-    masters: ask.Masters,
 ) -> int:
     """Run a command or open a shell in a job.
 
@@ -83,7 +82,7 @@ def exec_command(
     words: tuple[str, ...] = ctx.meta[__name__]
     if len(what) > 2:
         raise UserError("put -- before the command", hint="titan exec JOB -- ls -l")
-    target = target_named(masters, what, in_run=in_run)
+    target = target_named(what, in_run=in_run)
     if not words:
         stdin, tty = True, tty or terminal.is_terminal()
     if not stdin:
@@ -110,7 +109,7 @@ def exec_command(
             output.say(f"{job.id}: {end.reason}", err=True)
         return end.code
 
-    return ask.run(masters, about(target, work))
+    return ask.run(about(target, work))
 
 
 def _timeout_ms(text: str) -> int:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 import msgspec
 
-from titan.api.channels import ChannelView, NoticeView
+from titan.api.channels import NoticeView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import TitanError, UserError
 from titan.spec.notify import KINDS, read_rules, written_rules
 from titan.spec.pace import written_pace
@@ -53,7 +53,7 @@ def channels() -> None:
 @click.option(
     "--urgent", metavar="KIND,…", help="Events that bypass --quiet and --digest, or none."
 )
-@masters_option()
+@client_options()
 def set_channel(
     *,
     name: str,
@@ -63,7 +63,6 @@ def set_channel(
     digest: str | None,
     timezone: str | None,
     urgent: str | None,
-    masters: ask.Masters,
 ) -> None:
     """Create or update a notification channel.
 
@@ -90,7 +89,7 @@ def set_channel(
             urgent=kinds,
         )
 
-    ask.run(masters, work)
+    ask.run(work)
     output.say(f"{name} is set; test it: titan channels test {name}{output.here()}")
 
 
@@ -103,16 +102,11 @@ def _or_none(text: _Given) -> _Given:
 
 
 @channels.command("list")
-@masters_option()
-@json_option()
-def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_channels() -> None:
     """List channels with their events and last delivery."""
-
-    async def work(client: AsyncClient) -> list[ChannelView]:
-        return await client.list_channels()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_channels())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
@@ -142,19 +136,14 @@ def list_channels(*, masters: ask.Masters, as_json: bool) -> None:
     show_default=True,
     help="Maximum number of notifications to list.",
 )
-@masters_option()
-@json_option()
-def messages(*, name: str, limit: int, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def messages(*, name: str, limit: int) -> None:
     """List sent and pending notifications, newest first.
 
     Pass NAME to show only one channel.
     """
-
-    async def work(client: AsyncClient) -> list[NoticeView]:
-        return await client.list_notices(name, limit=limit)
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_notices(name, limit=limit))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
@@ -182,29 +171,20 @@ def _delivery(notice: NoticeView) -> str:
 
 @channels.command()
 @click.argument("name")
-@masters_option()
-def remove(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, name: str) -> None:
     """Delete a channel and its pending notifications."""
-
-    async def work(client: AsyncClient) -> None:
-        await client.delete_channel(name)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.delete_channel(name))
     output.say(f"{name} is removed")
 
 
 @channels.command("test")
 @click.argument("name")
-@masters_option()
-@json_option()
-def try_channel(*, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def try_channel(*, name: str) -> None:
     """Send a test notification and print the response."""
-
-    async def work(client: AsyncClient) -> NoticeView:
-        return await client.test_channel(name)
-
-    sent = ask.run(masters, work)
-    if as_json:
+    sent = ask.run(lambda client: client.test_channel(name))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(sent))
     elif not sent.problem:
         output.say(f"delivered to {name}: {sent.answer}")

@@ -10,7 +10,7 @@ import click
 from titan.api.mutations import RevisionView, VertexView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import run_named
 from titan.cli.text import Text
 from titan.errors import UserError
@@ -31,18 +31,8 @@ _PARENTS_SHOWN: Final = 6
 @click.option("--history", is_flag=True, help="Show the history of edits.")
 @click.option("--undo", is_flag=False, flag_value=-1, default=0, type=int, metavar="[N]",
               help="Undo revision N, by default your latest.")  # fmt: skip
-@masters_option()
-@json_option()
-def graph(
-    *,
-    run: str,
-    at: int,
-    diff: tuple[int, int] | None,
-    history: bool,
-    undo: int,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def graph(*, run: str, at: int, diff: tuple[int, int] | None, history: bool, undo: int) -> None:
     """Show a run's DAG and edit history, or undo an edit.
 
     Lists the jobs level by level, with their states and dependencies.
@@ -54,26 +44,23 @@ def graph(
     """
     if sum(map(bool, (at, diff, history, undo))) > 1:
         raise UserError("--at, --diff, --history and --undo are mutually exclusive")
-    run = run_named(masters, run, pick=Pick.ACTIVE if undo else Pick.NEWEST)
+    run = run_named(run, pick=Pick.ACTIVE if undo else Pick.NEWEST)
     if diff is not None:
-        _diff(masters, run, diff, as_json=as_json)
+        _diff(run, diff)
     elif history:
-        _history(masters, run, as_json=as_json)
+        _history(run)
     elif undo:
-        _undo(masters, run, max(0, undo), as_json=as_json)
+        _undo(run, max(0, undo))
     else:
-        _show(masters, run, at, as_json=as_json)
+        _show(run, at)
 
 
 # --- as it is, or was -----------------------------------------------------------------------------
 
 
-def _show(masters: ask.Masters, run: str, at: int, *, as_json: bool) -> None:
-    async def work(client: AsyncClient) -> Graph:
-        return await client.graph(run, at)
-
-    found = ask.run(masters, work)
-    if as_json:
+def _show(run: str, at: int) -> None:
+    found = ask.run(lambda client: client.graph(run, at))
+    if output.wants_json():
         jobs = [as_printed(job) for job in found.jobs]
         output.print_json({"run": run, "revision": found.revision, "jobs": jobs})
         return
@@ -144,13 +131,13 @@ def _plain(value: object) -> object:
 # --- what changed ---------------------------------------------------------------------------------
 
 
-def _diff(masters: ask.Masters, run: str, ends: tuple[int, int], *, as_json: bool) -> None:
+def _diff(run: str, ends: tuple[int, int]) -> None:
     async def work(client: AsyncClient) -> tuple[Graph, Graph]:
         return await client.graph(run, ends[0]), await client.graph(run, ends[1])
 
-    old, new = ask.run(masters, work)
+    old, new = ask.run(work)
     changes = list(differences(old.jobs, new.jobs))
-    if as_json:
+    if output.wants_json():
         rows = [
             {"job": job, "field": field, "from": _plain(before), "to": _plain(after)}
             for job, field, before, after in changes
@@ -189,12 +176,9 @@ def _text(value: object) -> str:
     return (", ".join(map(str, shown)) or "none") if isinstance(shown, list) else str(shown)
 
 
-def _history(masters: ask.Masters, run: str, *, as_json: bool) -> None:
-    async def work(client: AsyncClient) -> list[RevisionView]:
-        return await client.revisions(run)
-
-    found = ask.run(masters, work)
-    if as_json:
+def _history(run: str) -> None:
+    found = ask.run(lambda client: client.revisions(run))
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(
@@ -213,7 +197,7 @@ def _history(masters: ask.Masters, run: str, *, as_json: bool) -> None:
     )
 
 
-def _undo(masters: ask.Masters, run: str, revision: int, *, as_json: bool) -> None:
+def _undo(run: str, revision: int) -> None:
     """Undo one change; without a number the newest that this person has made, not somebody else's."""
     from titan.sdk.caller import owner
 
@@ -225,13 +209,13 @@ def _undo(masters: ask.Masters, run: str, revision: int, *, as_json: bool) -> No
             target = own_newest(known, who=owner())
         return await client.undo(run, target.revision if target else revision), target
 
-    now, undone = ask.run(masters, work)
+    now, undone = ask.run(work)
     if undone is not None:
         about = "; ".join(undone.edits)
         output.say(
             f"undid revision {undone.revision} by {undone.by or 'nobody'}: {about}", err=True
         )
-    say_revision(run, now, as_json=as_json)
+    say_revision(run, now)
 
 
 def own_newest(known: Sequence[RevisionView], *, who: str) -> RevisionView | None:
@@ -248,9 +232,9 @@ def own_newest(known: Sequence[RevisionView], *, who: str) -> RevisionView | Non
     return mine
 
 
-def say_revision(run: str, revision: int, *, as_json: bool) -> None:
+def say_revision(run: str, revision: int) -> None:
     """What every change of a run prints."""
-    if as_json:
+    if output.wants_json():
         output.print_json({"run": run, "revision": revision})
     else:
         output.say(f"run {run} is at revision {revision}")

@@ -22,7 +22,7 @@ from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.ranks import print_ranks
 from titan.cli.monitor.runs import labels_words
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import (
     about,
     complete_job,
@@ -51,11 +51,8 @@ if TYPE_CHECKING:
 @click.option("--group", default="", metavar="NAME",
               help="Only the items of this foreach job or mapped function.")  # fmt: skip
 @click.option("--item", default="", metavar="TEXT", help="Only items whose name contains this.")
-@masters_option()
-@json_option()
-def jobs(
-    *, run: str, state: str, group: str, item: str, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def jobs(*, run: str, state: str, group: str, item: str) -> None:
     """List the jobs of a run.
 
     Jobs appear in submission order. With --group or --item, failures come first.
@@ -65,17 +62,17 @@ def jobs(
       titan jobs RUN --state RUNNING
       titan jobs RUN --group resize --item img_09
     """
-    run = run_named(masters, run)
+    run = run_named(run)
 
     async def work(client: ReadingClient) -> tuple[list[JobView], dict[str, str]]:
-        names = {} if as_json else await ask.worker_names(client)
+        names = {} if output.wants_json() else await ask.worker_names(client)
         if not group and not item:
             return await client.list_jobs(run, state=state.upper()), names
         items = items_of(await client.list_jobs(run), group=group, text=item)
         return [job for job in items if state.upper() in ("", job.state)], names
 
-    found, names = ask.look(masters, about(Target(run, ""), work))
-    if as_json:
+    found, names = ask.look(about(Target(run, ""), work))
+    if output.wants_json():
         output.print_json([as_printed(job) for job in found])
     else:
         print_jobs(found, names, empty="no matching jobs")
@@ -84,9 +81,8 @@ def jobs(
 @click.command()
 @click.argument("what", nargs=-1, metavar="[RUN] [JOB]", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
-@masters_option()
-@json_option()
-def status(*, what: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def status(*, what: tuple[str, ...], in_run: str) -> None:
     """Show the status of a run, a job or the cluster.
 
     Shows a run's jobs or a job's attempts. Without arguments, shows the latest runs and
@@ -98,24 +94,24 @@ def status(*, what: tuple[str, ...], in_run: str, masters: ask.Masters, as_json:
       titan status RUN train
     """
     if not what and not in_run:
-        _overview(masters, as_json=as_json)
+        _overview()
         return
-    target = target_named(masters, what, in_run=in_run, may_be_run=True)
+    target = target_named(what, in_run=in_run, may_be_run=True)
     if target.job:
-        show_job(masters, target, as_json=as_json)
+        show_job(target)
     else:
-        _one_run(masters, RunId(target.run), as_json=as_json)
+        _one_run(RunId(target.run))
 
 
-def _overview(masters: ask.Masters, *, as_json: bool) -> None:
+def _overview() -> None:
     async def work(client: ReadingClient) -> tuple[Any, ...]:
         cluster = await client.cluster_info()
         attention = await client._attention_if_supported()
         return cluster, await client.list_runs(10), await client.list_workers(), attention
 
-    cluster, latest, workers, attention = ask.look(masters, work)
+    cluster, latest, workers, attention = ask.look(work)
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
-    if as_json:
+    if output.wants_json():
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
         output.print_json(
             {**summary, "runs": [as_printed(run) for run in latest], "attention": attention}
@@ -155,18 +151,18 @@ async def _deadlocks(client: ReadingClient, cluster: ClusterInfo) -> list[Deadlo
     return await client.list_deadlocks() if is_supported else []
 
 
-def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
+def _one_run(run: RunId) -> None:
     async def work(
         client: ReadingClient,
     ) -> tuple[RunView, list[JobView], dict[str, str], list[DeadlockView]]:
         view = await client.get_run(run)
-        if as_json:
+        if output.wants_json():
             return view, [], {}, []
         deadlocks = [] if view.ended_ms else await _deadlocks(client, await client.cluster_info())
         return view, await client.list_jobs(run), await ask.worker_names(client), deadlocks
 
-    view, rows, names, deadlocks = ask.look(masters, about(Target(run, ""), work))
-    if as_json:
+    view, rows, names, deadlocks = ask.look(about(Target(run, ""), work))
+    if output.wants_json():
         output.print_json(as_printed(view))
         return
     output.say(
@@ -197,17 +193,17 @@ def _one_run(masters: ask.Masters, run: RunId, *, as_json: bool) -> None:
     print_folded(rows, names)
 
 
-def show_job(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
+def show_job(target: Target) -> None:
     """One job with all its attempts."""
 
     async def work(client: ReadingClient) -> tuple[JobView, dict[str, str], list[StepView]]:
         job = await found_job(client, target)
-        if as_json:
+        if output.wants_json():
             return job, {}, []
         return job, await ask.worker_names(client), await client.job_steps(job.id, job.run)
 
-    view, names, steps = ask.look(masters, about(target, work))
-    if as_json:
+    view, names, steps = ask.look(about(target, work))
+    if output.wants_json():
         output.print_json(as_printed(view))
         return
     output.print_table(("run", *JOB_COLUMNS), [(view.run, *job_row(view, names))], empty="")
@@ -281,8 +277,8 @@ def _show_decisions(view: JobView) -> None:
 @click.command()
 @click.argument("what", nargs=-1, required=True, metavar="[RUN] [JOB]", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
-@masters_option()
-def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
+@client_options()
+def cancel(*, what: tuple[str, ...], in_run: str) -> None:
     """Cancel a run, or a job and its descendants.
 
     Also cancels jobs that the job added. Running processes are killed with their children.
@@ -292,7 +288,7 @@ def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
       titan cancel RUN
       titan cancel RUN train
     """
-    target = target_named(masters, what, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
+    target = target_named(what, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
 
     async def work(client: AsyncClient) -> str:
         if target.job:
@@ -305,14 +301,14 @@ def cancel(*, what: tuple[str, ...], in_run: str, masters: ask.Masters) -> None:
             await client.cancel(target.job or target.run, target.run or None)
         return ended
 
-    ended = ask.run(masters, about(target, work))
+    ended = ask.run(about(target, work))
     output.say(f"{target} has already finished ({ended})" if ended else f"cancelled {target}")
 
 
 @click.command()
 @job_arguments()
-@masters_option()
-def retry(*, run: str, job: str, masters: ask.Masters) -> None:
+@client_options()
+def retry(*, run: str, job: str) -> None:
     """Retry a finished job.
 
     Also reruns the descendants that ended because of it.
@@ -321,14 +317,14 @@ def retry(*, run: str, job: str, masters: ask.Masters) -> None:
     Examples:
       titan retry RUN train
     """
-    target = target_named(masters, (run, job), pick=Pick.ONLY)
+    target = target_named((run, job), pick=Pick.ONLY)
 
     async def work(client: AsyncClient) -> Target:
         found = await find(client, target)
         await client.retry(found.job, found.run)
         return found
 
-    found = ask.run(masters, about(target, work))
+    found = ask.run(about(target, work))
     output.say(f"job {found.job} of run {found.run} will run again")
 
 

@@ -13,7 +13,7 @@ import click
 from titan.api.attempts import assignment_number, begun, ended_attempts
 from titan.cli import ask, output
 from titan.cli.moments import moment
-from titan.cli.options import masters_option
+from titan.cli.options import client_options
 from titan.cli.readers import while_somebody_reads
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled, log_line
@@ -46,10 +46,10 @@ _READ_AT_ONCE: Final = 16  # logs of a run
     metavar="WHEN",
     help="Only lines before this time; same formats as --since.",
 )
-@masters_option()
+@client_options()
 def logs(
     *, job: tuple[str, ...], follow: bool, in_run: str, attempt: int | None, previous: bool,
-    rank: int, grep: str, since: str, until: str, masters: ask.Masters,
+    rank: int, grep: str, since: str, until: str,
 ) -> None:  # fmt: skip
     """Print or follow a job's log.
 
@@ -61,7 +61,7 @@ def logs(
       titan logs -f train
       titan logs RUN --grep error --since 10m
     """
-    target = target_named(masters, job, in_run=in_run, may_be_run=True)
+    target = target_named(job, in_run=in_run, may_be_run=True)
     only: dict[str, Any] = {
         "grep": grep or None,
         "since": moment(since, option="since"),
@@ -107,7 +107,7 @@ def logs(
                 err=True,
             )
 
-    ask.look(masters, about(target, work))
+    ask.look(about(target, work))
 
 
 async def _print(

@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled
 from titan.errors import TransientResult
@@ -32,11 +32,8 @@ _SHOWN_CHARS: Final = 200  # of an output among others
               help="The run the job belongs to.  [default: the latest run with that job]")  # fmt: skip
 @click.option("--stream", "is_streamed", is_flag=True,
               help="Print a generator task's items as they arrive, as JSON lines.")  # fmt: skip
-@masters_option()
-@json_option()
-def output_command(
-    *, job: tuple[str, ...], in_run: str, is_streamed: bool, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def output_command(*, job: tuple[str, ...], in_run: str, is_streamed: bool) -> None:
     """Print a job's output value.
 
     The output is the value that the job wrote to $TITAN_OUTPUT or set from Python. With only
@@ -46,9 +43,9 @@ def output_command(
     Examples:
       titan output RUN count
     """
-    target = target_named(masters, job, in_run=in_run, may_be_run=not is_streamed)
+    target = target_named(job, in_run=in_run, may_be_run=not is_streamed)
     if is_streamed:
-        ask.run(masters, about(target, functools.partial(print_items, target=target)))
+        ask.run(about(target, functools.partial(print_items, target=target)))
         return
 
     async def work(client: AsyncClient) -> list[dict[str, Any]]:
@@ -61,8 +58,8 @@ def output_command(
             )
         return [one for one in found if one["output"] is not None or one["files"]]
 
-    found = ask.run(masters, about(target, work))
-    if as_json:
+    found = ask.run(about(target, work))
+    if output.wants_json():
         rows = [_for_json(one) for one in found]
         output.print_json(rows[0] if target.job else rows)
     elif target.job:

@@ -11,7 +11,7 @@ from titan.api.origins import parameter_words
 from titan.api.printed import as_printed
 from titan.api.runs import ORIGINS, RunView
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.limits import PIPELINE_VERSION_MAX
 
 if TYPE_CHECKING:
@@ -36,8 +36,7 @@ _PARAMETERS_CHARS_MAX = 80
 @click.option("--owner", default="", metavar="TEXT", help="Only runs whose owner contains this.")
 @click.option("--version", type=click.IntRange(min=1, max=PIPELINE_VERSION_MAX), default=None,
               metavar="N", help="Only runs of this version of a saved pipeline.")  # fmt: skip
-@masters_option()
-@json_option()
+@client_options(json=True)
 def runs(
     *,
     limit: int,
@@ -48,8 +47,6 @@ def runs(
     origin: str,
     owner: str,
     version: int | None,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> None:
     """List runs, newest first.
 
@@ -71,8 +68,8 @@ def runs(
             version=version or 0,
         )
 
-    found = ask.look(masters, work)
-    if as_json:
+    found = ask.look(work)
+    if output.wants_json():
         output.print_json([as_printed(run) for run in found])
         return
     is_filtered = any((name, state, labels, parameters, origin, owner, version))

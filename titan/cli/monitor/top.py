@@ -14,7 +14,7 @@ import msgspec
 
 from titan.cli import ask, output
 from titan.cli.monitor.top_pages import Choice, page
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.text import has_colours, is_screen, painted
 from titan.errors import TitanError
 
@@ -30,9 +30,8 @@ QUIET_S: Final = 3.0  # without an answer for so long, the picture says so
 @click.command()
 @click.option("--every", "every_s", type=click.FloatRange(min=0.2), default=1.0, show_default=True,
               metavar="SECONDS", help="Refresh interval.")  # fmt: skip
-@masters_option()
-@json_option()
-def top(*, every_s: float, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def top(*, every_s: float) -> None:
     """Monitor runs, queues and workers live.
 
     Press s to sort runs, w to sort workers, Enter to open a run and q to quit. Prints one
@@ -42,14 +41,14 @@ def top(*, every_s: float, masters: ask.Masters, as_json: bool) -> None:
     Examples:
       titan top --every 5
     """
-    if as_json or not (is_screen(sys.stdout) and sys.stdin.isatty()):
-        fleet, attention = ask.look(masters, _snapshot)
-        if as_json:
+    if output.wants_json() or not (is_screen(sys.stdout) and sys.stdin.isatty()):
+        fleet, attention = ask.look(_snapshot)
+        if output.wants_json():
             output.print_json(msgspec.structs.asdict(fleet) | {"attention": attention})
         else:
             _print(fleet, attention)
         return
-    ask.look(masters, lambda client: Top(client, every_s=every_s).run())
+    ask.look(lambda client: Top(client, every_s=every_s).run())
 
 
 async def _snapshot(client: ReadingClient) -> tuple[FleetStatus, Attention | None]:

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, target_named
 from titan.cli.text import Styled
 from titan.sdk.names import Target
@@ -23,9 +23,8 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("job", nargs=-1, metavar="[RUN] [JOB]", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
-@masters_option()
-@json_option()
-def why(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def why(*, job: tuple[str, ...], in_run: str) -> None:
     """Explain why a job or run is not progressing.
 
     Also suggests the smallest change that would start it. With only RUN, explains the jobs that
@@ -36,32 +35,32 @@ def why(*, job: tuple[str, ...], in_run: str, masters: ask.Masters, as_json: boo
       titan why RUN
       titan why RUN train
     """
-    target = target_named(masters, job, in_run=in_run, may_be_run=True)
+    target = target_named(job, in_run=in_run, may_be_run=True)
     if not target.job:
-        _why_run(masters, target, as_json=as_json)
+        _why_run(target)
         return
 
     async def work(client: AsyncClient) -> tuple[Why, str, dict[str, str]]:
         answer = await client.why(target.job, target.run or None)
-        if as_json:
+        if output.wants_json():
             return answer, "", {}
         command = (await client.get_job(answer.job, answer.run)).command
         return answer, command, await ask.worker_names(client)
 
-    answer, command, names = ask.run(masters, about(target, work))
-    if as_json:
+    answer, command, names = ask.run(about(target, work))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(answer))
         return
     _print(answer, command, names)
 
 
-def _why_run(masters: ask.Masters, target: Target, *, as_json: bool) -> None:
+def _why_run(target: Target) -> None:
     async def work(client: ReadingClient) -> tuple[RunView, list[Why], dict[str, str]]:
         run = await client.get_run(target.run)
         return run, await client.why_run(run.id), await ask.worker_names(client)
 
-    run, answers, names = ask.look(masters, about(target, work))
-    if as_json:
+    run, answers, names = ask.look(about(target, work))
+    if output.wants_json():
         output.print_json({"run": run.id, "state": run.state, "jobs": answers})
         return
     output.say(

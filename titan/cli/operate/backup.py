@@ -13,7 +13,7 @@ import click
 from titan.atomic_files import replacing
 from titan.cli import ask, output
 from titan.cli.operate import recovery_key
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options, json_option
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import ConnectionLost, NotFound, TitanError, UserError
 from titan.files import text_files
@@ -37,8 +37,8 @@ AT_ONCE: Final = 8  # files on their way
               help="Back up state and files to a folder or a URL, such as s3://bucket/titan.")  # fmt: skip
 @click.option("--keep", type=click.IntRange(min=1), metavar="N",
               help="With --to, delete all but the latest N backups.")  # fmt: skip
-@masters_option()
-def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.Masters) -> None:
+@client_options()
+def snapshot(*, target: Path | None, place: str, keep: int | None) -> None:
     """Take a snapshot or a one-off backup.
 
     \b
@@ -50,11 +50,11 @@ def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.
     if keep is not None and not place:
         raise UserError("--keep requires --to", hint="--to DIR --keep N")
     if place or target is not None:
-        recovery_key.warn(masters)
+        recovery_key.warn()
     if place:
-        asyncio.run(_back_up(masters, place, keep=keep))
+        asyncio.run(_back_up(place, keep=keep))
         return
-    taken = asyncio.run(_take(masters) if target is None else _download(masters, target))
+    taken = asyncio.run(_take() if target is None else _download(target))
     where = f" to {target}" if target is not None else " on the leader"
     output.say(f"{taken.name}: {taken.size} bytes{where}")
 
@@ -62,12 +62,12 @@ def snapshot(*, target: Path | None, place: str, keep: int | None, masters: ask.
 @click.command()
 @click.argument("place", metavar="DIR|URL")
 @json_option()
-def snapshots(*, place: str, as_json: bool) -> None:
+def snapshots(*, place: str) -> None:
     """List the backups in a folder or at a URL."""
     from titan.master.state.backup_place import BackupPlace
 
     found = BackupPlace(place).backups()
-    if as_json:
+    if output.wants_json():
         output.print_json([{"name": one.name, "size": one.size} for one in found])
         return
     rows = [(one.name, output.ago(int(one.at.timestamp() * 1000)), str(one.size)) for one in found]
@@ -184,7 +184,7 @@ def _report_keys(made: Restored, data: Path) -> None:
         )
 
 
-async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> None:
+async def _back_up(where: str, *, keep: int | None) -> None:
     """The state first, then what it names and the place lacks; the backup counts when all is there."""
     from titan.master.state.backup_place import BackupPlace, name_of
     from titan.master.state.restoring import read
@@ -192,14 +192,12 @@ async def _back_up(masters: ask.Masters, where: str, *, keep: int | None) -> Non
     place = BackupPlace(where)
     with tempfile.TemporaryDirectory(prefix="titan-backup-") as folder:
         state = Path(folder) / "state"
-        await _download(masters, state)
+        await _download(state)
         contents = await asyncio.to_thread(read, state)
         await asyncio.to_thread(place.claim, contents.cluster_id)
         known = await asyncio.to_thread(place.files)
         wanted = [one for one, size in contents.files.items() if known.get(one) != size]
-        lost = await ask.with_client(
-            masters, lambda client: _copy(client, place, wanted, Path(folder))
-        )
+        lost = await ask.with_client(lambda client: _copy(client, place, wanted, Path(folder)))
         name = name_of(written_ms=contents.now_ms, index=contents.index)
         await asyncio.to_thread(place.add, name, state, contents.files)
     size = sum(contents.files[one] for one in wanted if one not in lost)
@@ -244,8 +242,8 @@ async def _copy(
     return lost
 
 
-async def _take(masters: ask.Masters) -> SnapshotTaken:
-    transport = await ask.transport(masters)
+async def _take() -> SnapshotTaken:
+    transport = await ask.transport()
     try:
         taken = await transport.call(TakeSnapshot(), timeout_s=SNAPSHOT_TIMEOUT_S)
     finally:
@@ -254,9 +252,9 @@ async def _take(masters: ask.Masters) -> SnapshotTaken:
     return taken
 
 
-async def _download(masters: ask.Masters, target: Path) -> SnapshotTaken:
+async def _download(target: Path) -> SnapshotTaken:
     """The file appears under its name only when it is whole."""
-    transport = await ask.transport(masters)
+    transport = await ask.transport()
     size = 0
     try:
         with replacing(target, durable=True) as file:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from titan.api.budgets import AgentRunView, BudgetView
+from titan.api.budgets import BudgetView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.sdk.names import Pick, resolve_run
 
@@ -33,22 +33,16 @@ def budgets() -> None:
 
 
 @budgets.command("list")
-@masters_option()
-@json_option()
-def list_budgets(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_budgets() -> None:
     """List the budgets."""
-
-    async def work(client: AsyncClient) -> list[BudgetView]:
-        return await client.list_budgets()
-
-    _print_budgets(ask.run(masters, work), as_json=as_json)
+    _print_budgets(ask.run(lambda client: client.list_budgets()))
 
 
 @budgets.command()
 @click.argument("budget")
-@masters_option()
-@json_option()
-def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show(*, budget: str) -> None:
     """Show a budget's limits and usage.
 
     BUDGET is a run ID or `agent:NAME`.
@@ -57,11 +51,11 @@ def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
     async def work(client: AsyncClient) -> BudgetView:
         return await client.get_budget(await _budget_id(client, budget, pick=Pick.NEWEST))
 
-    one = ask.run(masters, work)
-    if as_json:
+    one = ask.run(work)
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(one))
     else:
-        _print_budgets([one], as_json=False)
+        _print_budgets([one])
         if one.gate:
             output.say(
                 f"an increase needs approval: titan approve {one.gate} --run "
@@ -85,11 +79,10 @@ def show(*, budget: str, masters: ask.Masters, as_json: bool) -> None:
               "repeated.")  # fmt: skip
 @click.option("--on-limit", type=click.Choice(["fail", "queue", "gate"]),
               help="At the limit, reject new work, make it wait, or request approval.")  # fmt: skip
-@masters_option()
-@json_option()
+@client_options(json=True)
 def set_budget(
-    *, budget: str, jobs: int | None, depth: int | None, wall_s: float | None, cpu_s: float | None,
-    pairs: tuple[str, ...], on_limit: str | None, masters: ask.Masters, as_json: bool,
+    *, budget: str, jobs: int | None, depth: int | None, wall_s: float | None,
+    cpu_s: float | None, pairs: tuple[str, ...], on_limit: str | None,
 ) -> None:  # fmt: skip
     """Set a budget's limits.
 
@@ -110,11 +103,11 @@ def set_budget(
             on_limit=on_limit,
         )  # fmt: skip
 
-    one = ask.run(masters, work)
-    if as_json:
+    one = ask.run(work)
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(one))
     else:
-        _print_budgets([one], as_json=False)
+        _print_budgets([one])
 
 
 async def _budget_id(client: AsyncClient, text: str, *, pick: Pick) -> str:
@@ -129,8 +122,8 @@ def _unit(pair: str) -> tuple[str, int]:
         raise UserError(f"--unit {pair!r} is not NAME=N", hint="e.g. tokens=50000") from None
 
 
-def _print_budgets(found: list[BudgetView], *, as_json: bool) -> None:
-    if as_json:
+def _print_budgets(found: list[BudgetView]) -> None:
+    if output.wants_json():
         output.print_json([msgspec.to_builtins(one) for one in found])
         return
     output.print_table(
@@ -192,16 +185,11 @@ def agents() -> None:
     metavar="N",
     help="Maximum number of agent runs to list.",
 )
-@masters_option()
-@json_option()
-def list_agents(*, limit: int, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_agents(*, limit: int) -> None:
     """List agent runs, newest first."""
-
-    async def work(client: AsyncClient) -> list[AgentRunView]:
-        return await client.agent_runs(limit)
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.agent_runs(limit))
+    if output.wants_json():
         output.print_json([msgspec.to_builtins(one) for one in found])
         return
     output.print_table(
@@ -225,21 +213,16 @@ def list_agents(*, limit: int, masters: ask.Masters, as_json: bool) -> None:
 
 @agents.command("show")
 @click.argument("agent_run_id")
-@masters_option()
-@json_option()
-def show_agent(*, agent_run_id: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show_agent(*, agent_run_id: str) -> None:
     """Show an agent run with its stages, oldest first."""
-
-    async def work(client: AsyncClient) -> AgentRunView:
-        return await client.agent_run(agent_run_id)
-
-    one = ask.run(masters, work)
-    if as_json:
+    one = ask.run(lambda client: client.agent_run(agent_run_id))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(one))
         return
     output.say(f"{one.id}: ", output.styled(one.state), ", ", output.count_words(one.jobs))
     if one.budget is not None:
-        _print_budgets([one.budget], as_json=False)
+        _print_budgets([one.budget])
     output.print_table(
         ("stage", "run", "state", "jobs", "started", "took", "cpu s", "by"),
         [

@@ -18,7 +18,7 @@ from titan.api.workers import WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import backup, recovery_key, scheduled_backups
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options, json_option
 from titan.config import split_address
 from titan.errors import UserError
 from titan.limits import BLOB_LEASE_MS_MIN
@@ -58,12 +58,11 @@ def cluster() -> None:
 
 
 @cluster.command()
-@masters_option()
-@json_option()
-def status(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def status() -> None:
     """Show the masters, their roles and the workers."""
-    info, workers, plans = ask.run(masters, look)
-    if as_json:
+    info, workers, plans = ask.run(look)
+    if output.wants_json():
         output.print_json(
             {
                 **as_printed(masters_of(info)),
@@ -132,22 +131,22 @@ def _behind(master: MasterInfo, info: ClusterInfo) -> str:
 
 @cluster.command()
 @click.argument("address")
-@masters_option()
-def add(*, address: str, masters: ask.Masters) -> None:
+@client_options()
+def add(*, address: str) -> None:
     """Add a master to the cluster.
 
     Start it with --join first. It counts toward the quorum once it has caught up. Add one master
     at a time.
     """
     split_address(address)
-    tell(masters, AddMaster(address=address, who=caller.who("cli")))
+    tell(AddMaster(address=address, who=caller.who("cli")))
     output.say(f"{address} was added and is catching up")
 
 
 @cluster.command()
 @click.argument("address")
-@masters_option()
-def remove(*, address: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, address: str) -> None:
     """Remove a master permanently.
 
     Its process exits. Remove one master at a time. To replace a master that lost its disk,
@@ -159,19 +158,19 @@ def remove(*, address: str, masters: ask.Masters) -> None:
       titan node --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
     """
     split_address(address)
-    tell(masters, RemoveMaster(address=address, who=caller.who("cli")))
+    tell(RemoveMaster(address=address, who=caller.who("cli")))
     output.say(f"{address} was removed")
 
 
 @cluster.command()
 @click.argument("address", required=False, default="")
-@masters_option()
-def transfer(*, address: str, masters: ask.Masters) -> None:
+@client_options()
+def transfer(*, address: str) -> None:
     """Transfer leadership to another master.
 
     ADDRESS defaults to the most up-to-date master. Requests do not fail during the transfer.
     """
-    answer = tell(masters, TransferLeadership(address=address, who=caller.who("cli")))
+    answer = tell(TransferLeadership(address=address, who=caller.who("cli")))
     assert isinstance(answer, LeaderNamed)
     output.say(f"{answer.address} is the leader")
 
@@ -201,11 +200,10 @@ def _seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> f
               help="How long to keep unreferenced files after upload.")  # fmt: skip
 @click.option("--pipeline", metavar="NAME",
               help="Set --runs, --for and --size for one pipeline; 0 removes a limit.")  # fmt: skip
-@masters_option()
-@json_option()
+@client_options(json=True)
 def retention(
     *, runs: int | None, jobs: int | None, keep_s: float | None, size: str | None,
-    files_s: float | None, pipeline: str | None, masters: ask.Masters, as_json: bool,
+    files_s: float | None, pipeline: str | None,
 ) -> None:  # fmt: skip
     """Show or set retention for finished runs and files.
 
@@ -231,8 +229,8 @@ def retention(
         own = await client.list_pipeline_retention() if has_own else []
         return await client.get_retention(), [one for one in own if pipeline in (None, one.name)]
 
-    policy, pipelines = ask.run(masters, work)
-    if as_json:
+    policy, pipelines = ask.run(work)
+    if output.wants_json():
         output.print_json(
             msgspec.to_builtins(policy) | {"pipelines": msgspec.to_builtins(pipelines)}
         )
@@ -277,7 +275,7 @@ for _command in (
 @click.option("--diff", "other", metavar="DIR", type=click.Path(path_type=Path),
               help="Compare with another master and name the tables that differ.")  # fmt: skip
 @json_option()
-def inspect(*, path: Path, other: Path | None, as_json: bool) -> None:
+def inspect(*, path: Path, other: Path | None) -> None:
     """Summarize a master's journal and snapshots, offline.
 
     DIR is a master's data directory or a snapshot file; it is only read. The exit code is 1 if a file is
@@ -289,7 +287,7 @@ def inspect(*, path: Path, other: Path | None, as_json: bool) -> None:
     from titan.master.state import inspection
 
     found = inspection.summarize(path) if other is None else inspection.compare(path, other)
-    if as_json:
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
     elif isinstance(found, inspection.Summary):
         _show_summary(found)
@@ -353,13 +351,13 @@ cluster.add_command(inspect)
 cluster.add_command(recovery_key.recovery_key)
 
 
-def tell(masters: ask.Masters, message: Message, *, timeout_s: float = ask.DEADLINE_S) -> Message:
+def tell(message: Message, *, timeout_s: float = ask.DEADLINE_S) -> Message:
     """One request to the cluster, through elections."""
-    return asyncio.run(_tell(masters, message, timeout_s=timeout_s))
+    return asyncio.run(_tell(message, timeout_s=timeout_s))
 
 
-async def _tell(masters: ask.Masters, message: Message, *, timeout_s: float) -> Message:
-    transport = await ask.transport(masters)
+async def _tell(message: Message, *, timeout_s: float) -> Message:
+    transport = await ask.transport()
     try:
         return await transport.call(message, timeout_s=timeout_s)
     finally:

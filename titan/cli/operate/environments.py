@@ -9,7 +9,7 @@ import msgspec
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import NotFound, UserError
 from titan.spec.byte_sizes import format_size
 
@@ -20,10 +20,9 @@ _worker = click.option("--worker", default="", metavar="WORKER", help="Only on t
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def environments(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+def environments(ctx: click.Context) -> None:
     """List and remove the environments cached on workers.
 
     \b
@@ -31,38 +30,24 @@ def environments(ctx: click.Context, masters: ask.Masters, as_json: bool) -> Non
       titan environments list
       titan environments remove 3f2a9c
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        _show(masters, worker="", as_json=as_json)
+        _show(worker="")
 
 
 @environments.command("list")
 @_worker
-@masters_option()
-@json_option()
-@click.pass_obj
-def list_environments(outer: ask.Masters, worker: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_environments(worker: str) -> None:
     """List environments, including those being built."""
-    _show(masters or outer, worker=worker, as_json=as_json)
+    _show(worker=worker)
 
 
 @environments.command()
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--all", "is_all", is_flag=True, help="Remove every environment.")
 @_worker
-@masters_option()
-@json_option()
-@click.pass_obj
-def remove(
-    outer: ask.Masters,
-    /,
-    *,
-    ids: tuple[str, ...],
-    is_all: bool,
-    worker: str,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def remove(*, ids: tuple[str, ...], is_all: bool, worker: str) -> None:
     """Remove environments, so that the next job rebuilds them.
 
     A prefix of an ID is enough. Running jobs keep theirs until they finish.
@@ -70,10 +55,9 @@ def remove(
     if is_all == bool(ids) or "" in ids:
         raise UserError("specify either IDs or --all", hint="titan environments list")
     found = ask.run(
-        masters or outer,
         lambda client: client.remove_environments(None if is_all else ids, worker=worker),
     )
-    if as_json:
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
     else:
         for one in found.environments:
@@ -84,9 +68,9 @@ def remove(
             raise NotFound(f"no worker has an environment {given}", hint="titan environments list")
 
 
-def _show(masters: ask.Masters, *, worker: str, as_json: bool) -> None:
-    found = ask.run(masters, lambda client: client.list_environments(worker=worker))
-    if as_json:
+def _show(*, worker: str) -> None:
+    found = ask.run(lambda client: client.list_environments(worker=worker))
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     rows = [

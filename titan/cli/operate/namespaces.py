@@ -8,7 +8,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 
 if TYPE_CHECKING:
     from titan.api.namespaces import NamespaceView
@@ -16,10 +16,9 @@ if TYPE_CHECKING:
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def namespaces(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+def namespaces(ctx: click.Context) -> None:
     """Manage namespaces (multi-tenancy).
 
     Namespaces isolate the runs, names and secrets of teams. A namespace is created on first use.
@@ -30,20 +29,19 @@ def namespaces(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> No
       titan namespaces list
     """
     if ctx.invoked_subcommand is None:
-        ctx.invoke(list_namespaces, masters=masters, as_json=as_json)
+        ctx.invoke(list_namespaces)
 
 
 @namespaces.command("list")
-@masters_option()
-@json_option()
-def list_namespaces(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_namespaces() -> None:
     """List the namespaces you can access; * marks the current one."""
 
     async def work(client: AsyncClient) -> tuple[str, list[NamespaceView]]:
         return client.namespace, await client.list_namespaces()
 
-    current, found = ask.run(masters, work)
-    if as_json:
+    current, found = ask.run(work)
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(
@@ -63,8 +61,8 @@ def _holds(one: NamespaceView) -> str:
 
 @namespaces.command()
 @click.argument("name")
-@masters_option()
-def remove(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, name: str) -> None:
     """Delete an empty namespace and its audit log."""
-    ask.run(masters, lambda client: client.remove_namespace(name))
+    ask.run(lambda client: client.remove_namespace(name))
     output.say(f"{name} is removed")

@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from titan.api.workers import PoolView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import amounts, duration_ms, json_option, masters_option, seconds_option
+from titan.cli.options import amounts, client_options, duration_ms, seconds_option
 from titan.errors import UserError
 from titan.files.text_files import read_text
 from titan.limits import POOL_WORKERS_MAX, SLOTS_PER_WORKER_MAX, TIME_LIMIT_MS_MIN
@@ -22,38 +21,30 @@ SECRET_VARIABLE = "TITAN_WEBHOOK_SECRET"  # noqa: S105
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def pools(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+def pools(ctx: click.Context) -> None:
     """Manage autoscaling worker pools.
 
     \b
     Examples:
       titan pools set local --slots 2 --max 4
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        show(masters, as_json=as_json)
+        show()
 
 
 @pools.command("list")
-@masters_option()
-@json_option()
-@click.pass_obj
-def list_pools(outer: ask.Masters, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_pools() -> None:
     """List pools."""
-    show(masters or outer, as_json=as_json)
+    show()
 
 
-def show(masters: ask.Masters, *, as_json: bool) -> None:
+def show() -> None:
     """Print the pools."""
-
-    async def work(client: AsyncClient) -> list[PoolView]:
-        return await client.list_pools()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_pools())
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(
@@ -185,10 +176,8 @@ def show(masters: ask.Masters, *, as_json: bool) -> None:
     is_flag=True,
     help="Its workers accept only jobs that run in a sandbox or container.",
 )
-@masters_option()
-@click.pass_obj
+@client_options()
 def set_pool(
-    outer: ask.Masters,
     *,
     name: str,
     provider: str,
@@ -209,7 +198,6 @@ def set_pool(
     option_files: tuple[str, ...],
     namespaces: tuple[str, ...],
     require_isolation: bool,
-    masters: ask.Masters,
 ) -> None:
     """Create or replace an autoscaling pool.
 
@@ -253,7 +241,7 @@ def set_pool(
             require_isolation=require_isolation,
         )
 
-    output.say(f"pool {name} {ask.run(masters or outer, work)}")
+    output.say(f"pool {name} {ask.run(work)}")
 
 
 def _provider_options(options: tuple[str, ...], files: tuple[str, ...]) -> dict[str, list[str]]:
@@ -276,16 +264,11 @@ def _read(path: str) -> str:
 
 @pools.command()
 @click.argument("name")
-@masters_option()
-@click.pass_obj
-def remove(outer: ask.Masters, *, name: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, name: str) -> None:
     """Remove a pool.
 
     Its workers finish their jobs and shut down.
     """
-
-    async def work(client: AsyncClient) -> None:
-        await client.remove_pool(name)
-
-    ask.run(masters or outer, work)
+    ask.run(lambda client: client.remove_pool(name))
     output.say(f"pool {name} is removed; its workers shut down when their jobs finish")

@@ -11,7 +11,7 @@ import click
 from titan.atomic_files import sync_file, sync_folder
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import AccessDenied, Conflict, TitanError, UserError
 
 CREATE = "titan cluster recovery-key create --output FILE"
@@ -32,19 +32,19 @@ def recovery_key() -> None:
 @click.option(
     "--replace", is_flag=True, help="Replace the current key. Older backups still need it."
 )
-@masters_option(with_namespace=False)
-def create(*, target: Path, replace: bool, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def create(*, target: Path, replace: bool) -> None:
     """Generate a recovery key. The cluster gets only its public half."""
     from titan.security import recovery
 
-    current = ask.run(masters, lambda client: client.check_keyring()).recovery_key
+    current = ask.run(lambda client: client.check_keyring()).recovery_key
     if current and not replace:
         raise Conflict(f"the cluster already has recovery key {current[:12]}", hint="use --replace")
     key = recovery.new_key()
     public = recovery.public_key(key)
     _save(target, f"# Titan recovery key {public[:12]}\n{key}\n")
     try:
-        ask.run(masters, lambda client: client.set_recovery_key(public))
+        ask.run(lambda client: client.set_recovery_key(public))
     except AccessDenied:
         target.unlink()  # after any other error the key may be in use
         raise
@@ -63,12 +63,11 @@ def _save(target: Path, text: str) -> None:
 
 
 @recovery_key.command()
-@masters_option(with_namespace=False)
-@json_option()
-def show(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(namespace=False, json=True)
+def show() -> None:
     """Show whether backups include the key ring, and for which key."""
-    status = ask.run(masters, lambda client: client.check_keyring())
-    if as_json:
+    status = ask.run(lambda client: client.check_keyring())
+    if output.wants_json():
         output.print_json(status)
     elif status.recovery_key:
         verb = "include" if status.is_in_backups else "do not yet include"
@@ -80,18 +79,18 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
 
 
 @recovery_key.command()
-@masters_option(with_namespace=False)
-def remove(*, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def remove() -> None:
     """Stop including the key ring in backups."""
-    ask.run(masters, lambda client: client.set_recovery_key(""))
+    ask.run(lambda client: client.set_recovery_key(""))
     output.say("new backups do not include the key ring")
 
 
-def warn(masters: ask.Masters, *, after_rotation: bool = False) -> None:
+def warn(*, after_rotation: bool = False) -> None:
     """Warn if a backup alone cannot restore the cluster. Never fails the command."""
     status = None
     with contextlib.suppress(TitanError):
-        status = ask.run(masters, lambda client: client.check_keyring())
+        status = ask.run(lambda client: client.check_keyring())
     if after_rotation:
         output.say(
             "warning: saved copies of keyring.json are now out of date; "

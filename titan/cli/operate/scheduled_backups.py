@@ -12,7 +12,7 @@ from titan.api.backups import BackupPlanView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.limits import MIB
 from titan.spec import durations
@@ -52,7 +52,7 @@ def backups() -> None:
 @click.option("--option", "pairs", multiple=True, metavar="NAME=VALUE",
               help="A storage backend option, such as key='${{ secrets.S3_KEY }}'; may be "
               "repeated.")  # fmt: skip
-@masters_option()
+@client_options()
 def set_backups(
     *,
     place: str,
@@ -61,7 +61,6 @@ def set_backups(
     timezone: str,
     keep: int | None,
     pairs: tuple[str, ...],
-    masters: ask.Masters,
 ) -> None:
     """Schedule backups and start the first one now.
 
@@ -82,22 +81,17 @@ def set_backups(
             place, every_s=every_s, cron=cron, timezone=timezone, keep=keep or 0, options=options
         )
 
-    ask.run(masters, work)
+    ask.run(work)
     output.say("the first backup starts now; check its status: titan cluster backups show")
-    recovery_key.warn(masters)
+    recovery_key.warn()
 
 
 @backups.command()
-@masters_option()
-@json_option()
-def show(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show() -> None:
     """Show backup destinations, schedules and recent results."""
-
-    async def work(client: AsyncClient) -> list[BackupPlanView]:
-        return await client.list_backup_plans()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_backup_plans())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(
@@ -123,8 +117,8 @@ def show(*, masters: ask.Masters, as_json: bool) -> None:
 
 @backups.command()
 @click.argument("place", metavar="[DIR|URL]", default="")
-@masters_option()
-def off(*, place: str, masters: ask.Masters) -> None:
+@client_options()
+def off(*, place: str) -> None:
     """Disable scheduled backups to one or all destinations.
 
     Existing backups are kept.
@@ -136,7 +130,7 @@ def off(*, place: str, masters: ask.Masters) -> None:
             await client.drop_backups(one)
         return places
 
-    places = ask.run(masters, work)
+    places = ask.run(work)
     output.say(
         f"disabled backups to {', '.join(places)}" if places else "no backups were scheduled"
     )

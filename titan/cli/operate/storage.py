@@ -13,7 +13,7 @@ from titan.api.rules import counted
 from titan.api.storage import WHOLE_CLUSTER, StorageView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.files import text_files
 from titan.spec.byte_sizes import format_size
@@ -24,10 +24,9 @@ if TYPE_CHECKING:
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+def storage(ctx: click.Context) -> None:
     """Show and limit storage usage, and use object storage.
 
     Usage is tracked per namespace.
@@ -36,9 +35,8 @@ def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
     Examples:
       titan storage set research --memory 512MiB
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        _print(ask.run(masters, lambda client: client.storage_usage()), as_json=as_json)
+        _print(ask.run(lambda client: client.storage_usage()))
 
 
 @storage.command("set")
@@ -49,18 +47,8 @@ def storage(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @click.option(
     "--disk", metavar="SIZE", help="Disk budget for projects, artifacts and logs, or `default`."
 )
-@masters_option()
-@json_option()
-@click.pass_obj
-def set_budget(
-    outer: ask.Masters,
-    *,
-    name: str,
-    memory: str | None,
-    disk: str | None,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
     """Set the storage budgets of a namespace or the cluster.
 
     Omit NAMESPACE to set the cluster's budgets.
@@ -77,16 +65,14 @@ def set_budget(
         await client.set_storage_budget(name, memory=memory, disk=disk)
         return await client.storage_usage()
 
-    _print(ask.run(masters or outer, work), as_json=as_json)
+    _print(ask.run(work))
 
 
 @storage.command()
 @click.option("--older-than", "age", required=True, metavar="TIME",
               help="Time since the run finished; 0s deletes all finished runs.")  # fmt: skip
-@masters_option()
-@json_option()
-@click.pass_obj
-def prune(outer: ask.Masters, *, age: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def prune(*, age: str) -> None:
     """Delete a namespace's finished runs, logs and artifacts.
 
     \b
@@ -97,8 +83,8 @@ def prune(outer: ask.Masters, *, age: str, masters: ask.Masters, as_json: bool) 
         age_s = read_after(age) / 1000
     except ValueError as error:
         raise UserError(f"--older-than: {error}") from None
-    deleted = ask.run(masters or outer, lambda client: client.prune_runs(older_than_s=age_s))
-    if as_json:
+    deleted = ask.run(lambda client: client.prune_runs(older_than_s=age_s))
+    if output.wants_json():
         output.print_json({"runs": deleted})
     else:
         output.say(f"deleted {counted(deleted, 'run')}")
@@ -118,19 +104,8 @@ def prune(outer: ask.Masters, *, age: str, masters: ask.Masters, as_json: bool) 
 @click.option("--migrate", is_flag=True, help="Also move existing blobs, in the background.")
 @click.option("--adopt", is_flag=True,
               help="After a restore, take over the original cluster's objects.")  # fmt: skip
-@masters_option()
-@json_option()
-@click.pass_obj
-def use(
-    outer: ask.Masters,
-    /,
-    *,
-    location: str,
-    ca_file: BinaryIO | None,
-    masters: ask.Masters,
-    as_json: bool,
-    **options: Any,
-) -> None:
+@client_options(json=True)
+def use(*, location: str, ca_file: BinaryIO | None, **options: Any) -> None:
     """Store new blobs in an S3 bucket or on the masters.
 
     Blobs are projects, artifacts, checkpoints, large values and finished logs. Existing blobs stay
@@ -147,22 +122,18 @@ def use(
         await client.use_storage(location, ca=ca, **options)
         return await client.storage_locations()
 
-    _print_locations(ask.run(masters or outer, work), as_json=as_json)
+    _print_locations(ask.run(work))
 
 
 @click.command()
-@masters_option()
-@json_option()
-@click.pass_obj
-def locations(outer: ask.Masters, *, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def locations() -> None:
     """Show where blobs are stored, and the health of buckets."""
-    _print_locations(
-        ask.run(masters or outer, lambda client: client.storage_locations()), as_json=as_json
-    )
+    _print_locations(ask.run(lambda client: client.storage_locations()))
 
 
-def _print_locations(found: Sequence[StorageLocation], *, as_json: bool) -> None:
-    if as_json:
+def _print_locations(found: Sequence[StorageLocation]) -> None:
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     rows = [
@@ -179,8 +150,8 @@ storage.add_command(use)
 storage.add_command(locations)
 
 
-def _print(views: Sequence[StorageView], *, as_json: bool) -> None:
-    if as_json:
+def _print(views: Sequence[StorageView]) -> None:
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(views))
         return
     rows = [

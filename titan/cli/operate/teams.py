@@ -11,7 +11,7 @@ import msgspec
 from titan.api.teams import Claimant, TeamView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.spec.sharing import rate_words
 
@@ -33,12 +33,11 @@ def teams() -> None:
 
 
 @teams.command("list")
-@masters_option()
-@json_option()
-def list_teams(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_teams() -> None:
     """List teams with their usage and queued jobs."""
-    found = ask.run(masters, lambda client: client.list_teams())
-    if as_json:
+    found = ask.run(lambda client: client.list_teams())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
     else:
         _print_teams(found)
@@ -51,11 +50,8 @@ def list_teams(*, masters: ask.Masters, as_json: bool) -> None:
 )
 @click.option("--quota", "quotas", multiple=True, metavar="NAME=N,…",
               help="Limits on concurrent resource use, or none. Replaces all existing quotas.")  # fmt: skip
-@masters_option()
-@json_option()
-def set_team(
-    *, name: str, share: int | None, quotas: tuple[str, ...], masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
     """Set a namespace's fair share, quotas or both.
 
     \b
@@ -71,8 +67,8 @@ def set_team(
         offered = {one for worker in await client.list_workers() for one in worker.resources}
         return next(one for one in await client.list_teams() if one.name == name), offered
 
-    team, offered = ask.run(masters, work)
-    if as_json:
+    team, offered = ask.run(work)
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(team))
         return
     _print_teams([team])
@@ -84,25 +80,24 @@ def set_team(
 
 @teams.command()
 @click.argument("name")
-@masters_option()
-def remove(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def remove(*, name: str) -> None:
     """Reset a namespace's share and quotas.
 
     Its runs are kept.
     """
-    was_set = ask.run(masters, lambda client: client.remove_team(name))
+    was_set = ask.run(lambda client: client.remove_team(name))
     output.say(
         f"{name} has a share of 1 and no quota" if was_set else f"nothing was set for {name}"
     )
 
 
 @teams.command()
-@masters_option()
-@json_option()
-def limits(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def limits() -> None:
     """List the namespace's active concurrency keys and rate limits."""
-    found = ask.run(masters, lambda client: client.list_limits())
-    if as_json:
+    found = ask.run(lambda client: client.list_limits())
+    if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
         return
     output.print_table(

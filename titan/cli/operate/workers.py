@@ -12,7 +12,7 @@ from titan.api.printed import as_printed
 from titan.api.workers import PoolView, WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option, seconds_option
+from titan.cli.options import client_options, seconds_option
 from titan.cli.targets import like, meant
 from titan.cli.text import Styled
 from titan.errors import NotFound, TitanError, UserError
@@ -28,10 +28,9 @@ SHUTDOWN_TIMEOUT_S: Final = 60.0
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
-def workers(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
+def workers(ctx: click.Context) -> None:
     """List, drain, launch and shut down workers.
 
     You can use a worker's name in place of its ID.
@@ -41,32 +40,29 @@ def workers(ctx: click.Context, masters: ask.Masters, as_json: bool) -> None:
       titan workers list
       titan workers drain gpu-1 --timeout 600
     """
-    ctx.obj = masters
     if ctx.invoked_subcommand is None:
-        show(masters, as_json=as_json)
+        show()
 
 
 @workers.command("list")
-@masters_option()
-@json_option()
-@click.pass_obj
-def list_workers(outer: ask.Masters, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_workers() -> None:
     """List workers."""
-    show(masters or outer, as_json=as_json)
+    show()
 
 
-def show(masters: ask.Masters, *, as_json: bool) -> None:
+def show() -> None:
     """Print the workers."""
 
     async def work(client: ReadingClient) -> tuple[list[WorkerView], FleetStatus | None]:
         workers = await client.list_workers()
         return workers, await _fleet(client) if workers else None
 
-    found, fleet = ask.look(masters, work)
+    found, fleet = ask.look(work)
     online = {worker.id for worker in found if worker.state == "online"}
     healths = fleet.workers if fleet is not None else ()
     resting = {one.worker: one.resting for one in healths if one.resting and one.worker in online}
-    if as_json:
+    if output.wants_json():
         output.print_json([as_printed(one) | {"resting": resting.get(one.id, "")} for one in found])
         return
     output.print_table(
@@ -168,15 +164,13 @@ def _by_id_or_name(found: list[WorkerView], wanted: str) -> WorkerView:
     return matching[0]
 
 
-def _set_mode(
-    masters: ask.Masters, wanted: str, mode: str, *, timeout_s: float | None = None
-) -> WorkerView:
+def _set_mode(wanted: str, mode: str, *, timeout_s: float | None = None) -> WorkerView:
     async def work(client: AsyncClient) -> WorkerView:
         found = _by_id_or_name(await client.list_workers(), wanted)
         await client.set_worker_mode(found.id, mode, timeout_s=timeout_s)
         return found
 
-    return ask.run(masters, work)
+    return ask.run(work)
 
 
 @workers.command()
@@ -184,13 +178,10 @@ def _set_mode(
 @click.option("--timeout", "timeout_s", type=click.FloatRange(min=0), metavar="SECONDS",
               help="Kill and reschedule jobs that are still running after this time.  "
               "[default: no limit]")  # fmt: skip
-@masters_option()
-@click.pass_obj
-def drain(
-    outer: ask.Masters, *, worker: str, timeout_s: float | None, masters: ask.Masters
-) -> None:
+@client_options()
+def drain(*, worker: str, timeout_s: float | None) -> None:
     """Stop assigning jobs to a worker and shut it down when idle."""
-    found = _set_mode(masters or outer, worker, "draining", timeout_s=timeout_s)
+    found = _set_mode(worker, "draining", timeout_s=timeout_s)
     limit = "" if timeout_s is None else f", for {timeout_s:g} s at most"
     output.say(
         f"worker {found.id} is draining{limit}; running: {output.counted(found.running, 'job')}"
@@ -204,16 +195,13 @@ def drain(
 )
 @seconds_option("--timeout", "timeout_s", default=SHUTDOWN_TIMEOUT_S,
                 about="How long running jobs have to finish.")  # fmt: skip
-@masters_option()
-@click.pass_obj
-def shutdown(
-    outer: ask.Masters, *, worker: str, now: bool, timeout_s: float, masters: ask.Masters
-) -> None:
+@client_options()
+def shutdown(*, worker: str, now: bool, timeout_s: float) -> None:
     """Shut down a worker.
 
     Drains the worker with a timeout, or stops it immediately with --now.
     """
-    found = _set_mode(masters or outer, worker, "draining", timeout_s=0 if now else timeout_s)
+    found = _set_mode(worker, "draining", timeout_s=0 if now else timeout_s)
     output.say(
         f"worker {found.id} is shutting down" + (" now" if now else f" within {timeout_s:g} s")
     )
@@ -221,14 +209,13 @@ def shutdown(
 
 @workers.command()
 @click.argument("worker", metavar="ID")
-@masters_option()
-@click.pass_obj
-def cordon(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
+@client_options()
+def cordon(*, worker: str) -> None:
     """Stop assigning jobs to a worker, but keep it running."""
-    output.say(f"worker {_set_mode(masters or outer, worker, 'cordoned').id} is cordoned now")
+    output.say(f"worker {_set_mode(worker, 'cordoned').id} is cordoned now")
 
 
-def _bar(masters: ask.Masters, wanted: str, *, lift: bool) -> str:
+def _bar(wanted: str, *, lift: bool) -> str:
     async def work(client: AsyncClient) -> str:
         barred = [one.removeprefix("worker/") for one in (await client.trust()).barred]
         known = await client.list_workers()
@@ -237,45 +224,42 @@ def _bar(masters: ask.Masters, wanted: str, *, lift: bool) -> str:
         await client.bar(f"worker/{found}", lift=lift)
         return found
 
-    return ask.run(masters, work)
+    return ask.run(work)
 
 
 @workers.command()
 @click.argument("worker", metavar="ID")
-@masters_option()
-@click.pass_obj
-def bar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
+@client_options()
+def bar(*, worker: str) -> None:
     """Revoke a worker's access immediately.
 
     Applies even if its certificate is valid. Its jobs are rescheduled.
     """
-    found = _bar(masters or outer, worker, lift=False)
+    found = _bar(worker, lift=False)
     output.say(f"revoked access for worker {found}; to undo: titan workers unbar {found}")
 
 
 @workers.command()
 @click.argument("worker", metavar="ID")
-@masters_option()
-@click.pass_obj
-def unbar(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
+@client_options()
+def unbar(*, worker: str) -> None:
     """Restore a barred worker's access.
 
     You must then restart the worker.
     """
-    found = _bar(masters or outer, worker, lift=True)
+    found = _bar(worker, lift=True)
     output.say(f"restored access for worker {found}")
 
 
 @workers.command("open")
 @click.argument("worker", metavar="ID")
-@masters_option()
-@click.pass_obj
-def open_worker(outer: ask.Masters, *, worker: str, masters: ask.Masters) -> None:
+@client_options()
+def open_worker(*, worker: str) -> None:
     """Resume assigning jobs to a worker.
 
     `open` and `uncordon` are aliases.
     """
-    output.say(f"worker {_set_mode(masters or outer, worker, 'open').id} is accepting jobs")
+    output.say(f"worker {_set_mode(worker, 'open').id} is accepting jobs")
 
 
 workers.add_command(open_worker, name="uncordon")
@@ -290,20 +274,16 @@ workers.add_command(open_worker, name="uncordon")
 )
 @click.option("-n", "count", type=click.IntRange(1, LAUNCHES_PER_COMMAND_MAX), default=1,
               show_default=True, help="Number of workers to launch.")  # fmt: skip
-@masters_option()
-@json_option()
-@click.pass_obj
-def launch(
-    outer: ask.Masters, *, pool: str, count: int, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def launch(*, pool: str, count: int) -> None:
     """Launch workers in a pool without waiting for autoscaling."""
 
     async def work(client: AsyncClient) -> tuple[str, list[str]]:
         chosen = pool or _only_pool(await client.list_pools())
         return chosen, await client.launch_workers(chosen, count)
 
-    chosen, launches = ask.run(masters or outer, work)
-    if as_json:
+    chosen, launches = ask.run(work)
+    if output.wants_json():
         output.print_json({"pool": chosen, "launches": launches})
     else:
         output.say(

@@ -18,7 +18,7 @@ from titan.api.pipeline_commands import save_command
 from titan.api.pipelines import DeletePipeline
 from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.saved import pipeline_changes
 from titan.cli.submit.local_files import note
 from titan.errors import InvalidSpec, UserError
@@ -58,8 +58,7 @@ class _Import(NamedTuple):
 @click.option("--paused", is_flag=True, help="Create the schedules paused.")
 @click.option("--prune", is_flag=True,
               help="Delete schedules of this prefix whose command is no longer in the file.")  # fmt: skip
-@masters_option()
-@json_option()
+@client_options(json=True)
 def import_crontab(
     *,
     file: BinaryIO,
@@ -70,8 +69,6 @@ def import_crontab(
     requirement: str,
     paused: bool,
     prune: bool,
-    masters: ask.Masters,
-    as_json: bool,
 ) -> int:
     """Import a crontab, or standard input for -.
 
@@ -100,8 +97,8 @@ def import_crontab(
         note("nothing is pruned while a line is invalid")
     if not dry_run:
         prunes = prune and not problems
-        ask.run(masters, lambda client: _apply(client, imports, prefix=prefix, prune=prunes))
-    _report(imports, problems, dry_run=dry_run, as_json=as_json)
+        ask.run(lambda client: _apply(client, imports, prefix=prefix, prune=prunes))
+    _report(imports, problems, dry_run=dry_run)
     return InvalidSpec.exit_code if problems else 0
 
 
@@ -195,11 +192,9 @@ async def _apply(client: AsyncClient, imports: list[_Import], *, prefix: str, pr
         note(f"deleted {name}" if prune else f"{name} is not in the file; --prune deletes it")
 
 
-def _report(
-    imports: list[_Import], problems: list[Problem], *, dry_run: bool, as_json: bool
-) -> None:
+def _report(imports: list[_Import], problems: list[Problem], *, dry_run: bool) -> None:
     shown = ("line", "cron", "timezone", "user", "command", "stdin")
-    if as_json:
+    if output.wants_json():
         rows = [
             {"name": name} | {key: getattr(one, key) for key in shown} for name, one, _ in imports
         ]

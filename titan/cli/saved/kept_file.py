@@ -85,12 +85,7 @@ async def remove_old_starts(
 
 
 def keep_file(
-    loaded: LoadedPipeline,
-    parameters: dict[str, Parameter],
-    labels: dict[str, str],
-    *,
-    masters: ask.Masters,
-    as_json: bool,
+    loaded: LoadedPipeline, parameters: dict[str, Parameter], labels: dict[str, str]
 ) -> None:
     """Deploy a file with a schedule or triggers, and print when it will start."""
 
@@ -98,17 +93,17 @@ def keep_file(
         before = await pipeline_changes.deployed(client)
         return await _deploy(client, loaded, before, parameters=parameters, labels=labels)
 
-    print_kept(loaded.spec, ask.run(masters, work), as_json=as_json)
+    print_kept(loaded.spec, ask.run(work))
 
 
-def print_kept(spec: PipelineSpec, version: int, *, as_json: bool) -> None:
+def print_kept(spec: PipelineSpec, version: int) -> None:
     """Print when a pipeline that was just saved will start."""
     from titan.cli.saved.schedules import explained, upcoming
 
     when = spec.schedule
     now_ms = time.time_ns() // 1_000_000
     following = [] if when is None else upcoming(when, after_ms=now_ms, count=1)
-    if as_json:
+    if output.wants_json():
         printed = {"schedule": spec.name, "version": version, "next": following[:1]}
         if when is None:
             printed = {"pipeline": spec.name, "version": version}

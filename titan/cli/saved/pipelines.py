@@ -11,7 +11,7 @@ from titan.api.pipelines import PipelineView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, labels_option, masters_option, no_cache_option
+from titan.cli.options import client_options, labels_option, no_cache_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.saved.sync import sync
 from titan.cli.submit.follow import follow_to_the_end
@@ -54,17 +54,8 @@ pipelines.add_command(sync)
 @click.option("--base-version", type=click.IntRange(min=0), default=None, metavar="N",
               help="Fail unless N is the latest version; 0: unless the name is new.")  # fmt: skip
 @labels_option("Add a label to the pipeline's runs; may be repeated.")
-@masters_option()
-@json_option()
-def save(
-    *,
-    file: Path,
-    name: str,
-    base_version: int | None,
-    labels: dict[str, str],
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def save(*, file: Path, name: str, base_version: int | None, labels: dict[str, str]) -> None:
     """Save FILE as a new pipeline version, if it has changed.
 
     \b
@@ -75,12 +66,10 @@ def save(
 
     spec = load_pipeline(file).spec
     called = name or spec.name
-
-    async def work(client: AsyncClient) -> int:
-        return await client.save_dag(called, file, labels=labels, base_version=base_version)
-
-    number = ask.run(masters, work)
-    if as_json:
+    number = ask.run(
+        lambda client: client.save_dag(called, file, labels=labels, base_version=base_version)
+    )
+    if output.wants_json():
         output.print_json({"name": called, "version": number})
     else:
         output.say(f"{called} version {number}")
@@ -89,16 +78,11 @@ def save(
 
 
 @pipelines.command("list")
-@masters_option()
-@json_option()
-def list_pipelines(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_pipelines() -> None:
     """List the saved pipelines."""
-
-    async def work(client: AsyncClient) -> list[PipelineView]:
-        return await client.list_saved_dags()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_saved_dags())
+    if output.wants_json():
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
@@ -129,16 +113,15 @@ def _input_words(named: tuple[str, Input]) -> str:
 @pipelines.command()
 @click.argument("name")
 @_version
-@masters_option()
-@json_option()
-def show(*, name: str, version: int | None, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show(*, name: str, version: int | None) -> None:
     """Show a saved pipeline: its versions, parameters and jobs."""
 
     async def work(client: AsyncClient) -> PipelineView:
         return await client.get_saved_dag(name, version)
 
-    one = ask.run(masters, among(name, _saved, work))
-    if as_json:
+    one = ask.run(among(name, _saved, work))
+    if output.wants_json():
         output.print_json(as_printed(one))
         return
     kept = ", ".join(map(str, one.versions))
@@ -182,11 +165,10 @@ def _does(job: JobSpec) -> str:
 @no_cache_option()
 @click.option("--detach", is_flag=True, help="Print the run ID and exit without waiting.")
 @_version
-@masters_option()
-@json_option()
+@client_options(json=True)
 def run(
-    *, name: str, pairs: tuple[str, ...], labels: dict[str, str], detach: bool, version: int | None,
-    no_cache: bool, masters: ask.Masters, as_json: bool,
+    *, name: str, pairs: tuple[str, ...], labels: dict[str, str], detach: bool,
+    version: int | None, no_cache: bool,
 ) -> int:  # fmt: skip
     """Run a saved pipeline and wait for it.
 
@@ -203,21 +185,23 @@ def run(
             name, version, parameters, labels=labels, no_cache=no_cache
         )
         if not detach:
-            return await follow_to_the_end(client, handle.id, as_json=as_json, outlives_us=True)
-        if as_json:
+            return await follow_to_the_end(
+                client, handle.id, as_json=output.wants_json(), outlives_us=True
+            )
+        if output.wants_json():
             output.print_json({"run": handle.id})
         else:
             output.say(handle.id)
         return 0
 
-    return ask.run(masters, among(name, _saved, work))
+    return ask.run(among(name, _saved, work))
 
 
 @pipelines.command()
 @click.argument("name")
 @_version
-@masters_option()
-def delete(*, name: str, version: int | None, masters: ask.Masters) -> None:
+@client_options()
+def delete(*, name: str, version: int | None) -> None:
     """Delete a saved pipeline or one of its versions.
 
     Active runs continue.
@@ -226,5 +210,5 @@ def delete(*, name: str, version: int | None, masters: ask.Masters) -> None:
     async def work(client: AsyncClient) -> int:
         return await client.delete_saved_dag(name, version)
 
-    count = ask.run(masters, among(name, _saved, work))
+    count = ask.run(among(name, _saved, work))
     output.say(f"deleted {count} version{'' if count == 1 else 's'} of {name}")

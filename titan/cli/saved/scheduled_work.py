@@ -28,13 +28,7 @@ if TYPE_CHECKING:
 
 
 def schedule_work(
-    words: Words,
-    asked: Asked,
-    when: ScheduleSpec,
-    *,
-    labels: Mapping[str, str],
-    masters: ask.Masters,
-    as_json: bool,
+    words: Words, asked: Asked, when: ScheduleSpec, *, labels: Mapping[str, str]
 ) -> None:
     """Save the work and its schedule in one change, and print when it will start."""
     if asked.each or asked.array or is_service(words, asked):
@@ -69,8 +63,8 @@ def schedule_work(
         versions = await pipeline_changes.apply(client, [save, schedule], revisions={})
         return spec, versions[spec.name]
 
-    spec, version = ask.run(masters, deploy)
-    print_kept(spec, version, as_json=as_json)
+    spec, version = ask.run(deploy)
+    print_kept(spec, version)
 
 
 async def _refuse_other_work(client: AsyncClient, spec: PipelineSpec) -> None:

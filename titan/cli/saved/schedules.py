@@ -14,7 +14,7 @@ from titan.api.schedules import ScheduleView
 from titan.api.upcoming import fires_after_ms, scheduled
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.saved.crontab import import_crontab
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
@@ -47,16 +47,11 @@ def schedules() -> None:
 
 
 @schedules.command("list")
-@masters_option()
-@json_option()
-def list_schedules(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_schedules() -> None:
     """List the schedules and when each fires next."""
-
-    async def work(client: AsyncClient) -> list[ScheduleView]:
-        return await client.list_schedules()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.list_schedules())
+    if output.wants_json():
         output.print_json([as_printed(scheduled(one, count=1, now_ms=_now_ms())) for one in found])
         return
     output.print_table(
@@ -109,16 +104,15 @@ def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
 
 @schedules.command()
 @click.argument("name")
-@masters_option()
-@json_option()
-def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show(*, name: str) -> None:
     """Show a schedule's history and next ten run times."""
 
     async def work(client: AsyncClient) -> ScheduleView:
         return await client.get_schedule(name)
 
-    one = ask.run(masters, among(name, _all, work))
-    if as_json:
+    one = ask.run(among(name, _all, work))
+    if output.wants_json():
         output.print_json(as_printed(scheduled(one, count=_UPCOMING, now_ms=_now_ms())))
         return
     output.say(f"{one.name}: pipeline {one.pipeline}, {explained(one.spec)}")
@@ -237,15 +231,9 @@ def explain(*, cron: str, timezone: str, count: int) -> None:
     metavar="NAME=VALUE",
     help="Set a pipeline parameter; may be repeated.",
 )
-@masters_option()
+@client_options()
 def set_schedule(
-    *,
-    name: str,
-    pipeline: str,
-    version: int | None,
-    pairs: tuple[str, ...],
-    masters: ask.Masters,
-    **fields: Any,
+    *, name: str, pipeline: str, version: int | None, pairs: tuple[str, ...], **fields: Any
 ) -> None:
     """Create or replace a cron schedule for a saved pipeline.
 
@@ -264,7 +252,7 @@ def set_schedule(
             parameters=read_pairs(pairs),
         )
 
-    ask.run(masters, work)
+    ask.run(work)
     output.say(f"{name}: {explained(spec)}")
     for at in upcoming(spec, after_ms=_now_ms(), count=1):
         output.say(f"next  {at}")
@@ -278,24 +266,22 @@ def _spec(**fields: Any) -> ScheduleSpec:
 
 @schedules.command()
 @click.argument("name")
-@masters_option()
-def pause(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def pause(*, name: str) -> None:
     """Pause a schedule."""
 
     async def work(client: AsyncClient) -> bool:
         return await client.pause_schedule(name)
 
     output.say(
-        f"{name} is paused"
-        if ask.run(masters, among(name, _all, work))
-        else f"{name} is already paused"
+        f"{name} is paused" if ask.run(among(name, _all, work)) else f"{name} is already paused"
     )
 
 
 @schedules.command()
 @click.argument("name")
-@masters_option()
-def resume(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def resume(*, name: str) -> None:
     """Resume a schedule.
 
     Its catchup policy determines which missed times run.
@@ -305,22 +291,20 @@ def resume(*, name: str, masters: ask.Masters) -> None:
         return await client.resume_schedule(name)
 
     output.say(
-        f"{name} is resumed"
-        if ask.run(masters, among(name, _all, work))
-        else f"{name} was not paused"
+        f"{name} is resumed" if ask.run(among(name, _all, work)) else f"{name} was not paused"
     )
 
 
 @schedules.command("run")
 @click.argument("name")
-@masters_option()
-def run_now(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def run_now(*, name: str) -> None:
     """Run the schedule's pipeline now and print the run ID."""
 
     async def work(client: AsyncClient) -> str:
         return str(await client.run_schedule(name))
 
-    output.say(ask.run(masters, among(name, _all, work)))
+    output.say(ask.run(among(name, _all, work)))
 
 
 @schedules.command()
@@ -331,8 +315,8 @@ def run_now(*, name: str, masters: ask.Masters) -> None:
 @click.option(
     "--to", "end", type=_when, required=True, help="End of the range (exclusive), in UTC."
 )
-@masters_option()
-def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters) -> None:
+@client_options()
+def backfill(*, name: str, start: datetime, end: datetime) -> None:
     """Run a schedule for a past time range.
 
     Starts a few runs at a time, oldest first.
@@ -347,7 +331,7 @@ def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters)
     async def work(client: AsyncClient) -> None:
         await client.backfill_schedule(name, start, end)
 
-    ask.run(masters, among(name, _all, work))
+    ask.run(among(name, _all, work))
     output.say(
         f"backfilling {name} from {start} to {end}; check progress: titan schedules show "
         f"{name}{output.here()}"
@@ -356,8 +340,8 @@ def backfill(*, name: str, start: datetime, end: datetime, masters: ask.Masters)
 
 @schedules.command()
 @click.argument("name")
-@masters_option()
-def delete(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def delete(*, name: str) -> None:
     """Delete a schedule.
 
     Active runs continue.
@@ -366,7 +350,7 @@ def delete(*, name: str, masters: ask.Masters) -> None:
     async def work(client: AsyncClient) -> bool:
         return await client.delete_schedule(name)
 
-    output.say(f"{name} is deleted" if ask.run(masters, work) else f"schedule {name} not found")
+    output.say(f"{name} is deleted" if ask.run(work) else f"schedule {name} not found")
 
 
 schedules.add_command(import_crontab)

@@ -18,7 +18,7 @@ import msgspec
 from titan.api.commands import encode_command
 from titan.api.pipeline_changes import PipelinePlan, Step
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.saved import pipeline_changes
 from titan.cli.saved.git_checkout import check_out, known_as
 from titan.errors import Conflict, InvalidSpec, TitanError, UserError
@@ -59,19 +59,8 @@ class Row(NamedTuple):
 )
 @click.option("--dry-run", is_flag=True, help="Print the plan without applying it.")
 @click.option("--yes", is_flag=True, help="Apply the plan without confirmation.")
-@masters_option()
-@json_option()
-def sync(
-    *,
-    repo: str,
-    ref: str,
-    below: str,
-    prune: bool,
-    dry_run: bool,
-    yes: bool,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def sync(*, repo: str, ref: str, below: str, prune: bool, dry_run: bool, yes: bool) -> None:
     """Sync pipelines, schedules and triggers from Git.
 
     REPO is a folder or a URL that `git clone` accepts. Shows a plan and asks for confirmation.
@@ -83,7 +72,7 @@ def sync(
     """
     from titan.cli.saved.repository import Repository
 
-    may_ask = sys.stdin.isatty() and not as_json
+    may_ask = sys.stdin.isatty() and not output.wants_json()
     if not (dry_run or yes or may_ask):
         raise UserError(
             "cannot prompt for confirmation without a terminal",
@@ -94,9 +83,9 @@ def sync(
         checkout = check_out(repo, ref, folder)
         commit, repository = checkout.commit, Repository(folder, checkout, below=below)
         source = GitSource(known_as(repo), ref, commit, path="", digest="")
-        rows = _plan(repository, source, masters=masters)
+        rows = _plan(repository, source)
         to_do = [row for row in rows if row.change != SAME and (prune or row.change != GONE)]
-        if not as_json:
+        if not output.wants_json():
             _show(rows, commit=commit, prune=prune)
         is_wanted = bool(to_do) and not dry_run
         if is_wanted and not yes:
@@ -105,22 +94,22 @@ def sync(
         async def work(client: AsyncClient) -> dict[str, int]:
             return await _apply(client, to_do)
 
-        versions = ask.run(masters, work) if is_wanted else {}
-    if as_json:
+        versions = ask.run(work) if is_wanted else {}
+    if output.wants_json():
         output.print_json(_printed(rows, versions, commit=commit, is_done=not dry_run))
     elif is_wanted:
         output.say(f"{output.counted(len(to_do), 'pipeline')} changed")
 
 
-def _plan(repository: Repository, source: GitSource, *, masters: ask.Masters) -> list[Row]:
+def _plan(repository: Repository, source: GitSource) -> list[Row]:
     """Raises with everything that the loader or the cluster rejects."""
-    deployed = ask.run(masters, pipeline_changes.deployed)
+    deployed = ask.run(pipeline_changes.deployed)
     synced = {
         name: one.source.path
         for name, one in deployed.pipelines.items()
         if one.source and one.source.repo == source.repo and repository.covers(one.source.path)
     }
-    split = ask.run(masters, lambda client: client._splits_projects())
+    split = ask.run(lambda client: client._splits_projects())
     files = repository.pipelines(synced=set(synced.values()), split=split)
     notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
     for note in filter(
@@ -142,7 +131,7 @@ def _plan(repository: Repository, source: GitSource, *, masters: ask.Masters) ->
             raise _error(refused)
         return [_compared(row, plans[row.name]) for row in rows]
 
-    return ask.run(masters, compare)
+    return ask.run(compare)
 
 
 def _error(refused: dict[str, PipelinePlan]) -> TitanError:

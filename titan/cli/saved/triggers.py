@@ -10,7 +10,7 @@ from titan.api.printed import as_printed
 from titan.api.triggers import EventView, TrialView, TriggerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.cli.targets import among
 from titan.files.text_files import read_stream
 from titan.spec.triggers import STARTED, in_words
@@ -46,18 +46,17 @@ def triggers() -> None:
 
 @triggers.command("list")
 @click.argument("pipeline", default="")
-@masters_option()
-@json_option()
-def list_triggers(*, pipeline: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def list_triggers(*, pipeline: str) -> None:
     """List triggers with their sources and latest events."""
 
     async def work(client: AsyncClient) -> tuple[list[TriggerView], str]:
         found = await client.list_triggers(pipeline)
-        is_called = not as_json and any(one.path for one in found)
+        is_called = not output.wants_json() and any(one.path for one in found)
         return found, await _addresses(client) if is_called else ""
 
-    found, address = ask.run(masters, work)
-    if as_json:
+    found, address = ask.run(work)
+    if output.wants_json():
         output.print_json([as_printed(one) for one in found])
         return
     output.print_table(
@@ -88,17 +87,16 @@ def _led_to(event: EventView) -> str:
 
 @triggers.command()
 @click.argument("name")
-@masters_option()
-@json_option()
-def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show(*, name: str) -> None:
     """Show a trigger's recent events and their results."""
 
     async def work(client: AsyncClient) -> tuple[TriggerView, str]:
         found = await client.get_trigger(name)
-        return found, await _addresses(client) if found.path and not as_json else ""
+        return found, await _addresses(client) if found.path and not output.wants_json() else ""
 
-    one, address = ask.run(masters, among(name, _all, work))
-    if as_json:
+    one, address = ask.run(among(name, _all, work))
+    if output.wants_json():
         output.print_json(as_printed(one))
         return
     output.say(f"{one.name}: pipeline {one.pipeline}, on {in_words(one.spec)}")
@@ -138,11 +136,8 @@ def show(*, name: str, masters: ask.Masters, as_json: bool) -> None:
 @click.option(
     "--kind", default="", help="The sender's event type, such as push or payment_intent.succeeded."
 )
-@masters_option()
-@json_option()
-def try_trigger(
-    *, name: str, file: BinaryIO, kind: str, masters: ask.Masters, as_json: bool
-) -> None:
+@client_options(json=True)
+def try_trigger(*, name: str, file: BinaryIO, kind: str) -> None:
     """Test an event against a trigger without starting a run.
 
     Exits with 1 if the event would not start a run.
@@ -152,8 +147,8 @@ def try_trigger(
     async def work(client: AsyncClient) -> TrialView:
         return await client.test_trigger(name, event, kind=kind)
 
-    found = ask.run(masters, among(name, _all, work))
-    if as_json:
+    found = ask.run(among(name, _all, work))
+    if output.wants_json():
         output.print_json(as_printed(found))
     elif found.outcome == STARTED:
         output.say(f"starts {found.pipeline}")
@@ -167,8 +162,8 @@ def try_trigger(
 
 @triggers.command()
 @click.argument("name")
-@masters_option()
-def pause(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def pause(*, name: str) -> None:
     """Pause a trigger.
 
     Events that occur while it is paused do not start runs.
@@ -177,27 +172,27 @@ def pause(*, name: str, masters: ask.Masters) -> None:
     async def work(client: AsyncClient) -> bool:
         return await client.pause_trigger(name)
 
-    done = ask.run(masters, among(name, _all, work))
+    done = ask.run(among(name, _all, work))
     output.say(f"{name} is paused" if done else f"{name} is already paused")
 
 
 @triggers.command()
 @click.argument("name")
-@masters_option()
-def resume(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def resume(*, name: str) -> None:
     """Resume a trigger for new events."""
 
     async def work(client: AsyncClient) -> bool:
         return await client.resume_trigger(name)
 
-    done = ask.run(masters, among(name, _all, work))
+    done = ask.run(among(name, _all, work))
     output.say(f"{name} is resumed" if done else f"{name} was not paused")
 
 
 @triggers.command()
 @click.argument("name")
-@masters_option()
-def delete(*, name: str, masters: ask.Masters) -> None:
+@client_options()
+def delete(*, name: str) -> None:
     """Delete a trigger.
 
     Active runs continue.
@@ -206,4 +201,4 @@ def delete(*, name: str, masters: ask.Masters) -> None:
     async def work(client: AsyncClient) -> bool:
         return await client.delete_trigger(name)
 
-    output.say(f"{name} is deleted" if ask.run(masters, work) else f"trigger {name} not found")
+    output.say(f"{name} is deleted" if ask.run(work) else f"trigger {name} not found")

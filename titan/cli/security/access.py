@@ -12,7 +12,7 @@ import msgspec
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import Decorator, json_option, masters_option
+from titan.cli.options import Decorator, client_options
 from titan.errors import Conflict, NotFound, UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
@@ -55,10 +55,9 @@ async def _trust(client: AsyncClient) -> TrustView:
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option(with_namespace=False)
-@json_option()
+@client_options(namespace=False, json=True)
 @click.pass_context
-def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+def users(ctx: click.Context) -> None:
     """Manage users, roles and permissions (RBAC).
 
     Without a subcommand, lists the users.
@@ -69,8 +68,8 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    found = ask.run(masters, _trust).users
-    if as_json:
+    found = ask.run(_trust).users
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(
@@ -115,7 +114,7 @@ def users(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @click.option("--password", "wants_password", is_flag=True, help="Prompt for a new password.")
 @click.option("--password-file", type=click.File("rb"), metavar="FILE",
               help="Read the new password from a file; - for stdin.")  # fmt: skip
-@masters_option(with_namespace=False)
+@client_options(namespace=False)
 def set_user(
     *,
     name: str,
@@ -126,7 +125,6 @@ def set_user(
     sso: bool | None,
     wants_password: bool,
     password_file: BinaryIO | None,
-    masters: ask.Masters,
 ) -> None:
     """Create or update a user.
 
@@ -154,20 +152,16 @@ def set_user(
             namespaces=namespaces or None,
         )
 
-    ask.run(masters, work)
+    ask.run(work)
     output.say(f"{name} is set")
 
 
 @users.command("sign-out")
 @click.argument("name")
-@masters_option(with_namespace=False)
-def sign_out(*, name: str, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def sign_out(*, name: str) -> None:
     """End a user's dashboard sessions and password logins. `revoke` also ends other certificates."""
-
-    async def work(client: AsyncClient) -> None:
-        await client.end_sessions(name)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.end_sessions(name))
     output.say(f"{name} is signed out")
 
 
@@ -183,15 +177,8 @@ def sign_out(*, name: str, masters: ask.Masters) -> None:
 )
 @click.option("--for", "valid_s", callback=_days, default="7d", show_default=True, metavar="TIME",
               help="How long the invitation is valid.")  # fmt: skip
-@masters_option(with_namespace=False)
-def invite(
-    *,
-    name: str,
-    role: str | None,
-    namespaces: tuple[str, ...],
-    valid_s: float,
-    masters: ask.Masters,
-) -> None:
+@client_options(namespace=False)
+def invite(*, name: str, role: str | None, namespaces: tuple[str, ...], valid_s: float) -> None:
     """Create or update a user and print a one-time login token.
 
     \b
@@ -204,7 +191,7 @@ def invite(
             name, role=role, namespaces=namespaces or None, valid_s=valid_s
         )
 
-    _show_invitation(ask.run(masters, work), name=name, masters=first_masters(masters))
+    _show_invitation(ask.run(work), name=name, masters=first_masters(ask.given_masters()))
 
 
 def _show_invitation(token: str, *, name: str, masters: tuple[str, ...]) -> None:
@@ -236,7 +223,7 @@ def recover(*, name: str, data: Path, revokes: bool) -> None:
                 raise
             return await client.create_join_token("admin", valid_s=_RECOVERY_S)
 
-    _show_invitation(ask.run(masters, work), name=name, masters=masters)
+    _show_invitation(ask.run(work, masters=masters), name=name, masters=masters)
 
 
 def _use_master_certificate(data: Path) -> str:
@@ -257,8 +244,8 @@ def _use_master_certificate(data: Path) -> str:
 
 @users.command("revoke")
 @click.argument("name")
-@masters_option(with_namespace=False)
-def revoke_logins(*, name: str, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def revoke_logins(*, name: str) -> None:
     """Revoke a user's certificates and sessions.
 
     Use this for a lost laptop, for example. The user is not deleted.
@@ -272,7 +259,7 @@ def revoke_logins(*, name: str, masters: ask.Masters) -> None:
             )
         await client.revoke_logins(name)
 
-    ask.run(masters, work)
+    ask.run(work)
     output.say(
         f"revoked the certificates and sessions of {name}; new login: titan users invite {name}"
     )
@@ -287,12 +274,11 @@ _pause_option = click.option("--pause", is_flag=True, help="Pause the schedules 
 
 @click.command()
 @click.argument("name")
-@masters_option(with_namespace=False)
-@json_option()
-def owned(*, name: str, masters: ask.Masters, as_json: bool) -> None:
+@client_options(namespace=False, json=True)
+def owned(*, name: str) -> None:
     """List a user's schedules, triggers, live runs and tokens, in all namespaces."""
-    found = ask.run(masters, lambda client: client.list_owned(name))
-    if as_json:
+    found = ask.run(lambda client: client.list_owned(name))
+    if output.wants_json():
         output.print_json(found)
     else:
         _show(found)
@@ -302,15 +288,15 @@ def owned(*, name: str, masters: ask.Masters, as_json: bool) -> None:
 @click.argument("name")
 @_to_option
 @_pause_option
-@masters_option(with_namespace=False)
-def hand_over(*, name: str, to: str, pause: bool, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def hand_over(*, name: str, to: str, pause: bool) -> None:
     """Transfer or pause the work of a current or removed user."""
     if not to and not pause:
         raise click.UsageError("specify --to USER, --pause or both")
-    work = _work(ask.run(masters, lambda client: client.list_owned(name)))
+    work = _work(ask.run(lambda client: client.list_owned(name)))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
-    ask.run(masters, lambda client: client.hand_over(name, to=to, pause=pause))
+    ask.run(lambda client: client.hand_over(name, to=to, pause=pause))
     _report(work, to=to, pause=pause)
 
 
@@ -320,20 +306,20 @@ def hand_over(*, name: str, to: str, pause: bool, masters: ask.Masters) -> None:
 @_pause_option
 @click.option("--keep-token", "kept", multiple=True, metavar="ID",
               help="Keep a token that they issued for another user; may be repeated.")  # fmt: skip
-@masters_option(with_namespace=False)
-def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...], masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
     """Remove a user, and revoke their logins and all tokens that they hold or issued.
 
     Their schedules and triggers keep firing unless you pause them.
     """
     try:
-        found = ask.run(masters, lambda client: client.list_owned(name))
+        found = ask.run(lambda client: client.list_owned(name))
     except Conflict:
         found = []
         output.say(
             "before cluster version 7, revoke the tokens they issued: titan tokens", err=True
         )
-    ask.run(masters, lambda client: client.remove_user(name, to=to, pause=pause, keep_tokens=kept))
+    ask.run(lambda client: client.remove_user(name, to=to, pause=pause, keep_tokens=kept))
     output.say(f"{name} is removed")
     for one in found:
         if one.kind == "token":
@@ -372,10 +358,9 @@ users.add_command(remove)
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option(with_namespace=False)
-@json_option()
+@client_options(namespace=False, json=True)
 @click.pass_context
-def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
+def tokens(ctx: click.Context) -> None:
     """Manage join tokens and API access tokens.
 
     A token is shown only once, when you create it. Without a subcommand, lists the active
@@ -387,8 +372,8 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    found = ask.run(masters, _trust)
-    if as_json:
+    found = ask.run(_trust)
+    if output.wants_json():
         output.print_json({"join": found.tokens, "access": found.access})
         return
     rows = [
@@ -444,7 +429,7 @@ def tokens(ctx: click.Context, *, masters: ask.Masters, as_json: bool) -> None:
 @_in_option("Limit a program or worker to this namespace; may be repeated.")
 @click.option("--require-isolation", is_flag=True,
               help="The worker accepts only sandboxed and container jobs.")  # fmt: skip
-@masters_option(with_namespace=False)
+@client_options(namespace=False)
 def create(
     *,
     what: str,
@@ -455,7 +440,6 @@ def create(
     require_isolation: bool,
     may: tuple[str, ...],
     namespaces: tuple[str, ...],
-    masters: ask.Masters,
 ) -> None:
     """Create and print a join token or access token.
 
@@ -494,21 +478,17 @@ def create(
             namespaces=namespaces,
         )
 
-    output.say(ask.run(masters, work))
+    output.say(ask.run(work))
 
 
 @tokens.command("revoke")
 @click.argument("token_id", metavar="ID")
-@masters_option(with_namespace=False)
-def revoke(*, token_id: str, masters: ask.Masters) -> None:
+@client_options(namespace=False)
+def revoke(*, token_id: str) -> None:
     """Revoke a token.
 
     Machines that already joined with it keep their access. To revoke a worker's access, use
     `titan workers bar`.
     """
-
-    async def work(client: AsyncClient) -> None:
-        await client.revoke_token(token_id)
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.revoke_token(token_id))
     output.say(f"revoked token {token_id}")

@@ -8,7 +8,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.moments import moment_ms
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 
 if TYPE_CHECKING:
     from titan.api.cluster import OrderView
@@ -42,19 +42,8 @@ if TYPE_CHECKING:
     show_default=True,
     help="Maximum number of entries to list.",
 )
-@masters_option()
-@json_option()
-def audit(
-    *,
-    who: str,
-    about: str,
-    kind: str,
-    action: str,
-    since: str,
-    limit: int,
-    masters: ask.Masters,
-    as_json: bool,
-) -> None:
+@client_options(json=True)
+def audit(*, who: str, about: str, kind: str, action: str, since: str, limit: int) -> None:
     """Show the audit log.
 
     Lists actions by users and programs, newest first. A secure cluster records the authenticated
@@ -73,8 +62,8 @@ def audit(
         )
         return found, client.is_safe
 
-    found, is_safe = ask.run(masters, work)
-    if as_json:
+    found, is_safe = ask.run(work)
+    if output.wants_json():
         output.print_json(found)
         return
     output.print_table(

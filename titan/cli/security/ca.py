@@ -9,7 +9,7 @@ import click
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 
 if TYPE_CHECKING:
     from titan.api.authorities import AuthorityView
@@ -21,8 +21,7 @@ async def _authorities(client: AsyncClient) -> list[AuthorityView]:
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.option(
     "--pem", is_flag=True, help="Print the CA certificates in PEM format, for HTTPS clients."
 )
@@ -32,7 +31,7 @@ async def _authorities(client: AsyncClient) -> list[AuthorityView]:
     help="Print the CA fingerprint that `titan login` asks you to confirm.",
 )
 @click.pass_context
-def ca(ctx: click.Context, *, masters: ask.Masters, as_json: bool, pem: bool, digest: bool) -> None:
+def ca(ctx: click.Context, *, pem: bool, digest: bool) -> None:
     """Show or rotate the TLS certificate authority (CA).
 
     Lists each CA and the number of its certificates in use.
@@ -43,8 +42,8 @@ def ca(ctx: click.Context, *, masters: ask.Masters, as_json: bool, pem: bool, di
     """
     if ctx.invoked_subcommand is not None:
         return
-    found = ask.run(masters, _authorities)
-    if as_json:
+    found = ask.run(_authorities)
+    if output.wants_json():
         output.print_json(found)
     elif digest and found:
         output.say(found[0].digest)
@@ -87,8 +86,8 @@ def _show(found: list[AuthorityView]) -> None:
 @click.option("--drop-old", is_flag=True,
               help="Drop the old CA without waiting for offline machines or users. Also "
               "applies to a rotation in progress.")  # fmt: skip
-@masters_option()
-def rotate(*, keep_h: float, drop_old: bool, masters: ask.Masters) -> None:
+@client_options()
+def rotate(*, keep_h: float, drop_old: bool) -> None:
     """Rotate the certificate authority.
 
     Running processes get new certificates automatically. The old CA is removed once it is no
@@ -99,5 +98,5 @@ def rotate(*, keep_h: float, drop_old: bool, masters: ask.Masters) -> None:
         await client.rotate_authority(keep_s=keep_h * 3600, drop_old=drop_old)
         return await client.list_authorities()
 
-    _show(ask.run(masters, work))
-    recovery_key.warn(masters, after_rotation=True)
+    _show(ask.run(work))
+    recovery_key.warn(after_rotation=True)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from titan.cli import ask, output
-from titan.cli.options import json_option, masters_option, own_files_options
+from titan.cli.options import client_options, json_option, own_files_options
 from titan.config import split_addresses
 from titan.errors import UserError
 from titan.files import text_files
@@ -20,8 +20,6 @@ from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.transport.discovery import first_masters
 
 if TYPE_CHECKING:
-    from titan.api.sign_in import Me
-    from titan.sdk import AsyncClient
     from titan.security.credentials import Credentials
     from titan.security.own_files import OwnFiles
 
@@ -52,7 +50,6 @@ def login(
     wants_password: bool,
     password_file: BinaryIO | None,
     authority: str,
-    as_json: bool,
     tls_cert: Path | None,
     tls_key: Path | None,
     tls_ca: Path | None,
@@ -85,7 +82,7 @@ def login(
     else:
         given = token or click.prompt("Token", hide_input=True)
         called = asyncio.run(_by_token(addresses, given, name=name))
-    if as_json:
+    if output.wants_json():
         output.print_json({"name": called, "masters": addresses})
         return
     output.say(f"signed in as {called}; TITAN_MASTERS={','.join(addresses)} titan status")
@@ -214,9 +211,8 @@ async def _kept_for(addresses: tuple[str, ...]) -> Credentials | None:
 
 
 @click.command()
-@masters_option()
-@json_option()
-def whoami(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def whoami() -> None:
     """Show your identity and permissions.
 
     Includes the authentication method.
@@ -225,12 +221,8 @@ def whoami(*, masters: ask.Masters, as_json: bool) -> None:
     Examples:
       titan whoami --masters 10.0.0.1:9090
     """
-
-    async def work(client: AsyncClient) -> Me:
-        return await client.who_am_i()
-
-    found = ask.run(masters, work)
-    if as_json:
+    found = ask.run(lambda client: client.who_am_i())
+    if output.wants_json():
         output.print_json(found)
     elif not found.is_safe:
         output.say(

@@ -9,7 +9,7 @@ import click
 from titan.api.sign_in import Grant
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import json_option, masters_option
+from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.files.text_files import read_stream
 from titan.security.permissions import ROLES
@@ -69,7 +69,7 @@ def sign_in() -> None:
               help="The claim to use as the user name.")  # fmt: skip
 @click.option("--scope", "scopes", multiple=True, metavar="SCOPE",
               help="A scope to request in addition to openid, profile and email.")  # fmt: skip
-@masters_option()
+@client_options()
 def set_provider(
     *,
     issuer: str,
@@ -79,7 +79,6 @@ def set_provider(
     grants: list[Grant],
     name_claim: str,
     scopes: tuple[str, ...],
-    masters: ask.Masters,
 ) -> None:
     """Set or replace the SSO provider.
 
@@ -104,7 +103,7 @@ def set_provider(
         )
         return [master.http for master in (await client.cluster_info()).masters if master.http]
 
-    pages = ask.run(masters, work)
+    pages = ask.run(work)
     output.say(f"SSO is enabled with {issuer}; register these redirect URIs with the provider:")
     for page in pages:
         output.say(f"  https://{page}{CALLBACK}")
@@ -116,16 +115,15 @@ def set_provider(
 
 
 @sign_in.command()
-@masters_option()
-@json_option()
-def show(*, masters: ask.Masters, as_json: bool) -> None:
+@client_options(json=True)
+def show() -> None:
     """Show the provider, role grants and login command."""
 
     async def work(client: AsyncClient) -> Any:
         return await client.sign_in(), await client.trust(), await client.cluster_info()
 
-    view, trust, info = ask.run(masters, work)
-    if as_json:
+    view, trust, info = ask.run(work)
+    if output.wants_json():
         output.print_json(view)
         return
     if view.provider is None:
@@ -147,12 +145,8 @@ def _print(provider: Provider) -> None:
 
 
 @sign_in.command()
-@masters_option()
-def remove(*, masters: ask.Masters) -> None:
+@client_options()
+def remove() -> None:
     """Disable SSO and sign its users out of the dashboard."""
-
-    async def work(client: AsyncClient) -> None:
-        await client.remove_sign_in()
-
-    ask.run(masters, work)
+    ask.run(lambda client: client.remove_sign_in())
     output.say("SSO is disabled")

@@ -72,7 +72,7 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 @json_option()
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
-    http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str, as_json: bool,
+    http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str,
 ) -> None:  # fmt: skip
     """Start a local cluster.
 
@@ -116,7 +116,7 @@ def up(
             cluster.start()
             await wait_ready(cluster, stop=stop)
             if not stop.is_set():
-                announce(cluster, as_json=as_json)
+                announce(cluster, as_json=output.wants_json())
             await watch(cluster, stop=stop)
         finally:
             output.say("stopping …", err=True)

@@ -144,7 +144,7 @@ def restart_options() -> Decorator:
 
 
 @click.command()
-@masters_option(with_namespace=False)
+@masters_option()
 @click.option("--capability", "capabilities", multiple=True, metavar="TAG",
               help=f"A capability in addition to {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,

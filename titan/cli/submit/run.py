@@ -13,7 +13,7 @@ import click
 from msgspec.structs import replace
 
 from titan.cli import ask, output
-from titan.cli.options import Decorator, json_option, labels_option, masters_option, no_cache_option
+from titan.cli.options import Decorator, client_options, labels_option, no_cache_option
 from titan.cli.submit import local_files, streams
 from titan.cli.submit.work import (
     PIPELINES,
@@ -123,8 +123,7 @@ _labels = labels_option("Add a label to the run; may be repeated.")
 @click.option("--cron", default="", metavar="EXPRESSION",
               help="Run it on this schedule, such as '17 * * * *' or @daily.")  # fmt: skip
 @click.option("--timezone", default="", metavar="ZONE", help="Time zone of --cron.  [default: UTC]")
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
 def deploy(
     ctx: click.Context,
@@ -136,8 +135,6 @@ def deploy(
     no_cache: bool,
     cron: str,
     timezone: str,
-    masters: ask.Masters,
-    as_json: bool,
     **asked: Any,
 ) -> None:
     """Submit a pipeline, script or command without waiting.
@@ -150,7 +147,7 @@ def deploy(
       titan deploy pipeline.yaml
       titan deploy --cron '17 * * * *' -- ./report.sh
     """
-    if saved := saved_pipeline(file, masters):
+    if saved := saved_pipeline(file):
         unsupported = Asked(**asked).given() or ("--cron" if cron or timezone else "")
         run_saved(ctx, saved, unsupported=unsupported, detach=True)
         return
@@ -168,10 +165,17 @@ def deploy(
     if pipeline is None and when is not None:
         from titan.cli.saved.scheduled_work import schedule_work
 
-        schedule_work(file, Asked(**asked), when, labels=labels, masters=masters, as_json=as_json)
+        schedule_work(
+            file,
+            Asked(**asked),
+            when,
+            labels=labels,
+        )
         return
     if pipeline is None:
-        _deploy(submission, masters, as_json=as_json)
+        _deploy(
+            submission,
+        )
         return
     from titan.cli.saved.kept_file import keep_file, remove_old_starts, starts_by_itself
     from titan.pipeline_file.loader import load_pipeline
@@ -186,7 +190,9 @@ def deploy(
                 hint="deploy it, then use `titan pipelines run NAME --no-cache`",
             )
         keep_file(
-            loaded, read_parameters(pipeline, pairs), labels, masters=masters, as_json=as_json
+            loaded,
+            read_parameters(pipeline, pairs),
+            labels,
         )
         return
 
@@ -195,7 +201,9 @@ def deploy(
         await remove_old_starts(client, loaded, labels)
         return run
 
-    _deploy(_Submission(submit), masters, as_json=as_json)
+    _deploy(
+        _Submission(submit),
+    )
 
 
 @click.command(cls=WorkCommand)
@@ -206,8 +214,7 @@ def deploy(
 @work_options()
 @debugging_options()
 @click.option("-d", "--detach", is_flag=True, help="Print the run ID and exit without waiting.")
-@masters_option()
-@json_option()
+@client_options(json=True)
 @click.pass_context
 def run(
     ctx: click.Context,
@@ -218,8 +225,6 @@ def run(
     labels: dict[str, str],
     no_cache: bool,
     detach: bool,
-    masters: ask.Masters,
-    as_json: bool,
     **asked: Any,
 ) -> int:
     """Run a pipeline, script or command and wait for it.
@@ -252,11 +257,11 @@ def run(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     debugging = Debugging.take(asked)
     wanted = Asked(**asked)
-    if saved := saved_pipeline(file, masters):
+    if saved := saved_pipeline(file):
         unsupported = wanted.given() or ("-t or --only" if debugging != _PLAIN else "")
         return run_saved(ctx, saved, unsupported=unsupported, detach=detach)
     pipeline = checked_pipeline(ctx, file, wanted)
-    is_attached = not (detach or as_json)
+    is_attached = not (detach or output.wants_json())
     debugging.check(file, wanted, is_attached=is_attached)
     submission = _submission(
         pipeline,
@@ -268,25 +273,29 @@ def run(
         is_attached=is_attached,
         debugging=debugging,
     )
-    brings_own = masters is None and not asyncio.run(ask.anyone_listens(first_masters(None)))
+    brings_own = ask.given_masters() is None and not asyncio.run(
+        ask.anyone_listens(first_masters(None))
+    )
     if brings_own and (detach or submission.is_service):
         raise UserError(
             "running in the background requires a cluster",
             hint="start one with `titan up`, or set --masters or TITAN_MASTERS",
         )
     if detach:
-        _deploy(submission, masters, as_json=as_json)
+        _deploy(
+            submission,
+        )
         return 0
 
     async def work(client: AsyncClient) -> int:
-        return await submission.stay(client, as_json=as_json, outlives_us=not brings_own)
+        return await submission.stay(client, outlives_us=not brings_own)
 
     if brings_own:
         from titan.cli.submit.embedded import embedded
 
         with embedded() as addresses:
-            return ask.run(addresses, work)
-    return ask.run(masters, work)
+            return ask.run(work, masters=addresses)
+    return ask.run(work)
 
 
 class _Submission:
@@ -313,12 +322,12 @@ class _Submission:
         self._watches_stdin = watches_stdin
         self._hint = hint
 
-    async def stay(self, client: AsyncClient, *, as_json: bool, outlives_us: bool) -> int:
+    async def stay(self, client: AsyncClient, *, outlives_us: bool) -> int:
         """Submit it and follow it to its end; the exit code."""
         from titan.cli.submit.interrupts import EXIT_LEFT
 
         handle = await self.submit(client)
-        code = await self._follow(client, handle, as_json=as_json, outlives_us=outlives_us)
+        code = await self._follow(client, handle, outlives_us=outlives_us)
         if self._watches_stdin:  # a slow producer had written nothing at the start
             local_files.note_unread_input()
         if self._out and code != EXIT_LEFT:
@@ -331,7 +340,7 @@ class _Submission:
         return code
 
     async def _follow(
-        self, client: AsyncClient, handle: AsyncRunHandle, *, as_json: bool, outlives_us: bool
+        self, client: AsyncClient, handle: AsyncRunHandle, *, outlives_us: bool
     ) -> int:
         from titan.cli.submit.follow import follow_to_the_end
         from titan.cli.submit.interrupts import Gate, watched
@@ -341,16 +350,18 @@ class _Submission:
 
             job = JobId(self._job or self._debugging.only[0])
             return await attach(client, handle.id, job, reads_stdin=self._debugging.reads_stdin)
-        if not self.is_service and (as_json or not self._job):
+        if not self.is_service and (output.wants_json() or not self._job):
             return await follow_to_the_end(
-                client, handle.id, as_json=as_json, outlives_us=outlives_us
+                client, handle.id, as_json=output.wants_json(), outlives_us=outlives_us
             )
         staying: Coroutine[Any, Any, int]
         gate = Gate()
         if self.is_service:
             from titan.cli.submit.attached import until_healthy
 
-            staying = until_healthy(client, handle.id, JobId(self._job), as_json=as_json)
+            staying = until_healthy(
+                client, handle.id, JobId(self._job), as_json=output.wants_json()
+            )
         elif self._items is not None:
             from titan.cli.submit.many import follow_copies
 
@@ -380,12 +391,12 @@ def _schedule(cron: str, timezone: str) -> ScheduleSpec | None:
     return read_schedule({"cron": cron, "timezone": timezone or "UTC"})
 
 
-def _deploy(submission: _Submission, masters: ask.Masters, *, as_json: bool) -> None:
+def _deploy(submission: _Submission) -> None:
     async def work(client: AsyncClient) -> str:
         return str(await submission.submit(client))
 
-    run_id = ask.run(masters, work)
-    if as_json:
+    run_id = ask.run(work)
+    if output.wants_json():
         output.print_json({"run": run_id})
     else:
         output.say(run_id)
@@ -526,7 +537,7 @@ def read_pairs(pairs: tuple[str, ...], *, option: str = "--param") -> dict[str, 
 # `titan run NAME` and `titan deploy NAME`, where NAME is a saved pipeline.
 
 
-def saved_pipeline(given: Words, masters: ask.Masters) -> str:
+def saved_pipeline(given: Words) -> str:
     """The saved pipeline that the words name, or "". A file or program of that name comes first."""
     file = given.pipeline
     if file is None or file.suffix in PIPELINES or file.exists():
@@ -537,10 +548,10 @@ def saved_pipeline(given: Words, masters: ask.Masters) -> str:
         return any(one.name == name for one in await client.list_saved_dags())
 
     try:
-        if not ask.run(masters, is_saved):
+        if not ask.run(is_saved):
             return ""
     except Unavailable:
-        if masters is not None:
+        if ask.given_masters() is not None:
             raise
         return ""  # without a cluster, the missing file is the error
     if len(given.words) > 1:
@@ -557,6 +568,6 @@ def run_saved(ctx: click.Context, name: str, *, unsupported: str, detach: bool) 
 
     if unsupported:
         raise UserError(f"{unsupported} cannot be used with the saved pipeline {name}")
-    shared = {key: ctx.params[key] for key in ("pairs", "labels", "no_cache", "masters", "as_json")}
+    shared = {key: ctx.params[key] for key in ("pairs", "labels", "no_cache")}
     code: int = ctx.invoke(pipelines.run, name=name, detach=detach, version=None, **shared)
     return code

@@ -19,7 +19,7 @@ from titan.spec.problems import Problem, Problems
 @click.command()
 @click.argument("files", nargs=-1, required=True, type=EXISTING_FILE, metavar="FILE...")
 @json_option()
-def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
+def validate(*, files: tuple[Path, ...]) -> int:
     """Check pipeline files for errors.
 
     Reports every error with its line and column, and exits with 2 if a file is invalid. Notes where
@@ -30,7 +30,7 @@ def validate(*, files: tuple[Path, ...], as_json: bool) -> int:
       titan validate pipeline.yaml
     """
     found = [_looked_at(file) for file in files]
-    if as_json:
+    if output.wants_json():
         output.print_json(found)
     else:
         for one in found:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from titan.cli import ask, output
-from titan.cli.options import masters_option
+from titan.cli.options import client_options
 from titan.config import split_address
 from titan.errors import UserError
 from titan.extras import install_hint
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     metavar="SECONDS",
     help="Maximum total CPU time of the assistant's runs.",
 )
-@masters_option()
+@client_options()
 def mcp(
     *,
     http: str,
@@ -53,7 +53,6 @@ def mcp(
     agent: str,
     jobs: int | None,
     cpu: int | None,
-    masters: ask.Masters,
 ) -> None:
     """Start an MCP server for AI assistants.
 
@@ -72,15 +71,15 @@ def mcp(
         raise UserError("the package mcp is not installed", hint=install_hint("mcp")) from None
     budget = {name: value for name, value in (("jobs", jobs), ("cpu_s", cpu)) if value}
     limits = Limits(is_read_only=read_only, may_approve=not no_approvals, budget=budget or None)
-    asyncio.run(_serve(masters, agent, limits, http=http, key=key or secrets.token_urlsafe(24)))
+    asyncio.run(_serve(agent, limits, http=http, key=key or secrets.token_urlsafe(24)))
 
 
-async def _serve(masters: ask.Masters, agent: str, limits: Limits, *, http: str, key: str) -> None:
+async def _serve(agent: str, limits: Limits, *, http: str, key: str) -> None:
     from titan.mcp.server import OnlyWithKey, TitanServer
     from titan.mcp.service import Service
     from titan.sdk import AsyncClient
 
-    async with AsyncClient(masters, who=caller.who("mcp")) as client:
+    async with AsyncClient(ask.given_masters(), who=caller.who("mcp")) as client:
         server = TitanServer(Service(client, name=agent, limits=limits))
         if not http:
             await server.run_stdio_async()
