@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 _LABEL: Final = "crontab"
 _FOR_CRON: Final = ("CRON_TZ", "MAILTO", "MAILFROM", "RANDOM_DELAY")  # settings of the daemon
 _WRAPPERS: Final = ("nice", "env", "sh", "bash", "python", "python3", "exec", "command")
+_BACKGROUND: Final = re.compile(r"(?<![&<>|\\])&(?![&>])")
 _NAME_CHARS: Final = 40
 
 
@@ -164,6 +165,9 @@ def _job(entry: Entry, requirement: tuple[str, ...]) -> JobSpec:
     line = shlex.join([env.get("SHELL", "/bin/sh"), "-c", entry.command])
     if entry.stdin:
         line = f"printf %s {shlex.quote(entry.stdin)} | {line}"
+    if _BACKGROUND.search(entry.command):
+        # A job's leftover processes are killed. They inherit descriptor 19, whose end bash waits for.
+        line = f"{{ titan_wait=$({{ {line}; }} 19>&1 >&18 18>&-); }} 18>&1"
     home = shlex.quote(env["HOME"]) if "HOME" in env else "~"
     return JobSpec(
         id=JobId(_program(entry.command)),
