@@ -130,9 +130,14 @@ class Builder:
     ) -> tuple[int, str]:
         """Run a program; its exit code and the end of its output. Raises `HelperFailed`."""
         start = self.log.stat().st_size if self.log.exists() else 0
-        code = await self._tools.run(
-            argv, env=env, log=self.log, timeout_s=self._left_s(), cwd=cwd, how=how
-        )
+        try:
+            code = await self._tools.run(
+                argv, env=env, log=self.log, timeout_s=self._left_s(), cwd=cwd, how=how
+            )
+        except HelperFailed as error:
+            if time.monotonic() < self._deadline_s - 0.1:  # `_left_s` rounds
+                raise
+            raise HelperFailed(f"{error}; raise the worker's --build-timeout") from None
         with self.log.open("rb") as file:
             file.seek(max(start, self.log.stat().st_size - TOOL_OUTPUT_BYTES_MAX))
             return code, file.read().decode(errors="replace")
