@@ -449,6 +449,12 @@ CALL_UPLOADS_AT_ONCE: Final = 8  # blobs of a submission: hides round trips, not
 HASH_PIECE_BYTES: Final = 2 * MIB  # of a result, hashed in a thread while it is written
 FAST_DIGEST_BYTES_MIN: Final = 256 * KIB  # a transient file this large is named by its BLAKE3
 FAST_DIGEST_THREADS_MAX: Final = 4  # that hash one such file
+CALL_NOTES_BYTES_MAX: Final = 4 * KIB  # of arguments, in a job's spec; larger ones join the blobs
+OUTPUT_NOTES_BYTES_MAX: Final = (
+    OUTPUT_BYTES_MAX  # of a result, in state; larger ones are in its blob
+)
+CALL_REFUSAL_BYTES_MAX: Final = 1 * KIB  # why a result would change, as its notes keep it
+CALL_INPUT_NOTES_BYTES_MAX: Final = 2 * MIB  # of the results that travel with one attempt
 CALL_INPUTS_BYTES_MAX: Final = 512 * KIB  # results of parents that travel with one attempt
 RESULTS_PAGE_BYTES: Final = 1 * MIB  # of outputs in one answer; the client asks for the rest
 CALLS_PER_PROCESS_MAX: Final = 20_000  # then its process is replaced: slow leaks stay small

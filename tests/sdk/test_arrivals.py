@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from titan.calls.arrival import Arrival
+from titan.calls.notes import opened
 from titan.calls.parameters import Parameters
 from titan.calls.values import decode_call, encode_result
 from titan.sdk import Task, pipeline, task
@@ -128,8 +130,9 @@ def arrived(called: Task[..., Any], *args: Any) -> list[Any]:
         called.node(*args)
     call = graph.specs()[0].call
     assert call is not None
-    found, _ = decode_call(call.args, ())
-    Parameters(called.__wrapped__, "it").apply(found, {})
+    arrival = Arrival()
+    found, _ = arrival.restored(decode_call(call.args, ()), opened(call.notes).types)
+    Parameters(called.__wrapped__, "it").apply(found, {}, arrival=arrival)
     return found
 
 
@@ -164,7 +167,7 @@ def test_it_arrives_as_it_was(called: Task[..., None], args: list[Any]) -> None:
         ),
         (named, Circle("c"), "'value' of named: Circle would arrive as dict"),
         (unseen, Circle("c"), "'value' of unseen: Circle would arrive as dict"),
-        (grouped, collections.defaultdict(int, a=1), "defaultdict would arrive as dict"),
+        (grouped, collections.defaultdict(Email), r"defaultdict\(Email\) would arrive as"),
     ],
 )
 def test_what_would_arrive_as_something_else_is_refused_by_name(
@@ -198,7 +201,9 @@ def test_where_the_annotation_says_nothing_or_plain_data_that_is_what_arrives() 
 
 
 def test_what_arrives_equal_is_not_refused() -> None:
-    moment = Moment(2027, 1, 1)
+    with pytest.raises(TypeError, match="Moment would arrive as datetime"):
+        arrived(either, Level.LOW, Moment(2027, 1, 1), Circle("c", 2))
+    moment = datetime.datetime(2027, 1, 1)
     found = arrived(either, Level.LOW, moment, Circle("c", 2))
     assert found == [Level.LOW, moment, {"name": "c", "r": 2}]
 
@@ -229,8 +234,8 @@ def test_a_result_of_a_union_is_what_was_returned() -> None:
 
 def test_nanoseconds_are_never_dropped() -> None:
     pandas = pytest.importorskip("pandas")
-    with pytest.raises(TypeError, match="nanoseconds"):
-        arrived(plain, pandas.Timestamp("2027-01-01 00:00:00.123456789"), {}, {}, "")
+    moment = pandas.Timestamp("2027-01-01 00:00:00.123456789")
+    assert arrived(plain, moment, {}, {}, "")[0] == moment
 
 
 def test_models_of_pydantic_arrive_by_their_annotation() -> None:

@@ -212,7 +212,7 @@ class SimFunctionProcess:
         self._print(f"printed by {order.run}/{order.job}\n" * lines)
         try:
             execution.value = await self._evaluate(order)
-            data = codec._encoded(execution.value, order)
+            data = codec._encoded(execution.value, order).data
             if order.has_last_inputs and len(data) > OUTPUT_BYTES_MAX and self._door is not None:
                 with contextlib.suppress(ConnectionError):
                     self._send(len(data))
@@ -258,7 +258,7 @@ class SimFunctionProcess:
         try:
             async for item in work:
                 items.append(item)
-                emit(bytes(codec._encoded(item, order)))
+                emit(bytes(codec._encoded(item, order).data))
         finally:
             emit(None)
         return items

@@ -110,7 +110,7 @@ def test_a_buffer_of_another_class_comes_back_as_a_bytearray() -> None:
     assert type(pickles.load_result(bytearray(data))) is bytearray
 
 
-@pytest.mark.parametrize("value", [np.array([{}]), np.ma.masked_array([1, 2], [0, 1])])
+@pytest.mark.parametrize("value", [np.array([{}]), np.zeros(2).view(np.recarray)])
 def test_an_array_that_would_change_is_refused(value: object) -> None:
     with pytest.raises(CannotTravel, match=r"result\[0\]: .*cannot be serialized"):
         serialize_result([value])

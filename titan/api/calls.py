@@ -10,6 +10,7 @@ import msgspec
 from titan.api.base import ClientCommand, Query
 from titan.api.rules import ATTEMPT, RUN, Can, Growth, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
+from titan.spec.versions import Since8
 
 
 class KeepRunOpen(ClientCommand, frozen=True, kw_only=True, tag="run.keep_open"):
@@ -22,14 +23,16 @@ class KeepRunOpen(ClientCommand, frozen=True, kw_only=True, tag="run.keep_open")
     open_ms: int
 
 
-class ItemBatch(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class ItemBatch(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """Consecutive items of a generator: a msgpack list of serialized values, or the blob that holds it.
 
     The blob is only leased. Readers that miss it get the items from the job's result."""
 
     since: ClassVar[int] = 7
     data: bytes = b""
-    blob: Digest = Digest("")
+    # A factory's default is never omitted, so a batch without notes has its bytes of version 7.
+    blob: Digest = msgspec.field(default_factory=lambda: Digest(""))
+    notes: Since8[bytes] = b""  # a sealed list of those of each item: see `titan/calls/notes.py`
 
 
 class EmitItems(ClientCommand, frozen=True, kw_only=True, tag="attempt.emit"):

@@ -11,7 +11,7 @@ from titan.api.states import AttemptRecord, RankRecord
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
-from titan.spec.versions import Since2, Since5, Since6, Since7
+from titan.spec.versions import Since2, Since5, Since6, Since7, Since8
 
 
 class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
@@ -45,6 +45,7 @@ class FinishAttempt(Command, frozen=True, kw_only=True, tag="attempt.finish"):
     log_times: Since6[bytes] = msgspec.field(default=b"", name="lt")  # the time index of `log`
     store_ms: Since7[int] = 0  # spent uploading its result after it succeeded
     finding: Since7[tuple[str, ...]] = ()  # see `wire/attempt_details.py`
+    output_notes: Since8[bytes] = b""  # see `titan/calls/notes.py`
 
 
 class ReleaseAttempt(Command, frozen=True, kw_only=True, tag="attempt.release"):
@@ -154,3 +155,4 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     blob: BlobRef | None = None
     transient: bool = False  # clients cannot read `blob`
     raised: bytes = b""  # the exception that ended a call: see `titan/calls/exceptions.py`
+    notes: bytes = b""  # of the output: see `titan/calls/notes.py`

@@ -14,8 +14,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
 
-from titan.calls.values import encode_argument, encode_call
-from titan.limits import CALL_BLOB_BYTES_MIN, CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
+from titan.calls.notes import NO_NOTES, sealed
+from titan.calls.values import encode_argument, encode_call, with_notes
+from titan.limits import (
+    CALL_BLOB_BYTES_MIN,
+    CALL_BLOBS_MAX,
+    CALL_NOTES_BYTES_MAX,
+    CALL_VALUE_BYTES_MAX,
+)
 from titan.spec.call_buffers import Buffers, Serialized
 from titan.spec.call_values import Large
 
@@ -32,12 +38,18 @@ class Arguments(NamedTuple):
     blobs: tuple[Serialized, ...] = ()
     args_are_blob: bool = False
     has_arrays: bool = False
+    notes: bytes = b""
 
 
 def from_values(
-    positional: Sequence[Serialized], named: Mapping[str, Serialized], *, first: int = 0
+    positional: Sequence[Serialized],
+    named: Mapping[str, Serialized],
+    *,
+    first: int = 0,
+    notes: bytes = b"",
 ) -> Arguments:
-    """Of arguments as `serialize_argument` made them. `first`: the position of the first blob."""
+    """Of arguments as `serialize_argument` made them. `first`: the position of the first blob. `notes`:
+    those of all arguments, which stay out of the arguments' blobs so that calls can share these."""
     given: dict[int | str, Serialized] = dict([*enumerate(positional), *named.items()])
     sizes = {key: len(one) for key, one in given.items()}
 
@@ -48,14 +60,21 @@ def from_values(
         }
         return encode_call([raw[n] for n in range(len(positional))], {n: raw[n] for n in named})
 
+    def fitted(data: bytes, blobs: list[Serialized]) -> Arguments:
+        if len(notes) <= CALL_NOTES_BYTES_MAX:
+            return _fitted(data, blobs)._replace(notes=notes)
+        # Empty notes still keep the call off workers that would not look into the container.
+        found = _fitted(with_notes(data, notes), blobs)
+        return found._replace(notes=sealed(NO_NOTES), has_arrays=True)
+
     total = sum(sizes.values())
     if total <= CALL_VALUE_BYTES_MAX:
         data = packed({})
         if (total := len(data)) <= CALL_VALUE_BYTES_MAX:
-            return Arguments(data)
+            return fitted(data, []) if notes else Arguments(data)
     chosen = _chosen(sizes, total=total, room=CALL_BLOBS_MAX - 1 - first)
     large = {key: place for place, key in enumerate(chosen, first)}
-    return _fitted(packed(large), [given[key] for key in chosen])
+    return fitted(packed(large), [given[key] for key in chosen])
 
 
 def from_objects(

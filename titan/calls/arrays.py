@@ -6,32 +6,62 @@ would not come back as it was is refused with `ValueError`.
 
 from __future__ import annotations
 
+import importlib
 import io
 import math
+import struct
 from collections.abc import Callable
 from typing import Any, Final
 
 from titan.calls import pandas_tables
 from titan.spec.call_buffers import Buffers, has_prefix
 
+_Format = tuple[Callable[[Any], Buffers], Callable[[memoryview], Any]]
 _NPY_1: Final = b"\x93NUMPY\x01\x00"
 _NPY_HEADER_AT: Final = len(_NPY_1) + 2
+_MASKED: Final = struct.Struct("<QQ?")  # the sizes of a masked array's data and mask; is that hard
+_PANDAS: Final = ("pandas.DataFrame", "pandas.Series")
+_PANDAS_2: Final = "pandas.2"  # either of them, with parts that release 0.3.0 would misread
 
 
-def kind_of(value: object) -> str:
+def kind_of(value: Any) -> str:
     """The name of the value's format; "" if it has none. Subclasses have none: they carry more."""
     kind = type(value)
     package = kind.__module__.partition(".")[0]
     name = f"{package}.{kind.__qualname__}"
     if package == "pyarrow" and any(base.__qualname__ == "Array" for base in kind.__mro__):
         return "pyarrow.Array"  # one class for each data type
+    if kind.__module__ == "numpy" and getattr(value, "shape", None) == ():
+        if not _is_beyond_python(value):
+            return ""  # it travels as the Python value that it holds
+        name = "numpy.generic" if kind is value.dtype.type else name
+    if package == "pandas" and any(base.__qualname__ == "Index" for base in kind.__mro__):
+        return "pandas.Index"
     return name if name in _FORMATS else ""
 
 
-def dump(value: Any, kind: str) -> Buffers:
-    """Serializes a value of this kind. Raises `ValueError`."""
+def _is_beyond_python(number: Any) -> bool:
+    """Records, long doubles, and times that `datetime` cannot express."""
+    dtype = number.dtype
+    return (
+        dtype.kind == "V"
+        or dtype.char in "gG"
+        or (dtype.kind in "mM" and type(number.item()) is int)
+    )
+
+
+def is_new(kind: str) -> bool:
+    """Whether release 0.3.0 lacks the format."""
+    return kind in _SINCE_8
+
+
+def dump(value: Any, kind: str) -> tuple[str, Buffers]:
+    """Serializes a value of this kind; returns the name of its format too. Raises `ValueError`."""
     try:
-        return _FORMATS[kind][0](value)
+        if kind in _PANDAS:
+            table = pandas_tables.to_arrow(value)
+            return _PANDAS_2 if pandas_tables.is_extended(table) else kind, _dump_arrow(table)
+        return kind, _FORMATS[kind][0](value)
     except ImportError as error:
         raise ValueError(f"a {kind} needs the package {error.name}, which is missing") from None
     except Exception as error:  # each library has its own errors
@@ -83,6 +113,49 @@ def _load_numpy(data: memoryview) -> Any:
         raise ValueError("the array's header does not match its data")
     array = np.ndarray(shape, dtype, data[start:], order="F" if is_fortran else "C")
     return array if array.flags.aligned else array.copy(order="K")
+
+
+def _dump_masked(array: Any) -> Buffers:
+    import numpy as np
+
+    if type(array.data) is not np.ndarray:
+        raise ValueError(f"its data is a {type(array.data).__name__}")
+    data = _dump_numpy(array.data)
+    mask = Buffers() if array.mask is np.ma.nomask else _dump_numpy(np.asarray(array.mask))
+    # The property would store the default in the caller's array.
+    fill = Buffers() if array._fill_value is None else _dump_numpy(np.asarray(array._fill_value))
+    return Buffers(data, mask, fill, _MASKED.pack(len(data), len(mask), array.hardmask))
+
+
+def _load_masked(data: memoryview) -> Any:
+    import numpy as np
+
+    size, mask_size, is_hard = _MASKED.unpack(data[-_MASKED.size :])
+    mask, fill = data[size : size + mask_size], data[size + mask_size : -_MASKED.size]
+    array: Any = np.ma.MaskedArray(
+        _load_numpy(data[:size]),
+        mask=_load_numpy(mask) if mask else np.ma.nomask,
+        hard_mask=is_hard,
+        shrink=False,
+    )
+    array._fill_value = _load_numpy(fill) if fill else None
+    return array
+
+
+def _constant(module: str, name: str) -> _Format:
+    return lambda _: Buffers(), lambda _: getattr(importlib.import_module(module), name)
+
+
+def _dump_index(index: Any) -> Buffers:
+    import pandas as pd
+
+    return _dump_pandas(pd.DataFrame(index=index))
+
+
+def _dump_categorical(values: Any) -> Buffers:
+    import pandas as pd
+
+    return _dump_pandas(pd.Series(values))
 
 
 def _dump_arrow(table: Any) -> Buffers:
@@ -144,7 +217,18 @@ def _load_pandas(data: memoryview) -> Any:
 
 
 # These names are stored in results: never rename one.
-_FORMATS: Final[dict[str, tuple[Callable[[Any], Buffers], Callable[[memoryview], Any]]]] = {
+_SINCE_8: Final[dict[str, _Format]] = {
+    "numpy.generic": (lambda one: _dump_numpy(one[...]), lambda data: _load_numpy(data)[()]),
+    "numpy.MaskedArray": (_dump_masked, _load_masked),
+    "numpy.MaskedConstant": _constant("numpy.ma", "masked"),
+    "pandas.NAType": _constant("pandas", "NA"),
+    "pandas.NaTType": _constant("pandas", "NaT"),
+    "pandas.Index": (_dump_index, lambda data: _load_pandas(data).index),
+    "pandas.Categorical": (_dump_categorical, lambda data: _load_pandas(data).array),
+    _PANDAS_2: (_dump_pandas, _load_pandas),
+}
+_FORMATS: Final[dict[str, _Format]] = {
+    **_SINCE_8,
     "numpy.ndarray": (_dump_numpy, _load_numpy),
     "pandas.DataFrame": (_dump_pandas, _load_pandas),
     "pandas.Series": (_dump_pandas, _load_pandas),

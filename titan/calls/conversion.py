@@ -24,7 +24,8 @@ from typing import Any, Final
 import msgspec
 
 from titan.calls.arrays import kind_of
-from titan.calls.values import fields_of, is_model
+from titan.calls.data_classes import fields_of, is_model
+from titan.calls.noted_types import MAPPINGS, note_of
 from titan.spec.call_annotations import Unknown
 
 _BUILTIN: Final = (
@@ -40,7 +41,7 @@ _BUILTIN: Final = (
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _UNIONS: Final = (typing.Union, types.UnionType)
 _VALUES: Final = (str, int, float, datetime.date, datetime.timedelta)
-_MAPPINGS: Final = (collections.Counter, collections.OrderedDict)
+_OTHER_THAN_LIST: Final = (tuple, set, frozenset)
 
 
 # --- in ----------------------------------------------------------------------------------------------
@@ -74,6 +75,12 @@ def _drop_caches(kind: Any) -> None:
 
 @functools.lru_cache(maxsize=1024)
 def _unimportable_classes(kind: Any) -> tuple[Any, ...]:
+    classes = [one for one in parts_of_hint(kind) if isinstance(one, type)]
+    return tuple(one for one in classes if one.__module__ == "__main__" or "<" in one.__qualname__)
+
+
+def parts_of_hint(kind: Any) -> list[Any]:
+    """Everything that an annotation names, also through the fields of its classes."""
     seen: dict[int, Any] = {}
     left = [kind]
     while left:
@@ -83,12 +90,44 @@ def _unimportable_classes(kind: Any) -> tuple[Any, ...]:
             left += [typing.get_origin(one), *typing.get_args(one)]
             with contextlib.suppress(Exception):  # no class, or annotations that cannot be read
                 left += typing.get_type_hints(one).values()
-    classes = [one for one in seen.values() if isinstance(one, type)]
-    return tuple(one for one in classes if one.__module__ == "__main__" or "<" in one.__qualname__)
+    return list(seen.values())
+
+
+def is_loose(hint: Any) -> bool:
+    """Whether `as_type` may change a value that the annotation accepts: it makes a list of a tuple for
+    `Sequence`, and drops the keys that a typed dictionary does not declare."""
+    try:
+        return _is_loose(hint)
+    except TypeError:  # an annotation without a hash
+        return True
+
+
+@functools.lru_cache(maxsize=1024)
+def _is_loose(hint: Any) -> bool:
+    for one in parts_of_hint(hint):
+        is_abstract = getattr(one, "__module__", "") == "collections.abc"
+        if is_abstract or (isinstance(one, type) and hasattr(one, "__total__")):
+            return True
+        kinds = [typing.get_origin(it) or it for it in _members(one) if it is not type(None)]
+        if len(kinds) > 1 and any(kind in _OTHER_THAN_LIST for kind in kinds):
+            return True
+    return False
+
+
+def is_accepted(value: Any, hint: Any) -> bool:
+    """Whether the annotation names the value's class or one of its bases."""
+    return any(_is_one(value, one, otherwise=False) for one in _members(hint))
+
+
+def hints_of_parts(hint: Any, count: int, *, is_mapping: bool = False) -> list[Any]:
+    """What an annotation says of each item, or of each value of a mapping."""
+    if hint is None:
+        return [None] * count
+    return _inner(hint, dict, 2)[-1:] * count if is_mapping else _inner(hint, list, count)
 
 
 def _foreign(kind: Any, value: Any) -> Any:
-    kind = typing.get_origin(kind) or kind
+    parts, kind = typing.get_args(kind), typing.get_origin(kind) or kind
     if not isinstance(kind, type):
         raise NotImplementedError
     if _is_one(value, kind, otherwise=False):
@@ -99,8 +138,11 @@ def _foreign(kind: Any, value: Any) -> Any:
         return complex(value)
     if is_model(kind):
         return kind.model_validate(value)  # type: ignore[attr-defined]
-    if kind in _MAPPINGS and isinstance(value, dict):
-        return kind(value)
+    if kind in MAPPINGS and isinstance(value, dict):
+        keys, values = (*parts, Any, Any)[:2]
+        items = {_part(key, keys): _part(one, values) for key, one in value.items()}
+        make: Any = kind
+        return make(None, items) if make is collections.defaultdict else make(items)
     if issubclass(kind, _VALUES) or _is_of_numpy(kind):
         with contextlib.suppress(Exception):  # a class that is not made of its value
             made = kind(value)
@@ -164,7 +206,7 @@ def _names_of(kind: Any) -> set[str] | None:
 
 def _data_class(value: dict[str, Any], kind: type) -> Any:
     """One with a field that msgspec does not know."""
-    hints, fields = _field_hints(kind), dataclasses.fields(kind)
+    hints, fields = field_hints(kind), dataclasses.fields(kind)
     given = {one.name: value[one.name] for one in fields if one.init and one.name in value}
     try:
         return kind(**{name: _part(one, hints.get(name, Any)) for name, one in given.items()})
@@ -173,7 +215,8 @@ def _data_class(value: dict[str, Any], kind: type) -> Any:
 
 
 @functools.lru_cache(maxsize=1024)
-def _field_hints(kind: Any) -> dict[str, Any]:
+def field_hints(kind: Any) -> dict[str, Any]:
+    """The annotations of a class; none if they cannot be read."""
     try:
         return typing.get_type_hints(kind)
     except Exception:  # expressions of the user's, which may raise anything
@@ -191,15 +234,13 @@ def check_arrival(sent: Any, arrived: Any, hint: Any, *, where: str) -> None:
     kind: Any = type(sent)
     if kind in _PLAIN or (sent is arrived and kind_of(sent)):
         return
-    if getattr(sent, "nanosecond", 0) or getattr(sent, "nanoseconds", 0):
-        raise TypeError(f"{where}: its nanoseconds would be lost; round it to microseconds")
     if kind in (list, tuple) and isinstance(arrived, list | tuple):
         if not _PLAIN.issuperset(map(type, sent)):
             hints = _inner(hint, kind, len(sent))
             for n, (one, other, said) in enumerate(zip(sent, arrived, hints, strict=False)):
                 check_arrival(one, other, said, where=f"{where}, [{n}]")
         return
-    if kind is dict and isinstance(arrived, dict):
+    if (kind is dict or kind in MAPPINGS) and isinstance(arrived, dict):
         if not _PLAIN.issuperset(map(type, sent.values())):
             said = _inner(hint, dict, 2)[-1]
             for key, one in sent.items():
@@ -214,15 +255,28 @@ def check_arrival(sent: Any, arrived: Any, hint: Any, *, where: str) -> None:
                 "exact class, or give the task serializer='pickle'"
             )
         return
-    if is_model(kind) and arrived != sent:
+    if note_of(sent) is None and _loses_attributes(sent, arrived):
         raise TypeError(
             f"{where}: {_said(kind)} would change when serialized; use serializer='pickle'"
         )
     attributes = [name for name, _ in fields_of(kind) or ()]
-    said = _field_hints(typing.cast("Hashable", kind)) if attributes else {}
+    said = field_hints(typing.cast("Hashable", kind)) if attributes else {}
     for name in attributes:
         one, other = getattr(sent, name), getattr(arrived, name)
         check_arrival(one, other, said.get(name), where=f"{where}, .{name}")
+
+
+def _loses_attributes(sent: Any, arrived: Any) -> bool:
+    """Those that are no fields. A class attribute of the same name, such as a cached property, makes
+    its value again."""
+    names = getattr(sent, "__dict__", {}).keys() - getattr(arrived, "__dict__", {}).keys()
+    if any(name[:2] != "__" and not hasattr(type(sent), name) for name in names):
+        return True
+    hidden = ("__pydantic_private__", "__pydantic_extra__") if is_model(type(sent)) else ()
+    try:
+        return any(getattr(sent, name) != getattr(arrived, name) for name in hidden)
+    except ValueError:  # arrays
+        return True
 
 
 def is_plain(value: Any) -> bool:
@@ -274,7 +328,8 @@ def _inner(hint: Any, kind: type, count: int) -> list[Any]:
     """What the annotation says of the items of a list, tuple or dictionary; None where it says nothing."""
     for one in _members(hint):
         origin, parts = typing.get_origin(one), typing.get_args(one)
-        if isinstance(origin, type) and parts and (issubclass(kind, origin) or kind is not dict):
+        is_like = isinstance(origin, type) and (issubclass(kind, origin) or kind is not dict)
+        if parts and (is_like or (origin in MAPPINGS and len(parts) == count)):
             if kind is dict:
                 return list(parts)
             return _hints_of_items(parts, count, is_tuple=origin is tuple)

@@ -12,6 +12,8 @@ from typing import Any, Final
 import msgspec
 
 _METADATA: Final = b"titan"
+_EXTENDED: Final = b"titan.extended"  # present if release 0.3.0 would misread the table
+_CATEGORIES: Final = b"titan.categories"  # of a field: an Arrow stream of them
 _SAMPLE_ROWS: Final = 3  # enough to compare typed columns, whose values Arrow keeps
 # Arrow keeps these Python objects. It would merge the keys of dictionaries, and make arrays of lists.
 _OBJECTS: Final = frozenset(
@@ -26,6 +28,9 @@ class _Axis(msgspec.Struct, frozen=True):
     range: tuple[int, int, int] | None = None
     frequency: str | None = None
     is_multi: bool = False
+    # An Arrow stream of each level of a multi-index, unless all are their sorted values. `unstack` and
+    # `sort_index` go by their order.
+    levels: list[bytes] | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Layout(msgspec.Struct, frozen=True):
@@ -37,10 +42,43 @@ class _Layout(msgspec.Struct, frozen=True):
     labels: bytes  # an Arrow stream of the levels of the column labels
     attrs: dict[str, Any]
     name: list[Any] | None  # of a series, in a list
+    # Instead, if it is a label such as a time: an Arrow stream of it, or of each part of its tuple.
+    name_labels: bytes | msgspec.UnsetType = msgspec.UNSET
 
 
 def to_arrow(value: Any) -> Any:
     """Converts a data frame or series. Raises `ValueError` if it would come back changed."""
+    try:
+        return _checked(value)
+    except ImportError:
+        raise
+    except Exception:  # each library has its own errors, which seldom name the column
+        columns = [("its values", value)]
+        if value.ndim > 1:
+            columns = [(f"column {name!r}", column) for name, column in value.items()]
+        columns += [("an axis", level) for axis in value.axes for level in _levels(axis)]
+        for where, column in columns:
+            if column.dtype != "object" and not _is_kept(column):
+                raise ValueError(f"Arrow would change {where}, of type {column.dtype}") from None
+        raise
+
+
+def is_extended(table: Any) -> bool:
+    """Whether a result of `to_arrow` has parts that release 0.3.0 would misread."""
+    return _EXTENDED in table.schema.metadata
+
+
+def _is_kept(column: Any) -> bool:
+    import pandas as pd
+
+    try:
+        _checked(pd.Series(column.array))
+    except Exception:
+        return False
+    return True
+
+
+def _checked(value: Any) -> Any:
     table = _convert(value)
     frame = value.to_frame() if value.ndim == 1 else value
     columns = (*frame.dtypes, *(level.dtype for level in _levels(value.index)))
@@ -55,44 +93,100 @@ def to_arrow(value: Any) -> Any:
 def from_arrow(table: Any) -> Any:
     """The inverse of `to_arrow`. The result has its own, writable memory."""
     import pandas as pd
-    import pyarrow as pa
 
     layout = msgspec.json.decode(table.schema.metadata[_METADATA], type=_Layout)
     columns = _series_of(table)
     index = _index(layout.index, columns[layout.width :])
     if layout.name is not None:
         value = columns[0].copy()
-        value.index, value.name = index, _label(layout.name[0])
+        value.index, value.name = index, _name(layout)
     else:
         data = dict(enumerate(columns[: layout.width]))
         value = pd.DataFrame(data, index=pd.RangeIndex(len(index)), copy=True)
         value.index = index
-        labels = _series_of(pa.ipc.open_stream(layout.labels).read_all())
-        value.columns = _index(layout.columns, labels)
+        value.columns = _index(layout.columns, _series_in(layout.labels))
     value.attrs = layout.attrs
     return value
 
 
 def _convert(value: Any) -> Any:
-    import pyarrow as pa
-
     frame = value.to_frame(name=0) if value.ndim == 1 else value
     labels = _table_of([("the column labels", one) for one in _levels(frame.columns)])
-    stream = pa.BufferOutputStream()
-    with pa.ipc.new_stream(stream, labels.schema) as writer:
-        writer.write(labels)
+    name, name_labels, is_json = _name_of(value)
     layout = _Layout(
         width=frame.shape[1],
         index=_axis(frame.index),
         columns=_axis(frame.columns),
-        labels=stream.getvalue().to_pybytes(),
+        labels=_stream_of(labels),
         attrs=value.attrs,
-        name=[value.name] if value.ndim == 1 else None,
+        name=name,
+        name_labels=name_labels,
     )
     data = [(f"column {name!r}", column) for name, column in frame.items()]
     table = _table_of([*data, *(("the index", one) for one in _levels(frame.index))])
-    about = msgspec.json.encode(layout, enc_hook=lambda scalar: scalar.item())
-    return table.replace_schema_metadata({**(table.schema.metadata or {}), _METADATA: about})
+    about = {_METADATA: msgspec.json.encode(layout, enc_hook=_number)}
+    names = (*table.column_names, *labels.column_names)
+    if not is_json or any(one.endswith((":bins", ":masked")) for one in names):
+        about[_EXTENDED] = b""
+    return table.replace_schema_metadata({**(table.schema.metadata or {}), **about})
+
+
+def _name_of(value: Any) -> tuple[list[Any] | None, bytes | msgspec.UnsetType, bool]:
+    """A series's name as `_Layout` holds it, and whether its JSON is equal to it."""
+    import pandas as pd
+
+    if value.ndim > 1:
+        return None, msgspec.UNSET, True
+    is_tuple = type(value.name) is tuple
+    parts = value.name if is_tuple else (value.name,)
+    if all(one is None or type(one) in (str, int, float, bool, tuple) for one in parts):
+        return [value.name], msgspec.UNSET, True
+    columns = [
+        pd.Series([one], dtype=object if type(one) in (str, int, float, bool) else None)
+        for one in parts
+    ]
+    stream = _stream_of(_table_of([("its name", one) for one in columns]))
+    if all(
+        one.dtype.kind in "biuf" or isinstance(one.iloc[0], str | int | float) for one in columns
+    ):
+        return [value.name], stream, True
+    return [[] if is_tuple else None], stream, False
+
+
+def _number(label: Any) -> Any:
+    if type(label).__module__ != "numpy":
+        raise ValueError(f"{label!r} in its attrs or the name of an axis is not plain data")
+    return label.item()
+
+
+def _stream_of(table: Any) -> bytes:
+    import pyarrow as pa
+
+    stream = pa.BufferOutputStream()
+    with pa.ipc.new_stream(stream, table.schema) as writer:
+        writer.write(table)
+    return bytes(stream.getvalue().to_pybytes())
+
+
+def _series_in(stream: bytes) -> list[Any]:
+    import pyarrow as pa
+
+    return _series_of(pa.ipc.open_stream(stream).read_all())
+
+
+def _has_own_levels(index: Any) -> bool:
+    """Whether `MultiIndex.from_arrays` would make other levels of the values of a multi-index."""
+    import numpy as np
+
+    for level, codes in zip(index.levels, index.codes, strict=True):
+        if level.dtype == "category":
+            is_same = np.array_equal(level.codes, np.arange(len(level.categories)))
+        else:
+            is_used = np.bincount(codes + np.intp(1), minlength=len(level) + 1)[1:].all()
+            is_same = bool(is_used and level.is_monotonic_increasing)
+        if not is_same:
+            return True
+    return False
 
 
 def _levels(index: Any) -> list[Any]:
@@ -108,11 +202,15 @@ def _axis(index: Any) -> _Axis:
 
     is_range = isinstance(index, pd.RangeIndex)
     is_timed = isinstance(index, pd.DatetimeIndex | pd.TimedeltaIndex)
+    has_levels = isinstance(index, pd.MultiIndex) and _has_own_levels(index)
     return _Axis(
         names=list(index.names),
         range=(index.start, index.stop, index.step) if is_range else None,
         frequency=index.freqstr if is_timed else None,
         is_multi=isinstance(index, pd.MultiIndex),
+        levels=[_stream_of(_table_of([("an axis", one)])) for one in index.levels]
+        if has_levels
+        else msgspec.UNSET,
     )
 
 
@@ -123,6 +221,10 @@ def _index(axis: _Axis, levels: list[Any]) -> Any:
     if axis.range is not None:
         return pd.RangeIndex(*axis.range, name=names[0])
     indexes = [pd.Index(level, dtype=level.dtype, copy=True) for level in levels]
+    if axis.levels is not msgspec.UNSET:
+        own = [pd.Index(one, dtype=one.dtype) for data in axis.levels for one in _series_in(data)]
+        codes = [_codes(level, one) for level, one in zip(own, indexes, strict=True)]
+        return pd.MultiIndex(own, codes, names=names)
     if axis.is_multi:
         return pd.MultiIndex.from_arrays(indexes, names=names)
     index = indexes[0]
@@ -132,38 +234,92 @@ def _index(axis: _Axis, levels: list[Any]) -> Any:
     return index
 
 
+def _codes(level: Any, values: Any) -> Any:
+    if getattr(level, "is_overlapping", False):  # `get_indexer` refuses such intervals
+        level, values = level.astype(object), values.astype(object)
+    return level.get_indexer(values)
+
+
+def _name(layout: _Layout) -> Any:
+    assert layout.name is not None
+    name = _label(layout.name[0])
+    if layout.name_labels is msgspec.UNSET:
+        return name
+    parts = [one.iloc[0] for one in _series_in(layout.name_labels)]
+    return tuple(parts) if isinstance(name, tuple) else parts[0]
+
+
 def _label(name: Any) -> Any:
     return tuple(map(_label, name)) if isinstance(name, list) else name
 
 
 def _table_of(columns: list[tuple[str, Any]]) -> Any:
-    """Columns are named by position. A suffix marks Python objects, and what their nulls were."""
+    """Columns are named by position. A suffix marks those that pyarrow's conversion would change:
+    Python objects, by what their nulls were; the codes of `pd.cut`; and nullable floats that hold NaN."""
     import pandas as pd
     import pyarrow as pa
 
-    named = {}
+    named, own = {}, []
     for number, (where, column) in enumerate(columns):
         name = str(number)
+        if (special := _special(name, column.array)) is not None:
+            own.append((number, *special))
+            continue
         if column.dtype == "object":
             if (found := pd.api.types.infer_dtype(column, skipna=True)) not in _OBJECTS:
                 raise ValueError(f"{where} holds Python objects ({found}) that Arrow would change")
             nulls = column.to_numpy()[pd.isna(column.to_numpy())]
             name += ":nan" if len(nulls) and isinstance(nulls[0], float) else ":none"
         named[name] = pd.Series(column.array, dtype=column.dtype, copy=False)
-    return pa.Table.from_pandas(pd.DataFrame(named, copy=False), preserve_index=False, nthreads=1)
+    if own and not named:
+        return pa.table([one[2] for one in own], schema=pa.schema([one[1] for one in own]))
+    table = pa.Table.from_pandas(pd.DataFrame(named, copy=False), preserve_index=False, nthreads=1)
+    for one in own:
+        table = table.add_column(*one)
+    return table
+
+
+def _special(name: str, values: Any) -> tuple[Any, Any] | None:
+    """The field and the Arrow array of a column that is converted here."""
+    import numpy as np
+    import pandas as pd
+    import pyarrow as pa
+
+    if isinstance(values, pd.Categorical) and isinstance(values.categories, pd.IntervalIndex):
+        codes = pa.array(values.codes)
+        categories = _stream_of(_table_of([("its bins", values.categories)]))
+        about = {_CATEGORIES: categories, b"ordered": b"1" * values.ordered}
+        return pa.field(f"{name}:bins", codes.type, metadata=about), codes
+    if isinstance(values, pd.arrays.FloatingArray):
+        numbers = values.to_numpy(dtype=values.dtype.numpy_dtype, na_value=0)
+        if np.isnan(numbers).any():
+            array = pa.array(numbers, mask=values.isna(), from_pandas=False)
+            return pa.field(f"{name}:masked", array.type), array
+    return None
 
 
 def _series_of(table: Any) -> list[Any]:
-    import pandas as pd
-
     typed = [name for name in table.column_names if ":" not in name]
     found = dict(table.select(typed).to_pandas(split_blocks=True, use_threads=False).items())
-    for name in table.column_names:
-        if ":" in name:
-            null = float("nan") if name.endswith(":nan") else None
-            values = [null if one is None else one for one in table.column(name).to_pylist()]
-            found[name] = pd.Series(values, dtype=object)
-    return [found[name] for name in table.column_names]
+    return [
+        found[field.name] if field.name in found else _marked(field, table.column(field.name))
+        for field in table.schema
+    ]
+
+
+def _marked(field: Any, column: Any) -> Any:
+    import pandas as pd
+
+    mark = field.name.partition(":")[2]
+    if mark == "bins":
+        bins = pd.Index(_series_in(field.metadata[_CATEGORIES])[0].array)
+        dtype = pd.CategoricalDtype(bins, ordered=bool(field.metadata[b"ordered"]))
+        return pd.Series(pd.Categorical.from_codes(column.to_numpy(), dtype=dtype))
+    if mark == "masked":
+        numbers, mask = column.fill_null(0).to_numpy(), column.is_null().to_numpy()
+        return pd.Series(pd.arrays.FloatingArray(numbers, mask, copy=True))
+    null = float("nan") if mark == "nan" else None
+    return pd.Series([null if one is None else one for one in column.to_pylist()], dtype=object)
 
 
 def _compare(sent: Any, arrived: Any) -> None:

@@ -6,11 +6,13 @@ import contextlib
 import inspect
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from titan.calls.conversion import as_type, check_arrival
-from titan.calls.values import decode_argument
+from titan.calls.arrival import Arrival
+from titan.calls.conversion import check_arrival
+from titan.calls.notes import Survey, classes_of
+from titan.calls.values import decode_argument, types_of
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Buffers, Readable, Serialized
 
@@ -34,42 +36,61 @@ class Parameters:
         self._positional: list[tuple[str, Any]] = []
         self._named: dict[str, Any] = {}
         self._rest: Any = None  # of *args
+        self._rest_name = "args"
         self._others: Any = None  # of **kwargs
         for one in inspect.signature(function).parameters.values():
             hint = hints.get(one.name)
             if one.kind in _FIXED:
                 self._positional.append((one.name, hint))
             if one.kind is inspect.Parameter.VAR_POSITIONAL:
-                self._rest = hint
+                self._rest_name, self._rest = one.name, hint
             elif one.kind is inspect.Parameter.VAR_KEYWORD:
                 self._others = hint
             else:
                 self._named[one.name] = hint
 
-    def apply(self, args: list[Any], kwargs: dict[str, Any]) -> None:
-        """Give plain data, in place, the types that the annotations name. Raises `TypeError`."""
-        for n, value in enumerate(args):
-            name, hint = self._positional[n] if n < len(self._positional) else (str(n), self._rest)
-            args[n] = self._typed(value, name, hint)
-        for name, value in kwargs.items():
-            kwargs[name] = self._typed(value, name, self._named.get(name, self._others))
+    def apply(
+        self,
+        args: list[Any],
+        kwargs: dict[str, Any],
+        *,
+        arrival: Arrival | None = None,
+        classes: Sequence[Mapping[int | str, Any]] = (),
+    ) -> None:
+        """Give the values that `arrival` has restored, in place, the types that the annotations name.
+        `classes`: trees of the classes that were sent, by the place of the argument. Raises `TypeError`."""
+        arrival = arrival or Arrival()
+        given: Any
+        for given, places in ((args, range(len(args))), (kwargs, kwargs)):
+            for place in places:
+                name, hint = self._at(place)
+                if hint is not None or classes:
+                    trees = [one.get(place) for one in classes]
+                    where = f"argument {name!r} of {self._name}"
+                    given[place] = arrival.typed(given[place], hint, where=where, classes=trees)
 
-    def check(self, sent: Any, data: Serialized, *, place: int | str) -> None:
+    def check(
+        self, sent: Any, data: Serialized, *, place: int | str, survey: Survey | None = None
+    ) -> None:
         """Raise `TypeError` when the argument at `place`, which travels as `data`, is not what is
-        annotated, or would arrive as something else."""
-        if isinstance(place, str):
-            name, hint = place, self._named.get(place, self._others)
-        elif place < len(self._positional):
-            name, hint = self._positional[place]
-        else:
-            name, hint = str(place), self._rest
-        arrived = self._typed(as_received(data, hint, decode_argument), name, hint)
-        check_arrival(sent, arrived, hint, where=f"argument {name!r} of {self._name}")
+        annotated, or would arrive as something else. `survey` is that of its encoding."""
+        name, hint = self._at(place)
+        survey = survey or Survey()
+        if (hint is None or hint is Any) and not survey.has_other:
+            return
+        where, arrival = f"argument {name!r} of {self._name}", Arrival()
+        types = types_of(sent) if survey.has_types else None
+        value = arrival.restored(as_received(data, hint, decode_argument), types)
+        classes = [classes_of(sent)] if survey.has_named or survey.has_other else []
+        arrived = arrival.typed(value, hint, where=where, classes=classes)
+        check_arrival(sent, arrived, hint, where=where)
 
-    def _typed(self, value: Any, name: str, hint: Any) -> Any:
-        if hint is None or hint is Any:
-            return value
-        return as_type(value, hint, where=f"argument {name!r} of {self._name}")
+    def _at(self, place: int | str) -> tuple[str, Any]:
+        if isinstance(place, str):
+            return place, self._named.get(place, self._others)
+        if place < len(self._positional):
+            return self._positional[place]
+        return f"{self._rest_name}[{place - len(self._positional)}]", self._rest
 
 
 def as_received(data: Serialized, hint: Any, decode: Callable[[Readable], Any]) -> Any:

@@ -25,7 +25,8 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final
 
-from titan.calls.values import MARK, PICKLED, decode_result
+from titan.calls.arrival import received
+from titan.calls.values import MARK, PICKLED
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, Ref
 
@@ -283,8 +284,8 @@ def dump_result(value: Any, *, with_code: bool = False) -> bytes:
     return bytes(serialize(value, "result", with_code=with_code, prefix=PICKLED))
 
 
-def load_result(data: Readable, *, modules: Mapping[str, str] = {}) -> Any:
-    """A job's result, pickled or not."""
+def load_result(data: Readable, *, notes: bytes = b"", modules: Mapping[str, str] = {}) -> Any:
+    """A job's result, pickled or not. Raises `TypeError` if a part of it has lost its class."""
     if not has_prefix(data, PICKLED):
-        return decode_result(data)
+        return received(data, notes, None, where="the result of a task without a serializer")
     return loads(memoryview(data)[len(PICKLED) :], modules=modules)

@@ -5,32 +5,37 @@ JSON does not know but the standard library does (bytes, tuples, sets, times, pa
 extension types, and means the same with or without an annotation. Data classes, typed dictionaries, named
 tuples, enumerations and msgspec's structs travel as plain data and come back by the annotation of where
 they arrive. Arrays and tables (`arrays.py`) are attached to the msgpack in their own formats.
-Anything else is refused; pickle is the task's own choice and `pickles.py`'s business.
+What this plain encoding leaves out is in notes (`notes.py`). Anything else is refused; pickle is the
+task's own choice and `pickles.py`'s business.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import decimal
 import enum
+import functools
 import math
 import struct
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from pathlib import Path, PurePath
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from titan.calls import arrays
-from titan.limits import OUTPUT_BYTES_MAX
+from titan.calls import arrays, notes
+from titan.calls.data_classes import fields_of
+from titan.calls.noted_types import note_of_number
+from titan.calls.notes import Notes, Survey
+from titan.limits import OUTPUT_BYTES_MAX, OUTPUT_NOTES_BYTES_MAX
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, Serialized, has_prefix, writable
 from titan.spec.call_values import CannotTravel, Large, Ref
 
 MARK: Final = b"\xc1"  # begins what is not JSON: neither msgpack nor UTF-8 has this byte first
 PICKLED: Final = b"\xc1p"
 _PACKED: Final = b"\xc1m"
+_NOTED: Final = b"\xc1n"  # begins the body of a container with notes; others begin with padding
 
 # Extension types. They are in logs and outputs for ever: never renumbered, never reused.
 _REF, _TUPLE, _SET, _FROZENSET, _PAIRS, _INT, _COMPLEX, _LARGE = range(1, 9)
@@ -48,25 +53,50 @@ _SAME: Final = (type(None), bool, str, bytes)
 # --- out ---------------------------------------------------------------------------------------------
 
 
-def encode_result(value: object) -> bytes:
-    """A result without arrays; None is no bytes at all. Raises `CannotTravel`."""
-    return bytes(_encode(value, "result", _Lowering(), prefix=_PACKED, may_be_json=True))
+class Noted(NamedTuple):
+    """A serialized value, and the sealed notes that travel beside it."""
+
+    data: Serialized
+    notes: bytes = b""
+    inside: bytes = b""  # the notes that were too large for that, and are in `data`
+
+
+def encode_result(value: object, *, survey: Survey | None = None) -> bytes:
+    """A result without arrays and notes; None is no bytes at all. Raises `CannotTravel`."""
+    return bytes(_encode(value, "result", _Lowering(survey), prefix=_PACKED, may_be_json=True))
 
 
 def encode_argument(value: object, where: str) -> msgspec.Raw:
     """One argument without arrays; parts of it may be `Ref`. Raises `CannotTravel` that begins with
     `where`."""
-    return msgspec.Raw(bytes(_encode(value, where, _Lowering())))
+    return msgspec.Raw(bytes(_encode(value, where, _Lowering(None))))
 
 
 def serialize_result(value: object) -> Serialized:
     """`encode_result` for a value that may hold arrays, which are not copied."""
-    return _encode(value, "result", _Lowering(attached=[]), prefix=_PACKED, may_be_json=True)
+    return noted_result(value).data
 
 
-def serialize_argument(value: object, where: str) -> Serialized:
-    """`encode_argument` for a value that may hold arrays, which are not copied."""
-    return _encode(value, where, _Lowering(attached=[]))
+def noted_result(value: object, *, classes: Any = None) -> Noted:
+    """`encode_result` with notes, for a value that may hold arrays, which are not copied. `classes`: the
+    tree of a value whose objects are plain data already."""
+    survey, sealed = Survey(), b""
+
+    def inside() -> bytes:
+        nonlocal sealed
+        sealed = _notes_of(value, survey, classes=classes)
+        return sealed if len(sealed) > OUTPUT_NOTES_BYTES_MAX else b""
+
+    lowering = _Lowering(survey, attached=[])
+    data = _encode(value, "result", lowering, prefix=_PACKED, may_be_json=True, inside=inside)
+    return (
+        Noted(data, inside=sealed) if len(sealed) > OUTPUT_NOTES_BYTES_MAX else Noted(data, sealed)
+    )
+
+
+def serialize_argument(value: object, where: str, *, survey: Survey | None = None) -> Serialized:
+    """`encode_argument` for a value that may hold arrays, which are not copied. Fills `survey`."""
+    return _encode(value, where, _Lowering(survey, attached=[]))
 
 
 def has_arrays(argument: Serialized) -> bool:
@@ -75,9 +105,28 @@ def has_arrays(argument: Serialized) -> bool:
 
 
 def encode_stored(value: object) -> tuple[Buffers, bool]:
-    """A value for `client.put`, and whether it arrives with its types without an annotation."""
-    lowering = _Lowering(attached=[])
-    return Buffers(_encode(value, "the value", lowering, prefix=_PACKED)), lowering.is_exact
+    """A value for `client.put` with its notes, and whether its plain encoding has all its types."""
+    survey = Survey()
+    lowering, inside = _Lowering(survey, attached=[]), lambda: _notes_of(value, survey)
+    data = _encode(value, "the value", lowering, prefix=_PACKED, inside=inside)
+    return Buffers(data), not (survey.has_types or survey.has_named or survey.has_other)
+
+
+def types_of(value: object, *, shared: Container[int] = ()) -> Any:
+    """See `notes.types_of`."""
+    return notes.types_of(value, shared=shared, encode=lambda one: bytes(encode_argument(one, "")))
+
+
+def _notes_of(value: object, survey: Survey, *, classes: Any = None) -> bytes:
+    types = types_of(value, shared=survey.shared) if survey.has_types or survey.shared else None
+    if survey.has_named or survey.has_other:
+        classes = notes.classes_of(value)
+    return b"" if types is None and classes is None else notes.sealed(Notes(types, classes))
+
+
+def with_notes(call: bytes, sealed: bytes) -> Serialized:
+    """The result of `encode_call` in a container with its notes."""
+    return _container(call, [], b"", sealed=sealed)
 
 
 def _encode(
@@ -87,26 +136,35 @@ def _encode(
     *,
     prefix: bytes = b"",
     may_be_json: bool = False,
+    inside: Callable[[], bytes] = bytes,
 ) -> Serialized:
+    """`inside` is called after lowering, and returns the notes that go into the value's container."""
     if value is None and may_be_json:
         return b""
     if type(value) is bytes and OUTPUT_BYTES_MAX < len(value) <= _LENGTH_MAX:
         out = Buffers(prefix, _BIN32_MARKER, len(value).to_bytes(_LENGTH_BYTES, "big"), value)
         out.preview = lambda: value
         return out
-    plain = lowering.lower(value, where, 0)
     try:
-        if may_be_json and lowering.is_json:
+        plain = lowering.lower(value, where, 0)
+        sealed = inside()
+        if may_be_json and lowering.is_json and not sealed:
             return _json(plain)
         packed = _pack(plain)
     except UnicodeEncodeError:
         raise CannotTravel(value, where, "it contains a string that is not valid Unicode") from None
-    return _container(packed, lowering.attached, prefix) if lowering.attached else prefix + packed
+    if lowering.attached or sealed:
+        return _container(packed, lowering.attached or [], prefix, sealed=sealed)
+    return prefix + packed
 
 
-def _container(packed: bytes, attached: list[_Attached], prefix: bytes) -> Buffers:
-    """One extension value: the arrays, each aligned in the file; an index; the index's length."""
+def _container(
+    packed: bytes, attached: list[_Attached], prefix: bytes, *, sealed: bytes
+) -> Buffers:
+    """One extension value: notes; the arrays, each aligned in the file; an index; the index's length."""
     body, places = Buffers(), []
+    if sealed:
+        body.write(_NOTED + len(sealed).to_bytes(_LENGTH_BYTES, "big") + sealed)
     for one in attached:
         body.write(bytes(-(len(prefix) + _EXT32.size + len(body)) % ALIGNMENT))
         places.append((one.kind, len(body), len(one.data)))
@@ -142,17 +200,21 @@ class _Attached(NamedTuple):
 
 
 class _Lowering:
-    """Turns a value into what msgpack has; notes whether JSON has it too, and whether it needs no
-    annotation to come back. Arrays are added to `attached`, and refused without it."""
+    """Turns a value into what msgpack has; records whether JSON has it too, and in `survey` what notes
+    it needs. Arrays are added to `attached`, and refused without it.
 
-    __slots__ = ("attached", "is_exact", "is_json")
+    Without `attached` it makes the keys of steps, whose bytes must stay, so it refuses less.
+    """
 
-    def __init__(self, *, attached: list[_Attached] | None = None) -> None:
-        self.is_json = self.is_exact = True
+    __slots__ = ("attached", "is_json", "survey")
+
+    def __init__(self, survey: Survey | None, *, attached: list[_Attached] | None = None) -> None:
+        self.is_json = True
+        self.survey = survey or Survey()
         self.attached = attached
 
     def lower(self, value: Any, where: str, depth: int) -> Any:
-        kind = type(value)
+        kind: Any = type(value)
         if kind is bytes:
             self.is_json = False
             return value
@@ -167,33 +229,59 @@ class _Lowering:
             return value
         if depth > _DEPTH_MAX:
             raise CannotTravel(value, where, "it is nested too deeply, or contains itself")
+        if kind is list or kind is dict or _is_mutable(kind):
+            if (key := id(value)) in self.survey.seen:
+                self.survey.shared.add(key)
+            self.survey.seen[key] = value
         if kind is list:
-            return [self.lower(one, f"{where}[{n}]", depth + 1) for n, one in enumerate(value)]
+            return self._items(value, where, depth)
         if kind is dict:
             return self._dict(value, where, depth)
         if kind is tuple:
             return self._ext(_TUPLE, self._items(value, where, depth))
         if kind in _SETS:  # sorted: equal calls must have equal bytes in every process
-            return self._ext(_SETS[kind], sorted(self._items(value, where, depth), key=_pack))
+            members = self._items(value, where, depth)
+            self._check_keys(value, members, where)
+            return self._ext(_SETS[kind], sorted(members, key=_pack))
+        if note_of_number(kind):
+            self.survey.has_types = True
+            return self.lower(value.item(), where, depth)
         return self._other(value, where, depth)
 
     def _dict(self, value: dict[Any, Any], where: str, depth: int) -> Any:
         lowered = {
-            key: self.lower(one, f"{where}[{key!r}]", depth + 1) for key, one in value.items()
+            key: one if _is_as_is(one) else self.lower(one, f"{where}[{key!r}]", depth + 1)
+            for key, one in value.items()
         }
-        kinds = {type(key) for key in value}
+        kinds = set(map(type, value))
         if kinds <= {str}:
             return lowered
         self.is_json = False
         if kinds <= _KEYS:
             return lowered
-        pairs = [
-            [self.lower(key, f"{where} key {key!r}", depth + 1), lowered[key]] for key in value
+        keys = [
+            key if _is_as_is(key) else self.lower(key, f"{where} key {key!r}", depth + 1)
+            for key in value
         ]
-        return self._ext(_PAIRS, pairs)
+        self._check_keys(value, keys, where)
+        return self._ext(_PAIRS, list(zip(keys, lowered.values(), strict=True)))
+
+    def _check_keys(self, value: Any, keys: list[Any], where: str) -> None:
+        """As plain data, the keys or members must still be hashable and different."""
+        if self.attached is None or notes.SINGLE.issuperset(map(type, value)):
+            return
+        try:
+            count = len(set(_Unpacking(()).unpack(_pack(keys))))
+        except (TypeError, IndexError):  # a data class, or what is attached
+            raise CannotTravel(value, where, "its keys or members cannot be serialized") from None
+        if count < len(keys):
+            raise CannotTravel(value, where, "two of its keys or members would become one")
 
     def _items(self, value: Any, where: str, depth: int) -> list[Any]:
-        return [self.lower(one, f"{where}[{n}]", depth + 1) for n, one in enumerate(value)]
+        return [
+            one if _is_as_is(one) else self.lower(one, f"{where}[{n}]", depth + 1)
+            for n, one in enumerate(value)
+        ]
 
     def _ext(self, code: int, body: object) -> msgspec.msgpack.Ext:
         self.is_json = False
@@ -204,13 +292,15 @@ class _Lowering:
             return self._ext(_REF, str(value.position))
         if isinstance(value, Large):
             return self._ext(_LARGE, str(value.position))
-        if self.attached is not None and (kind := arrays.kind_of(value)) and _has_axes(value):
+        if self.attached is not None and (kind := arrays.kind_of(value)):
             try:
-                self.attached.append(_Attached(value, kind, arrays.dump(value, kind)))
+                kind, data = arrays.dump(value, kind)
             except ValueError as error:
                 raise CannotTravel(value, where, str(error)) from None
+            self.attached.append(_Attached(value, kind, data))
+            self.survey.has_new_format |= arrays.is_new(kind)
             return self._ext(_ATTACHED, str(len(self.attached) - 1))
-        self.is_exact = self.is_exact and type(value) in _EXACT
+        self.survey.meet(value)
         return self._converted(value, where, depth)
 
     def _converted(self, value: Any, where: str, depth: int) -> Any:
@@ -220,6 +310,8 @@ class _Lowering:
             return self._ext(_PATH, str(value))
         if isinstance(value, datetime.datetime | datetime.date) and value != value:  # noqa: PLR0124
             raise CannotTravel(value, where, "NaT cannot be serialized; use None")
+        if self.attached is not None and _is_beyond_dates(value):
+            raise CannotTravel(value, where, "its year cannot be serialized")
         zone = getattr(getattr(value, "tzinfo", None), "key", None)
         if (
             isinstance(value, datetime.datetime) and zone
@@ -238,12 +330,10 @@ class _Lowering:
                 key: self.lower(getattr(value, name), f"{where}.{name}", depth + 1)
                 for name, key in fields
             }
-        if getattr(value, "shape", None) == () and hasattr(value, "dtype"):  # a number of numpy
+        if getattr(value, "shape", None) == () and hasattr(getattr(value, "dtype", None), "kind"):
             return self._scalar(value, where, depth)
         for base in _BASES:
-            if isinstance(
-                value, base
-            ):  # of a subclass: a text of numpy, an OrderedDict, a named tuple
+            if isinstance(value, base):  # a subclass, which the notes restore or have refused
                 return self.lower(base(value), where, depth + 1)
         if isinstance(value, bytearray | memoryview):
             return self.lower(bytes(value), where, depth + 1)
@@ -268,35 +358,24 @@ _TEXTS: Final[tuple[tuple[type, int, Callable[[Any], str]], ...]] = (
     (decimal.Decimal, _DECIMAL, str),
     (uuid.UUID, _UUID, str),
 )
-_EXACT: Final = {*(kind for kind, _, _ in _TEXTS), datetime.timedelta, complex, type(Path())}
 
 
-def _has_axes(array: Any) -> bool:
-    """An array without axes travels as the number that it holds."""
-    return getattr(array, "shape", None) != ()
+def _is_as_is(value: Any) -> bool:
+    """Saves the most common items the cost of naming their place."""
+    kind = type(value)
+    if kind is int:
+        return bool(-_EXACT_INT_MAX <= value < _EXACT_INT_MAX)
+    return kind is str or (kind is float and math.isfinite(value))
 
 
-def fields_of(kind: Any) -> list[tuple[str, str]] | None:
-    """The attributes of a class of data, and the names they travel by; None for other classes.
-
-    attrs and pydantic are known by what their classes have, and never imported for it.
-    """
-    if dataclasses.is_dataclass(kind):
-        return [(field.name, field.name) for field in dataclasses.fields(kind)]
-    if issubclass(kind, msgspec.Struct):
-        return [(field.name, field.encode_name) for field in msgspec.structs.fields(kind)]
-    if (attributes := getattr(kind, "__attrs_attrs__", None)) is not None:
-        return [(one.name, one.name) for one in attributes]
-    if is_model(kind):
-        known = kind.model_fields.items()
-        aliases = {name: one.validation_alias for name, one in known}
-        return [(name, as_ if isinstance(as_, str) else name) for name, as_ in aliases.items()]
-    return None
+@functools.lru_cache(maxsize=1024)
+def _is_mutable(kind: Any) -> bool:
+    is_frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+    return kind.__hash__ is None or (fields_of(kind) is not None and not is_frozen)
 
 
-def is_model(kind: type) -> bool:
-    """Whether it is one of pydantic's."""
-    return hasattr(kind, "model_validate") and hasattr(kind, "__pydantic_fields__")
+def _is_beyond_dates(value: Any) -> bool:
+    return isinstance(value, datetime.date) and not 0 < value.year <= datetime.MAXYEAR
 
 
 # --- in ----------------------------------------------------------------------------------------------
@@ -322,17 +401,42 @@ def decode_result(data: Readable) -> Any:
         return bytes(data)
 
 
+def notes_in(data: Readable, beside: bytes = b"") -> Notes:
+    """The notes of a result, a stored value or the arguments of a call: those in its container, if any,
+    and otherwise those beside it."""
+    noted, at = notes.opened(beside), len(_PACKED) if has_prefix(data, _PACKED) else 0
+    start = at + _EXT32.size + len(_NOTED)
+    if data[start - len(_NOTED) : start] != _NOTED:
+        return noted
+    marker, _, code = _EXT32.unpack_from(data, at)
+    if (marker, code) != (_EXT32_MARKER, _CONTAINER):
+        return noted
+    size = int.from_bytes(data[start : start + _LENGTH_BYTES], "big")
+    inside = notes.opened(bytes(data[start + _LENGTH_BYTES : start + _LENGTH_BYTES + size]))
+    return msgspec.structs.replace(inside, refusal=noted.refusal)
+
+
 def decode_call(
-    data: Readable, inputs: Sequence[Any], blobs: Sequence[Readable] = ()
+    data: Readable,
+    inputs: Sequence[Any],
+    blobs: Sequence[Readable] = (),
+    *,
+    load_stored: Callable[[Readable], Any] = decode_result,
+    referred: list[int] | None = None,
+    with_arrays: bool = True,
 ) -> tuple[list[Any], dict[str, Any]]:
     """The arguments of a call as plain data, with `inputs` in the place of every reference to a job's
-    result, and what `blobs` hold in the place of large arguments. A blob may refer to earlier ones."""
+    result, and what `blobs` hold in the place of large arguments. A blob may refer to earlier ones.
+
+    `load_stored` decodes a value from `client.put`. The `id` of the value of each reference is appended
+    to `referred`.
+    """
     if not data:
         return [], {}
     large: list[Any] = []
-    unpacking = _Unpacking(inputs, large)
+    unpacking = _Unpacking(inputs, large, referred=referred, with_arrays=with_arrays)
     for one in blobs:
-        large.append(decode_result(one) if has_prefix(one, MARK) else unpacking.unpack(one))
+        large.append(load_stored(one) if has_prefix(one, MARK) else unpacking.unpack(one))
     args, kwargs = unpacking.unpack(data)
     return args, kwargs
 
@@ -343,14 +447,22 @@ def decode_argument(data: Readable | msgspec.Raw) -> Any:
 
 
 class _Unpacking:
-    __slots__ = ("_attached", "_inputs", "_large")
+    __slots__ = ("_attached", "_inputs", "_large", "_referred", "_with_arrays")
 
     def __init__(
-        self, inputs: Sequence[Any], large: Sequence[Any] = (), *, attached: Sequence[Any] = ()
+        self,
+        inputs: Sequence[Any],
+        large: Sequence[Any] = (),
+        *,
+        attached: Sequence[Any] = (),
+        referred: list[int] | None = None,
+        with_arrays: bool = True,
     ) -> None:
         self._inputs = inputs
         self._large = large
         self._attached = attached
+        self._referred = [] if referred is None else referred
+        self._with_arrays = with_arrays
 
     def unpack(self, data: Readable) -> Any:
         if len(data) > _EXT32.size and data[0] == _EXT32_MARKER:
@@ -363,9 +475,11 @@ class _Unpacking:
         size = int.from_bytes(body[-_LENGTH_BYTES:], "big")
         packed, places = msgspec.msgpack.decode(body[-_LENGTH_BYTES - size : -_LENGTH_BYTES])
         attached = [
-            arrays.load(writable(body[at : at + length]), kind) for kind, at, length in places
+            arrays.load(writable(body[at : at + length]), kind) if self._with_arrays else None
+            for kind, at, length in places
         ]
-        return _Unpacking(self._inputs, self._large, attached=attached).unpack(packed)
+        inner = _Unpacking(self._inputs, self._large, attached=attached, referred=self._referred)
+        return inner.unpack(packed)
 
     def _ext(self, code: int, body: memoryview) -> Any:
         if code == _CONTAINER:
@@ -390,10 +504,10 @@ class _Unpacking:
         if code == _COMPLEX:
             return complex(*self.unpack(body))
         text = bytes(body).decode()
-        if code == _REF:
-            return self._inputs[int(text)]
-        if code == _LARGE:
-            return self._large[int(text)]
+        if code in (_REF, _LARGE):
+            value = (self._inputs if code == _REF else self._large)[int(text)]
+            self._referred.append(id(value))
+            return value
         if code == _ATTACHED:
             return self._attached[int(text)]
         return _FROM_TEXT[code](text)

@@ -411,6 +411,7 @@ class WorkerCore:
             memory_mb=event.memory_mb,
             log_bytes=event.log_bytes,
             output=event.output,
+            output_notes=b"" if code else event.output_notes,
             log=event.log,
             log_times=event.log_times,
             artifacts=event.artifacts,

@@ -84,6 +84,7 @@ class ProcessEnded(msgspec.Struct, frozen=True, kw_only=True):
     artifacts: Manifest | None = None
     finding: Finding = ()
     store_ms: int = 0  # spent uploading its result after it succeeded
+    output_notes: bytes = b""  # see `titan/calls/notes.py`
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -374,9 +374,10 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
                 blob=large_output(state, run, job),
                 transient=held.is_transient(state, run, job.id),
                 raised=call_records.raised_by(job),
+                notes=job.output_notes,
             )
         )
-        room -= len(job.output) + len(found[-1].raised) + len(job.reason)
+        room -= len(job.output) + len(job.output_notes) + len(found[-1].raised) + len(job.reason)
         if room <= 0:
             break
     return found

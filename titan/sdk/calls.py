@@ -276,6 +276,7 @@ class CallsApi(RunsApi, ValuesApi):
         bundle, times = await self._bundle_of(layout)
         await self._store_blobs(graph.blobs())
         await self._renew_values(graph.references())
+        specs = await self._readable(specs)
         if attempt_id(os.environ):
             return await self._add_children(graph, specs, bundle)
         declared = PipelineSpec(name=graph.name, jobs=specs, labels=tags, budget=budget_of(budget))
@@ -304,7 +305,8 @@ class CallsApi(RunsApi, ValuesApi):
             if me.number == 1 or error.reason != "duplicate_job":
                 raise
             graph.rename(f".{me.number}")  # a cluster that was older does not know who added them
-            own = tuple(msgspec.structs.replace(spec, bundle=bundle) for spec in graph.specs())
+            specs = await self._readable(graph.specs())
+            own = tuple(msgspec.structs.replace(spec, bundle=bundle) for spec in specs)
             await self._write(addition(run, own, detached=graph.detached()))
         return self._handle(run, graph)
 
@@ -519,10 +521,10 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _value(self, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
-        from titan.calls.values import decode_result
+        from titan.calls.arrival import unchecked
 
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
-        return job.task.typed_result(data) if isinstance(job, Node) else decode_result(data)
+        return (job.task.typed_result if isinstance(job, Node) else unchecked)(data, view.notes)
 
 
 def _last(wanted: dict[str, Any]) -> tuple[JobId, ...]:

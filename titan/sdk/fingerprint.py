@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from titan.calls.by_value import variables_of
-from titan.calls.values import encode_argument, fields_of
+from titan.calls.data_classes import fields_of
+from titan.calls.values import encode_argument
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, float, complex)

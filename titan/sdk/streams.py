@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import itertools
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -76,7 +77,7 @@ async def items_of(
     if has_streams:
         async with contextlib.aclosing(_early(client, query, delivered, timeout)) as batches:
             async for batch in batches:
-                for item in delivered.new(map(decode, batch)):
+                for item in delivered.new(itertools.starmap(decode, batch)):
                     yield item
     while True:
         # The result and the attempt that made it are two reads, and a rerun may come between them.
@@ -92,17 +93,18 @@ async def items_of(
     delivered.end()
 
 
-def _plain_item(data: bytes) -> Any:
-    from titan.calls.values import PICKLED, decode_result
+def _plain_item(data: bytes, notes: bytes) -> Any:
+    from titan.calls.arrival import unchecked
+    from titan.calls.values import PICKLED
 
     if data.startswith(PICKLED):
         raise UserError("the items are pickled", hint="read them with the call's stream()")
-    return decode_result(data)
+    return unchecked(data, notes)
 
 
 async def _early(
     client: CallsApi, query: GetStream, delivered: _Delivered, timeout: float | None
-) -> AsyncGenerator[list[bytes], None]:
+) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
     """Batches until the job has finished, or one of them cannot be read."""
     start = 0
     async with contextlib.aclosing(client._follow(query, StreamView)) as changes:
@@ -126,9 +128,15 @@ async def _early(
                 await _next_change(client, query, changes, timeout)
 
 
-async def _opened(client: CallsApi, batch: ItemBatch) -> list[bytes]:
+async def _opened(client: CallsApi, batch: ItemBatch) -> list[tuple[bytes, bytes]]:
+    """Each item with its notes."""
+    from titan.calls.notes import unsealed
+
     data = await client._fetched(batch.blob) if batch.blob else batch.data
-    return msgspec.msgpack.decode(data, type=list[bytes])
+    items = msgspec.msgpack.decode(data, type=list[bytes])
+    return list(
+        zip(items, unsealed(batch.notes) if batch.notes else [b""] * len(items), strict=True)
+    )
 
 
 async def _next_change(

@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import io
-from collections.abc import Mapping
+import logging
+from collections.abc import Mapping, Sequence
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
@@ -15,13 +18,18 @@ from titan.sdk.blobs import BlobsApi
 from titan.sdk.graph.task import check_size
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.spec.call_buffers import Buffers
+from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
 from titan.wire.messages import BlobList, BlobMissing
 
 T = TypeVar("T")
+_log = logging.getLogger(__name__)
 
 
 class ValuesApi(BlobsApi):
     """Values that a client stores for its calls."""
+
+    _has_warned_of_notes = False
 
     async def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.
@@ -58,6 +66,24 @@ class ValuesApi(BlobsApi):
                     hint="a value that no run uses expires; put it again",
                 )
 
+    async def _readable(self, specs: Sequence[JobSpec]) -> tuple[JobSpec, ...]:
+        """The calls as the cluster can store them: before version 8, without the notes of arguments."""
+        noted = [one.id for one in specs if one.call is not None and one.call.notes]
+        if not noted or await self._has_version(Since.VALUE_NOTES):
+            return tuple(specs)
+        if not self._has_warned_of_notes:
+            self._has_warned_of_notes = True
+            _log.warning(
+                "titan: until this cluster's upgrade is finished, arguments such as those of %s lose "
+                "types like Counter and NumPy scalars, and shared objects are copied; "
+                "serializer='pickle' keeps them",
+                noted[0],
+            )
+        return tuple(
+            replace(one, call=replace(one.call, notes=b"")) if one.call is not None else one
+            for one in specs
+        )
+
     async def _store_blobs(self, blobs: Mapping[Digest, bytes]) -> None:
         """Large arguments, before anything refers to them. What the cluster has is not sent."""
         if not blobs:
@@ -92,5 +118,5 @@ def _serialized(value: object, serializer: str) -> tuple[Buffers, bool]:
     try:
         return values.encode_stored(value)
     except CannotTravel as error:
-        error.add_note("hint: use client.put(value, serializer='pickle')")
+        error.add_note(f"hint: {error.advice('use client.put(value,')})")
         raise

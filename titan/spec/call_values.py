@@ -15,6 +15,12 @@ class CannotTravel(TypeError):
     def __init__(self, value: object, where: str, why: str = "") -> None:
         kind = f"{type(value).__module__}.{type(value).__qualname__}".removeprefix("builtins.")
         super().__init__(f"{where}: {why or f'a value of type {kind} cannot be serialized'}")
+        name = getattr(value if callable(value) else None, "__qualname__", "")
+        self._needs_code = "<" in f"{name}{kind}"  # a lambda, or something defined in a function
+
+    def advice(self, verb: str) -> str:
+        """Names the serializer that can carry the value."""
+        return f"{verb} serializer={'cloudpickle' if self._needs_code else 'pickle'!r}"
 
 
 class Ref:

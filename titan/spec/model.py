@@ -145,6 +145,8 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     setup: Annotated[Since7[CallSetup | None], IsInput(ALL)] = None
     # not 0: a process is reused even with secrets or a memory limit
     keep_warm_ms: Annotated[Since7[int], IsInput(ALL & ~Fast.LOOKAHEAD, old_workers=True)] = 0
+    # the types and shared objects that `args` leaves out: see `titan/calls/notes.py`
+    notes: Annotated[Since8[bytes], IsInput(ALL)] = b""
 
     def without_arguments(self, *, instead: bytes = b"") -> "Call":
         """The rest of it, for comparing calls whose arguments are pickled."""

@@ -122,6 +122,7 @@ class Since:
 
     RANK_CHECKPOINTS: Final = 8  # every rank of a multi-node job has its own checkpoint
     SAVED_RULES: Final = 8  # a saved pipeline keeps the rules that it was saved under
+    VALUE_NOTES: Final = 8  # arguments, results and items keep their types and shared objects
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -17,25 +17,35 @@ import os
 import sys
 import typing
 import weakref
+from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
 from types import AsyncGeneratorType, CoroutineType, GeneratorType, ModuleType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
+from titan.calls import notes
+from titan.calls.arrival import Arrival
 from titan.calls.by_value import SCRIPT_MODULE, OtherPython, check_python, load_function
-from titan.calls.conversion import as_type, check_arrival, is_plain
+from titan.calls.conversion import check_arrival, is_plain
 from titan.calls.parameters import IMPORTING, Parameters, as_received, hints_of
 from titan.calls.setup import run_once
-from titan.calls.values import PICKLED, decode_call, decode_result, serialize_result
+from titan.calls.values import PICKLED, Noted, decode_call, decode_result, noted_result, notes_in
 from titan.exec.functions.protocol import CallOrder
-from titan.limits import CALL_MAPPED_BYTES_MIN, CALL_MAPPINGS_MAX, OUTPUT_BLOB_BYTES_MAX
-from titan.spec.call_buffers import Readable, Serialized, has_prefix
+from titan.limits import (
+    CALL_MAPPED_BYTES_MIN,
+    CALL_MAPPINGS_MAX,
+    CALL_REFUSAL_BYTES_MAX,
+    OUTPUT_BLOB_BYTES_MAX,
+)
+from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import BY_VALUE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
     import asyncio
+
+_NONE: Final = Noted(b"")
 
 
 class CallFailed(Exception):
@@ -96,7 +106,7 @@ class Functions:
             self._known[key] = Target(function, order.name)
         return self._known[key]
 
-    def call(self, target: Target, order: CallOrder) -> Serialized:
+    def call(self, target: Target, order: CallOrder) -> Noted:
         """Call it; its serialized result. Raises whatever the user's code raises, and `CallFailed`."""
         if not order.args and not order.args_are_blob:
             result = target.function()
@@ -106,11 +116,11 @@ class Functions:
         if isinstance(result, CoroutineType):
             result = run_coroutine(result)
         elif isinstance(result, (GeneratorType, AsyncGeneratorType)):
-            return _encoded(_streamed(result, order), order)
-        data = _encoded(result, order)
+            return _streamed(result, order)
+        encoded = _encoded(result, order)
         if order.serializer != "pickle" and target.returns is not None and not is_plain(result):
-            _tell_of_change(result, data, target.returns, order.name)
-        return data
+            return _checked(result, encoded, target.returns, order.name)
+        return encoded
 
     def _unpickled(self, order: CallOrder) -> Any:
         """Anew for each call, so that it sees its variables as they were sent."""
@@ -185,7 +195,8 @@ def _arguments(
     if order.serializer == "pickle":
         from titan.calls import pickles
 
-        inputs = [pickles.load_result(one) for one in given]
+        noted = order.input_notes
+        inputs = [pickles.load_result(one, notes=noted.get(n, b"")) for n, one in enumerate(given)]
         args, kwargs = pickles.loads(data, inputs, blobs, modules={"__main__": order.module})
         return args, kwargs
     for one in given:
@@ -194,78 +205,136 @@ def _arguments(
                 f"an argument of {order.name} is the pickled result of another task; "
                 "give this task serializer='pickle' too"
             )
-    plain, named = decode_call(data, [decode_result(one) for one in given], blobs)
     try:
-        target.parameters.apply(plain, named)
+        return _plain_arguments(order, target, data, given, blobs)
     except TypeError as error:  # a parent's result, which every retry would be given too
         raise CallFailed(f"TypeError: {error}") from None
-    return plain, named
 
 
-def _streamed(generator: Any, order: CallOrder) -> list[Any]:
+def _plain_arguments(
+    order: CallOrder, target: Target, data: Readable, given: list[Readable], blobs: list[Readable]
+) -> tuple[list[Any], dict[str, Any]]:
+    arrival, referred = Arrival(), list[int]()
+    inputs = [arrival.load(one, order.input_notes.get(n, b"")) for n, one in enumerate(given)]
+    stored: list[notes.Notes] = []
+
+    def load_stored(blob: Readable) -> Any:
+        value, noted = arrival.load(blob)
+        stored.append(noted)
+        return value
+
+    values = [value for value, _ in inputs]
+    plain = decode_call(data, values, blobs, load_stored=load_stored, referred=referred)
+    own = notes_in(data, order.notes)
+    args, kwargs = arrival.restored(plain, own.types)
+    if len(set(referred)) < len(referred):
+        arrival.shared.update(key for key, count in Counter(referred).items() if count > 1)
+    classes = [own.classes] if own.classes else []
+    if any(one.classes for _, one in inputs) or any(one.classes for one in stored):
+        classes.append(_classes_of_references(data, [one for _, one in inputs], blobs, stored))
+    target.parameters.apply(args, kwargs, arrival=arrival, classes=classes)
+    return args, kwargs
+
+
+def _classes_of_references(
+    data: Readable, inputs: list[notes.Notes], blobs: list[Readable], stored: list[notes.Notes]
+) -> dict[int | str, Any]:
+    """The tree of classes of each argument, put together from those of the values that it refers to."""
+    left = iter(stored)
+    args, kwargs = decode_call(
+        data,
+        [notes.Elsewhere(one.classes) for one in inputs],
+        blobs,
+        load_stored=lambda _: notes.Elsewhere(next(left).classes),
+        with_arrays=False,
+    )
+    given: dict[int | str, Any] = dict([*enumerate(args), *kwargs.items()])
+    return {place: notes.classes_of(one) for place, one in given.items()}
+
+
+def _streamed(generator: Any, order: CallOrder) -> Noted:
     """The items as they were when they were yielded; readers get each of them meanwhile."""
     from titan.calls.pickles import load_result
     from titan.sdk.task.item_sender import ItemSender
 
     items: list[Any] = []
+    classes: list[Any] = []
     size_bytes = 0
 
     def take(item: Any) -> None:
         nonlocal size_bytes
-        data = bytes(_encoded(item, order))
+        encoded = _encoded(item, order)
+        data = bytes(encoded.data)
         size_bytes += len(data) + 1
         if size_bytes > OUTPUT_BLOB_BYTES_MAX:
             raise CallFailed(
                 f"the items of {order.name} exceed {OUTPUT_BLOB_BYTES_MAX} bytes: publish "
                 "larger data as artifacts, and yield their keys"
             )
-        items.append(load_result(data))
-        sender.send(data)
+        if order.serializer == "pickle":
+            items.append(load_result(data))
+        else:
+            copy, noted = Arrival().load(data, encoded.notes)
+            items.append(copy)
+            classes.append(noted.classes)
+        sender.send(data, encoded.notes)
 
     with ItemSender() as sender:
         drain(generator, take)
-    return items
+    return _encoded(items, order, classes=notes.listed(classes))
 
 
-def _tell_of_change(result: Any, data: Serialized, returns: Any, name: str) -> None:
-    """Say in the log that whoever asks for the result gets another one. The work is not lost for it."""
-    where = f"the result of {name}"
+def _checked(result: Any, encoded: Noted, returns: Any, name: str) -> Noted:
+    """If the annotation would change the result, say so in the log and refuse it to those who apply that.
+    The call completes: its plain output is right for conditions and for people."""
+    where, arrival = f"the result of {name}", Arrival()
+    data, noted = encoded.data, notes.opened(encoded.notes or encoded.inside)
     try:
-        arrived = as_type(as_received(data, returns, decode_result), returns, where=where)
+        value = arrival.restored(as_received(data, returns, decode_result), noted.types)
+        arrived = arrival.typed(value, returns, where=where, classes=[noted.classes])
         check_arrival(result, arrived, returns, where=where)
-    except Exception as error:  # whatever it is, the work is done
+    except Exception as error:  # validators of the user's may raise anything
         with contextlib.suppress(OSError, ValueError, AttributeError):  # closed by the function
             sys.stderr.write(f"titan: {error}\n")
+        if isinstance(error, TypeError):
+            refusal = str(error).encode(errors="replace")[:CALL_REFUSAL_BYTES_MAX]
+            beside = notes.opened(encoded.notes)
+            refused = msgspec.structs.replace(beside, refusal=refusal.decode(errors="ignore"))
+            return encoded._replace(notes=notes.sealed(refused))
+    return encoded
 
 
-def _encoded(result: Any, order: CallOrder) -> Serialized:
+def _encoded(result: Any, order: CallOrder, *, classes: Any = None) -> Noted:
     if result is None:
-        return b""
-    data: Serialized
+        return _NONE
     if order.serializer == "pickle":
         from titan.calls import pickles
 
+        with_code = order.module == BY_VALUE
         try:
-            data = pickles.serialize(
-                result, "result", with_code=order.module == BY_VALUE, prefix=PICKLED
+            encoded = Noted(
+                pickles.serialize(result, "result", with_code=with_code, prefix=PICKLED)
             )
         except CannotTravel as error:
             why = str(error).removeprefix("result: ")
-            raise CallFailed(f"the result of {order.name} cannot be serialized: {why}") from None
+            hint = "" if with_code else "; lambdas and local classes need serializer='cloudpickle'"
+            raise CallFailed(
+                f"the result of {order.name} cannot be serialized: {why}{hint}"
+            ) from None
     else:
         try:
-            data = serialize_result(result)
+            encoded = noted_result(result, classes=classes)
         except CannotTravel as error:
             raise CallFailed(
                 f"the result of {order.name} cannot be serialized: {error}; return plain data, or "
-                "give the task serializer='pickle'"
+                + error.advice("give the task")
             ) from None
-    if len(data) > OUTPUT_BLOB_BYTES_MAX:
+    if len(encoded.data) > OUTPUT_BLOB_BYTES_MAX:
         raise CallFailed(
-            f"the result of {order.name} is {len(data)} bytes; the limit is "
+            f"the result of {order.name} is {len(encoded.data)} bytes; the limit is "
             f"{OUTPUT_BLOB_BYTES_MAX}: publish larger data as an artifact, and return its key"
         )
-    return data
+    return encoded
 
 
 T = TypeVar("T")

@@ -24,7 +24,7 @@ from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
 from titan.exec.functions.left_threads import left_thread
 from titan.exec.functions.measuring import Use
-from titan.exec.functions.output import forget, put_out_hashed
+from titan.exec.functions.output import forget, notes_of, put_out_hashed
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     SOCKET_FD,
@@ -91,13 +91,16 @@ class Host:
         started_ns = time.perf_counter_ns()
         undo = _enter(order)
         exit_code, output, detail, cause, is_large = 0, b"", "", "", False
-        digest, loaded_ns = "", 0
+        digest, loaded_ns, notes = "", 0, b""
         before: set[threading.Thread] = set()
         try:
             target = self._functions.find(order)
             loaded_ns = 0 if self._calls else _next_file_time_ns(self._tmp)
             before = set(threading.enumerate())
-            output, is_large, digest = self._put_out(self._functions.call(target, order), order)
+            result = self._functions.call(target, order)
+            notes = notes_of(result, self._value)
+            output, is_large, digest = self._put_out(result.data, order)
+            del result  # it refers to the memory of arrays, which would count as growth
         except BaseException as error:
             exit_code, detail, output = _report(error, order)
             cause = CALL_FAILED if isinstance(error, CallFailed) else ""
@@ -124,6 +127,7 @@ class Host:
             memory_kb=memory_kb,
             digest=digest,
             loaded_ns=loaded_ns,
+            notes=b"" if exit_code else notes,
         )
 
     def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:

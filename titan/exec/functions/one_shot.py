@@ -14,8 +14,13 @@ def run(path: str) -> int:
     """Make the call; the exit code."""
     from titan.exec.functions.codec import CallFailed, Functions
     from titan.exec.functions.host import _report
-    from titan.exec.functions.output import forget, put_out
-    from titan.exec.functions.protocol import FAILED_MARK, UNFINISHED_FILE_NAME, order_decoder
+    from titan.exec.functions.output import forget, notes_of, put_out
+    from titan.exec.functions.protocol import (
+        FAILED_MARK,
+        NOTES_FILE_NAME,
+        UNFINISHED_FILE_NAME,
+        order_decoder,
+    )
     from titan.project import import_roots
 
     with open(path, "rb") as file:
@@ -33,7 +38,11 @@ def run(path: str) -> int:
     exit_code = 0
     try:
         functions = Functions(folder)
-        output, _ = put_out(functions.call(functions.find(order), order), target)
+        result = functions.call(functions.find(order), order)
+        if unfinished and (notes := notes_of(result, target)):
+            with open(os.path.join(os.path.dirname(path), NOTES_FILE_NAME), "wb") as file:  # noqa: PTH118, PTH120
+                file.write(notes)
+        output, _ = put_out(result.data, target)
     except BaseException as error:
         exit_code, reason, raised = _report(error, order)
         output = FAILED_MARK + reason.encode() if isinstance(error, CallFailed) else raised

@@ -15,6 +15,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final
 
+from titan.calls.values import Noted
 from titan.exec.functions.codec import CallFailed
 from titan.files.fast_digests import Hasher, new_hasher
 from titan.limits import (
@@ -117,6 +118,11 @@ def put_out(result: Serialized, path: str) -> tuple[bytes, bool]:
         return b"", True
     with open(path, "rb") as file:
         return file.read(), False
+
+
+def notes_of(result: Noted, path: str) -> bytes:
+    """The notes of the output. Ask before `put_out`: what the function has written has none."""
+    return b"" if not result.notes or _size(path) else result.notes
 
 
 def forget(path: str) -> None:

@@ -47,6 +47,8 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     setup: tuple[str, ...] = ()  # module, name and path of a function that runs once before
     is_warm: bool = False  # its process is expensive to replace
     has_last_inputs: bool = False  # it can ask for a spare file
+    notes: bytes = b""  # of `args`: see `titan/calls/notes.py`
+    input_notes: dict[int, bytes] = {}  # of `inputs`, by position
 
 
 CALL_FAILED: Final = "call_failed"  # the cause of what would go the same way again
@@ -55,6 +57,7 @@ ENDED_MID_CALL: Final = "the process ended in the middle of the call"
 # Beside the call file until an isolated call has returned. A result of None is an empty output, so only
 # this file tells it from a process that has exited with 0.
 UNFINISHED_FILE_NAME: Final = "unfinished"
+NOTES_FILE_NAME: Final = "notes"  # beside it: those of an isolated call's result
 FAILED_MARK: Final = (
     b"\xc1f"  # begins the output of an isolated call that ended so; the reason follows
 )
@@ -80,6 +83,7 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     loaded_ns: int = (
         0  # of the first call: files changed before then are those of imports and `setup`
     )
+    notes: bytes = b""  # of its result
 
 
 encode = msgspec.msgpack.Encoder().encode

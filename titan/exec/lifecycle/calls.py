@@ -78,6 +78,7 @@ class CallExecutor:
             memory_mb=in_mb(end.memory_kb),
             log_bytes=end.log_bytes,
             output=end.output,
+            output_notes=end.notes,
             detail=detail,
             cause=end.cause,
         )

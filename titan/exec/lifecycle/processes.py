@@ -23,6 +23,7 @@ from titan.exec.functions.protocol import (
     ENDED_MID_CALL,
     FAILED_MARK,
     NO_RESULT,
+    NOTES_FILE_NAME,
     UNFINISHED_FILE_NAME,
     encode,
 )
@@ -172,6 +173,8 @@ class ProcessExecutor:
         output, problem = execution.workspace.read_output()
         if output or problem:
             end = replace(end, output=output, detail=problem or end.detail)
+        if execution.order.spec.call is not None and not end.exit_code:
+            end = replace(end, output_notes=execution.workspace.read_notes(NOTES_FILE_NAME))
         return end, execution.workspace.output
 
     def conclude(

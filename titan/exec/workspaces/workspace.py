@@ -23,7 +23,13 @@ from titan.exec.workspaces.projects import Project
 from titan.exec.workspaces.working_copy import WorkingCopy, first_newer
 from titan.files.fast_digests import new_hasher
 from titan.ids import Digest
-from titan.limits import MIB, OUTPUT_BLOB_BYTES_MAX, OUTPUT_BYTES_MAX
+from titan.limits import (
+    CALL_REFUSAL_BYTES_MAX,
+    MIB,
+    OUTPUT_BLOB_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    OUTPUT_NOTES_BYTES_MAX,
+)
 
 JOB_ROOT: Final = Path("/job")  # the workspace, as a sandbox or container sees it
 _OUTPUT_NAME: Final = "output"
@@ -170,6 +176,15 @@ class Workspace:
         if self.has_large_output():
             return b"", ""
         return b"", f"the output is larger than {OUTPUT_BLOB_BYTES_MAX} bytes and was dropped"
+
+    def read_notes(self, name: str) -> bytes:
+        """What an isolated call wrote beside its output; no bytes if it wrote nothing."""
+        try:
+            fd = os.open(self.root / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+            with open(fd, "rb") as file:
+                return file.read(OUTPUT_NOTES_BYTES_MAX + CALL_REFUSAL_BYTES_MAX) or b""
+        except OSError:
+            return b""
 
     def has_large_output(self) -> bool:
         """Whether the output does not fit into the state, but into a blob."""

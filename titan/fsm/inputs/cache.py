@@ -63,11 +63,11 @@ def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
     ):
         return False  # forgotten, or run again
     manifest = state.artifacts.get(known.run, {}).get(known.job)
-    size = len(source.output) + len(_encode(manifest))
+    size = len(source.output) + len(source.output_notes) + len(_encode(manifest))
     if allowances.why_not_expand(state, run.namespace, size=size) is not None:
         return False
     allowances.expand(state, run.namespace, size=size)
-    job.output = source.output
+    job.output, job.output_notes = source.output, source.output_notes
     if manifest is not None:
         artifacts.keep_outputs(turn, run, job, manifest=manifest)
     reason = f"nothing has changed since run {known.run} at {clock(known.ended_ms)}"

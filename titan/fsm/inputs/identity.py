@@ -40,7 +40,7 @@ def input_identity(turn: Turn, run: Run, job: Job, *, as_of: int = 0) -> Identit
             scans.project_digest(run, declared),
             scans.parameters_for(run, declared),
             [results.of_files(turn, run, name, wanted) for name, wanted in patterns.items()],
-            [run.jobs[name].output for name in received if name in run.jobs],
+            [results.with_notes(run.jobs[name]) for name in received if name in run.jobs],
         ),
         context=digest(sorted(spec.requirement), _secret_versions(turn, run, spec, as_of=as_of)),
         upstream=_upstream(turn, run, job, spec, patterns) if spec.cache_ms else b"",

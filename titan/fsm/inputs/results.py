@@ -80,6 +80,11 @@ def of_job(turn: Turn, run: Run, job: Job) -> bytes:
     return known.get(job.id, unfinished)
 
 
+def with_notes(job: Job) -> object:
+    """The output as a function receives it: a `Counter` and an equal dictionary are different inputs."""
+    return (job.output, job.output_notes) if job.output_notes else job.output
+
+
 def _stands_for(state: State, run: Run, job: Job) -> Sequence[JobId]:
     """A foreach job stands for its instances. A gate, or a job without a result, stands for its parents."""
     if job.id in run.foreach:

@@ -45,11 +45,12 @@ def _take(turn: Turn, run: Run, job: Job, *, other: Run, source: Job) -> None:
     manifest = state.artifacts.get(other.id, {}).get(job.id)
     if manifest is not None and manifest.transient:
         raise ExpressionError(f"its result in run {other.id} was transient; add --only {job.id}")
-    size = len(source.output) + len(msgspec.msgpack.encode(manifest))
+    size = len(source.output) + len(source.output_notes) + len(msgspec.msgpack.encode(manifest))
     if (refusal := allowances.why_not_expand(state, run.namespace, size=size)) is not None:
         raise ExpressionError(refusal.why)
     allowances.expand(state, run.namespace, size=size)
     job.output, job.upstream_failed = source.output, source.upstream_failed
+    job.output_notes = source.output_notes
     if manifest is not None:
         artifacts.keep_outputs(turn, run, job, manifest=manifest)
     to = JobState.FAILED if source.state is JobState.DEAD else source.state

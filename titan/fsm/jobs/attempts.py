@@ -45,11 +45,13 @@ from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId, WorkerId
 from titan.limits import (
     ATTEMPT_HISTORY_MAX,
+    CALL_REFUSAL_BYTES_MAX,
     DEEP_PREFILL_PER_SLOT_MAX,
     ERROR_TEXT_BYTES_MAX,
     LOSSES_APART_MS,
     LOSSES_IN_A_ROW_MAX,
     OUTPUT_BYTES_MAX,
+    OUTPUT_NOTES_BYTES_MAX,
     PREFILL_PER_SLOT_MAX,
     SERVICE_LOSS_QUICK_MS,
 )
@@ -248,7 +250,8 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     if refusal is not None:
         return refusal
     cause = cmd.cause
-    if len(cmd.output) > OUTPUT_BYTES_MAX and not cause:
+    has_large_notes = len(cmd.output_notes) > OUTPUT_NOTES_BYTES_MAX + CALL_REFUSAL_BYTES_MAX
+    if (len(cmd.output) > OUTPUT_BYTES_MAX or has_large_notes) and not cause:
         cause = "output_limit"  # the result must be accepted somehow, or the job would hang
     detail = cmd.detail
     if cmd.artifacts is not None and not cause and not cmd.exit_code:
@@ -354,6 +357,7 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
         service_life.attempt_ended(turn, run, job, cause=cause, reason=reason, ran_ms=ran_ms)
     elif cmd.exit_code == 0 and not cause:
         job.output = _output(attempt, cmd)
+        job.output_notes = b"" if attempt.output else cmd.output_notes
         if attempt.ranks:
             detail = ranks.with_remarks(attempt, detail)
         _complete(turn, run, job, attempt=attempt, left=cmd.artifacts, detail=detail)

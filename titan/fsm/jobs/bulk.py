@@ -129,7 +129,7 @@ class BulkReopen:
         carry_failures(self._run, job)
         if self._turn.state.version >= Since.INPUT_IDENTITY:
             progress.job_is_reopened(self._turn, self._run, job)
-        job.output = b""
+        job.output = job.output_notes = b""
         if self._turn.state.artifacts:
             artifacts.drop_outputs(self._turn, self._run.id, job.id)
 

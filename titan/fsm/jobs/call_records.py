@@ -39,9 +39,9 @@ def emit_items(state: State, cmd: EmitItems, at: Stamp) -> Outcome:
         return Rejected("invalid", "only rank 0 can stream, and a blob must be a SHA-256 in hex")
     job = state.runs[attempt.run].jobs[attempt.job]
     record = _record_of(job, attempt.id)
-    size_bytes = record.size_bytes + len(cmd.batch.data)
+    size_bytes = record.size_bytes + len(cmd.batch.data) + len(cmd.batch.notes)
     if (
-        len(cmd.batch.data) > OUTPUT_BYTES_MAX
+        max(len(cmd.batch.data), len(cmd.batch.notes)) > OUTPUT_BYTES_MAX
         or size_bytes > STREAM_BYTES_MAX
         or len(record.batches) >= STREAM_BATCHES_MAX
     ):
@@ -76,7 +76,7 @@ def stream_of(job: Job, query: GetStream) -> StreamView:
         start, room = max(0, query.start), RESULTS_PAGE_BYTES
         for batch in record.batches[start : start + LIST_PAGE_MAX]:
             page.append(batch)
-            room -= len(batch.data)
+            room -= len(batch.data) + len(batch.notes)
             if room <= 0:
                 break
     return StreamView(

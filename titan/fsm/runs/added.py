@@ -165,6 +165,8 @@ def _digest(spec: JobSpec, *, version: int) -> bytes:
     values pickle to different bytes, so of a pickled call only the id tells the arguments."""
     if spec.call is not None and spec.call.serializer and version >= Since.UNSTABLE_PICKLES:
         spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
+    if spec.call is not None and spec.call.notes:  # the id tells them, and version 7 drops them
+        spec = msgspec.structs.replace(spec, call=msgspec.structs.replace(spec.call, notes=b""))
     if spec.call is not None and spec.bundle:
         spec = msgspec.structs.replace(spec, bundle=Digest(""))
     if spec.bundle_times:

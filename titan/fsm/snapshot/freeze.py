@@ -160,7 +160,7 @@ def _encoded(value: object) -> msgspec.Raw:
 
 
 def _size_bytes(job: Job) -> int:
-    size = len(job.spec) + len(job.output)
+    size = len(job.spec) + len(job.output) + len(job.output_notes)
     return size if job.call is None else size + job.call.size_bytes + len(job.call.raised)
 
 

@@ -132,6 +132,7 @@ class Job(msgspec.Struct, kw_only=True, array_like=True, gc=False):
     nodes: Since7[int] = 1  # how many workers it needs, with `demand` on each
     features: Since7[int] = UNKNOWN  # `Feature` bits; set at every version, see `features.py`
     call: Since7[CallRecord | None] = None  # a function's stream and exception
+    output_notes: Since8[bytes] = b""  # of a function's result; opaque here
 
 
 class Run(msgspec.Struct, kw_only=True, array_like=True):

@@ -23,7 +23,7 @@ from titan.fsm.runs.debugging import check_stored_inputs, original_of
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.transient.held import is_transient
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, JobId
-from titan.limits import ARTIFACTS_TOLD_BYTES_MAX, CALL_INPUTS_BYTES_MAX
+from titan.limits import ARTIFACTS_TOLD_BYTES_MAX, CALL_INPUT_NOTES_BYTES_MAX, CALL_INPUTS_BYTES_MAX
 from titan.master.discovery.routes import services_of
 from titan.master.leader.ranks import order_for_rank
 from titan.master.leader.volumes import folders_for
@@ -156,6 +156,7 @@ def _order(
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},
         checkpoint=checkpoint.manifest if checkpoint is not None else None,
         results=_results(state, run, spec.call) if spec.call is not None else (),
+        result_notes=_result_notes(run, spec.call) if spec.call is not None else {},
         large_results=_large_results(state, run, spec.call) if spec.call is not None else {},
     )
     if attempt.rank or attempt.ranks:
@@ -175,7 +176,16 @@ def _results(state: State, run: Run, call: Call) -> tuple[bytes, ...]:
     if not all(_has_result(state, run, job) for job in jobs):
         return ()
     found = tuple(job.output for job in jobs)
+    if sum(len(job.output_notes) for job in jobs) > CALL_INPUT_NOTES_BYTES_MAX:
+        return ()
     return found if sum(map(len, found)) <= CALL_INPUTS_BYTES_MAX else ()
+
+
+def _result_notes(run: Run, call: Call) -> dict[int, bytes]:
+    """The notes of those that have any, by position; none when `_results` finds them too large."""
+    jobs = [run.jobs[name] for name in call.inputs if name in run.jobs]
+    found = {n: job.output_notes for n, job in enumerate(jobs) if job.output_notes}
+    return found if sum(map(len, found.values())) <= CALL_INPUT_NOTES_BYTES_MAX else {}
 
 
 def _large_results(state: State, run: Run, call: Call) -> dict[int, BlobRef]:

@@ -492,6 +492,7 @@ class WorkerSessions:
             memory_mb=message.memory_mb,
             log_bytes=message.log_bytes,
             output=message.output,
+            output_notes=message.output_notes,
             log=message.log,
             log_times=message.log_times,
             artifacts=message.artifacts,

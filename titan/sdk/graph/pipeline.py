@@ -175,6 +175,7 @@ class Pipeline:
             workspace=task.task_options.get("workspace", False),
             setup=None if task.setup is None else self._setup(task.setup, home=home),
             keep_warm_ms=task.keep_warm_ms,
+            notes=given.notes,
         )
         spec = task.spec("", call, [parent.id for parent in parents])
         if self._transient and "transient" not in task.task_options:

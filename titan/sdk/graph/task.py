@@ -274,34 +274,45 @@ class Task(Generic[P, R]):
         return Snapshots().take(self.code())
 
     def _encode_values(self, bound: inspect.BoundArguments, where: Any, stored: Sized) -> Arguments:
+        from titan.calls import notes
         from titan.calls.arguments import from_values
-        from titan.calls.values import has_arrays, serialize_argument
+        from titan.calls.values import has_arrays, serialize_argument, types_of
         from titan.spec.call_values import CannotTravel
 
-        references: list[object] = []
-
-        def noted(node: object) -> Any:
-            references.append(node)
-            return where(node)
+        given = (bound.args, bound.kwargs)
+        is_flat = _WALKED.isdisjoint(map(type, (*given[0], *given[1].values())))
+        args, kwargs = marked = given if is_flat else _marked(given, where)
+        whole = notes.Survey()
+        unchecked: dict[int | str, Any] = {}
 
         def encoded(name: str, value: Any, place: int | str) -> Any:
             text = f"argument {name!r} of {self.__qualname__}"
-            known = len(references)
+            sent = args[place] if isinstance(place, int) else kwargs[place]
+            survey = notes.Survey(beside=whole)
             try:
-                data = serialize_argument(_marked(value, noted), text)
+                data = serialize_argument(sent, text, survey=survey)
             except CannotTravel as error:
-                error.add_note("hint: give the task serializer='pickle'")
+                error.add_note(f"hint: {error.advice('give the task')}")
                 raise
             check_size(len(data), text)
-            if len(references) == known:  # what is known now need not fail there
-                self._parameters.check(value, data, place=place)
+            whole.has_types |= survey.has_types
+            whole.has_new_format |= survey.has_new_format
+            if sent is value:  # it has no placeholders: what is known now need not fail there
+                self._parameters.check(value, data, place=place, survey=survey)
+            elif survey.has_named or survey.has_other:
+                unchecked[place] = notes.classes_of(sent)
             return data
 
-        names = zip(_names(bound), bound.args, strict=False)
+        names = zip(_names(bound), given[0], strict=False)
         positional = [encoded(name, value, n) for n, (name, value) in enumerate(names)]
-        named = {name: encoded(name, value, name) for name, value in bound.kwargs.items()}
-        found = from_values(positional, named, first=len(stored))
-        return found._replace(has_arrays=any(map(has_arrays, (*positional, *named.values()))))
+        named = {name: encoded(name, value, name) for name, value in given[1].items()}
+        types = types_of(marked, shared=whole.shared) if whole.has_types or whole.shared else None
+        is_noted = types is not None or unchecked or whole.has_new_format
+        sealed = notes.sealed(notes.Notes(types, unchecked or None)) if is_noted else b""
+        found = from_values(positional, named, first=len(stored), notes=sealed)
+        if any(map(has_arrays, (*positional, *named.values()))):
+            return found._replace(has_arrays=True)
+        return found
 
     @functools.cached_property
     def _parameters(self) -> Parameters:
@@ -322,13 +333,14 @@ class Task(Generic[P, R]):
         functions = self.__wrapped__, inspect.unwrap(self.__wrapped__)
         return self.is_generator or any(map(inspect.iscoroutinefunction, functions))
 
-    def typed_item(self, data: Readable) -> Any:
+    def typed_item(self, data: Readable, notes: bytes = b"") -> Any:
         """Decodes one item of a generator. Raises as `typed_result`."""
-        return self._typed(data, is_item=True)
+        return self._typed(data, notes, is_item=True)
 
-    def typed_result(self, data: Readable) -> R:
-        """Decodes a job's output. Raises `TypeError` if it does not match the return annotation."""
-        return cast("R", self._typed(data, is_item=False))
+    def typed_result(self, data: Readable, notes: bytes = b"") -> R:
+        """Decodes a job's output. Raises `TypeError` if it does not match the return annotation, or is
+        not what the function returned."""
+        return cast("R", self._typed(data, notes, is_item=False))
 
     @functools.cached_property
     def _returns(self) -> Any:
@@ -336,9 +348,9 @@ class Task(Generic[P, R]):
 
         return hints_of(self.__wrapped__).get("return", Any)
 
-    def _typed(self, data: Readable, *, is_item: bool) -> Any:
-        from titan.calls.conversion import as_type
-        from titan.calls.values import PICKLED, decode_result
+    def _typed(self, data: Readable, notes: bytes, *, is_item: bool) -> Any:
+        from titan.calls.arrival import received
+        from titan.calls.values import PICKLED
         from titan.spec.call_buffers import has_prefix
 
         if self.is_pickled and has_prefix(data, PICKLED):
@@ -350,10 +362,7 @@ class Task(Generic[P, R]):
         if self.is_generator:
             hint = next(iter(get_args(hint)), Any)
             hint = hint if is_item or hint is Any else list[hint]  # type: ignore[valid-type]
-        value = decode_result(data)
-        if hint is Any:
-            return value
-        return as_type(value, hint, where=f"the result of {self.__qualname__}")
+        return received(data, notes, hint, where=f"the result of {self.__qualname__}")
 
 
 @overload
@@ -460,6 +469,8 @@ def _marked(value: Any, where: Any) -> Any:
 
     Only the containers that lead to one are copied, each once, so shared objects stay shared.
     """
+    if not _has_references(value):
+        return value
     holders = _holders(value)
     copies: dict[int, Any] = {}
 
@@ -480,6 +491,20 @@ def _marked(value: Any, where: Any) -> Any:
         return copies[id(one)]
 
     return marked(value)
+
+
+def _has_references(value: Any) -> bool:
+    """Goes level by level, which takes a fraction of the time of `_holders` for large plain data."""
+    items, seen = [value], set[int]()
+    while not (kinds := _WALKED.intersection(map(type, items))) - _CONTAINERS:
+        if not kinds:
+            return False
+        level, items = items, []
+        for one in level:
+            if type(one) in _CONTAINERS and id(one) not in seen:
+                seen.add(id(one))
+                items += one.values() if type(one) is dict else one
+    return True
 
 
 def _holders(value: Any) -> set[int]:

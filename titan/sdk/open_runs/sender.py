@@ -175,7 +175,9 @@ class Sender:
         is_new = self._current is None and not client._attempt
         if is_new:
             self._project = projects[batch[0].project]
-        specs = [self._spec(call, projects[call.project]) for call in batch]
+        specs = list(
+            await client._readable([self._spec(one, projects[one.project]) for one in batch])
+        )
         results = self._current or RunResults(
             client, new_run_id() if is_new else RunId(identity().run), on_done=self._on_done
         )

@@ -17,10 +17,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.api.calls import EmitItems, ItemBatch
+from titan.calls.notes import sealed
 from titan.errors import TitanError, UserError
 from titan.ids import Digest
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BATCH_BYTES, STREAM_BYTES_MAX, STREAM_PAUSE_S
 from titan.sdk.task.context import STAND_IN, attempt_id, current
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.task.async_context import AsyncTaskContext
@@ -32,7 +34,7 @@ class ItemSender:
     """A context manager around the generator. Items that arrive during a write form the next batch."""
 
     def __init__(self) -> None:
-        self._unsent: deque[bytes] = deque()
+        self._unsent: deque[tuple[bytes, bytes]] = deque()
         self._wake = threading.Event()
         self._is_over = threading.Event()
         self._inline_bytes = 0
@@ -46,9 +48,9 @@ class ItemSender:
             self._thread.start()
         return self
 
-    def send(self, item: bytes) -> None:
-        """Queue a serialized item."""
-        self._unsent.append(item)
+    def send(self, item: bytes, notes: bytes = b"") -> None:
+        """Queue a serialized item with its notes."""
+        self._unsent.append((item, notes))
         self._wake.set()
 
     def __exit__(self, kind: object, *_: object) -> None:
@@ -71,28 +73,31 @@ class ItemSender:
         except TitanError as error:
             _log.warning("titan: further items arrive only with the call's result: %s", error)
 
-    def _take(self) -> list[bytes]:
-        batch: list[bytes] = []
+    def _take(self) -> list[tuple[bytes, bytes]]:
+        batch: list[tuple[bytes, bytes]] = []
         size_bytes = 0
         while size_bytes < STREAM_BATCH_BYTES:
             try:
                 batch.append(self._unsent.popleft())
             except IndexError:
                 break
-            size_bytes += len(batch[-1]) + 1
+            size_bytes += sum(map(len, batch[-1])) + 1
         return batch
 
-    async def _emit(self, task: AsyncTaskContext, items: list[bytes]) -> None:
+    async def _emit(self, task: AsyncTaskContext, items: list[tuple[bytes, bytes]]) -> None:
         if not self._has_sent:
             await task.client._need_version(EmitItems.since, what="streaming")
         self._has_sent = True
-        data = msgspec.msgpack.encode(items)
+        data, each = msgspec.msgpack.encode([one for one, _ in items]), [one for _, one in items]
+        is_noted = any(each) and await task.client._has_version(Since.VALUE_NOTES)
+        notes = sealed(each) if is_noted else b""
+        self._inline_bytes += len(notes)
         if variable := (await task.steps.secrets()).found_in(data):
             raise UserError(f"an item holds the secret in {variable}")
         if len(data) <= min(OUTPUT_BYTES_MAX, STREAM_BYTES_MAX - self._inline_bytes):
             self._inline_bytes += len(data)
-            batch = ItemBatch(data)
+            batch = ItemBatch(data, notes=notes)
         else:
-            batch = ItemBatch(blob=Digest(hashlib.sha256(data).hexdigest()))
+            batch = ItemBatch(blob=Digest(hashlib.sha256(data).hexdigest()), notes=notes)
             await task.client._put(batch.blob, len(data), lambda: io.BytesIO(data))
         await task._write(EmitItems(batch=batch))

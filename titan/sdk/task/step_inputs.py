@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.calls.by_value import variables_of
-from titan.calls.values import encode_argument, fields_of
+from titan.calls.data_classes import fields_of
+from titan.calls.values import encode_argument
 from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
 from titan.sdk.graph.projects import is_installed
 from titan.spec.call_values import CannotTravel

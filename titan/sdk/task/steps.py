@@ -42,6 +42,7 @@ from titan.api.jobs import GetJobSpec
 from titan.api.steps import WAIT_WORK, GetStepValues, RecordStep, StepValue
 from titan.calls import pickles
 from titan.calls.conversion import as_type
+from titan.calls.notes import Survey, classes_of
 from titan.calls.parameters import hints_of
 from titan.calls.values import PICKLED, decode_result, encode_result
 from titan.errors import Conflict, LimitExceeded, UserError
@@ -359,12 +360,16 @@ def _joined(stream: RecordedStream) -> str | list[Any]:
 def _encoded(value: Any, doing: Doing) -> bytes:
     """By value where that gives the same again, else as a pickle: only this job reads it."""
     try:
-        data = encode_result(value)
+        data = encode_result(value, survey=(survey := Survey()))
         hint = hints_of(doing.work).get("return")
         again = decode_result(data)
         if hint is not None:
             again = as_type(again, _awaited(hint), where="")
         is_same = type(again) is type(value) and bool(again == value)
+        if survey.shared or survey.has_types or survey.has_other:  # `==` cannot tell
+            is_same = False
+        elif is_same and survey.has_named:
+            is_same = classes_of(again) == classes_of(value)
     except (CannotTravel, TypeError, ValueError):
         is_same = False
     if not is_same:

@@ -110,6 +110,7 @@ class AttemptEnded(Message, frozen=True, kw_only=True, tag="attempt.ended"):
     memory_mb: int = msgspec.field(default=0, name="mb")  # the most that it had; 0: nobody can tell
     finding: tuple[str, ...] = ()  # see `attempt_details.py`
     store_ms: int = 0  # spent uploading its result after it succeeded
+    output_notes: bytes = b""  # see `titan/calls/notes.py`
 
 
 class ServiceHealth(Message, frozen=True, kw_only=True, tag="service.health"):
@@ -182,6 +183,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     last_inputs: tuple[Digest, ...] = ()  # large inputs that no other job of the run still needs
     is_rank: bool = False  # its artifacts are merged with those of other ranks
     own_checkpoint: Manifest | None = None  # of a rank other than 0: laid over `checkpoint`
+    result_notes: dict[int, bytes] = {}  # the notes of `results`, by their place
 
     @property
     def has_fast_digests(self) -> bool:

@@ -1,0 +1,381 @@
+"""Decoded plain data becomes what was sent: notes are applied, then annotations, then classes are checked.
+
+Every reader of arguments, results and items goes through `Arrival`, and so does the client when it
+checks an argument. What would arrive as something else raises `TypeError` with the name of the part.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import operator
+import typing
+from collections.abc import Hashable, Iterable, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from titan.calls import notes
+from titan.calls.conversion import (
+    as_type,
+    field_hints,
+    hints_of_parts,
+    is_accepted,
+    is_loose,
+    parts_of_hint,
+)
+from titan.calls.data_classes import fields_of, is_model, is_named_data
+from titan.calls.noted_types import with_type
+from titan.calls.notes import SINGLE
+from titan.calls.values import decode_argument, decode_result, notes_in
+from titan.spec.call_buffers import Readable
+
+_COLLECTIONS: Final = frozenset((list, tuple, set, frozenset))
+_MISSING: Final = object()
+
+
+def received(data: Readable, sealed: bytes, hint: Any, *, where: str) -> Any:
+    """A result or an item as `hint` says; None for no annotation. Raises `TypeError`."""
+    arrival = Arrival()
+    value, noted = arrival.load(data, sealed)
+    arrived = arrival.typed(value, hint, where=where, classes=[noted.classes])
+    if noted.refusal and hint is not None:
+        raise TypeError(noted.refusal)
+    return arrived
+
+
+def unchecked(data: Readable, sealed: bytes) -> Any:
+    """For a reader that does not know the task, and so gets the objects of other classes as plain data."""
+    return Arrival().load(data, sealed)[0]
+
+
+class Arrival:
+    """One object graph: a result, or all arguments of a call."""
+
+    def __init__(self) -> None:
+        self.shared: set[int] = set()  # the `id` of each object that occurs more than once
+        self._has_types = False
+        self._firsts: dict[int, Any] = {}
+        # Each table holds the objects whose ids are its keys, so that those stay.
+        self._plain: dict[int, tuple[Any, Any]] = {}
+        self._made: dict[Hashable, tuple[Any, Any]] = {}
+
+    # --- notes --------------------------------------------------------------------------------
+
+    def load(self, data: Readable, sealed: bytes = b"") -> tuple[Any, notes.Notes]:
+        """A result or a stored value before annotations, and its notes."""
+        noted = notes_in(data, sealed)
+        return self.restored(decode_result(data), noted.types), noted
+
+    def restored(self, plain: Any, types: Any) -> Any:
+        """A freshly decoded value with its types and its shared objects."""
+        if types is None:
+            return plain
+        self._has_types, self._firsts = True, {}
+        return self._restored(plain, types)
+
+    def _restored(self, plain: Any, node: Any) -> Any:
+        if node is None:
+            return plain
+        if type(node) is str:
+            made = with_type(plain, node)
+            if type(plain) is not dict:
+                self._plain[id(made)] = plain, made
+            return made
+        if node[0] == notes.ITEMS:
+            return self._restored(self._items(plain, node[2], node[3]), node[1])
+        if node[0] == notes.MEMBERS:
+            members = [(decode_argument(data), one) for data, one in node[1]]
+            noted = {repr(one) for one, _ in members}  # NaN cannot be looked up by equality
+            others = [one for one in plain if repr(one) not in noted]
+            return type(plain)([*(self._restored(*one) for one in members), *others])
+        if node[0] == notes.FIRST:
+            self._firsts[node[1]] = made = self._restored(plain, node[2])
+            self.shared.add(id(made))
+        return self._firsts[node[1]]
+
+    def _items(self, plain: Any, values: Any, keys: Any) -> Any:
+        if type(plain) is not dict:
+            return type(plain)(map(self._restored, plain, notes.each(values)))
+        made = list(map(self._restored, plain.values(), notes.each(values)))
+        return dict(zip(map(self._restored, plain, notes.each(keys)), made, strict=True))
+
+    # --- annotations --------------------------------------------------------------------------
+
+    def typed(self, value: Any, hint: Any, *, where: str, classes: Iterable[Any] = ()) -> Any:
+        """A restored value as `hint` says. `classes`: trees of the classes that were sent.
+
+        msgspec accepts no NumPy scalar, and copies every container. So it converts a plain copy, and then
+        each part that it has left as it was is replaced with the original.
+        """
+        if hint is None or hint is Any:
+            arrived = value
+        elif (loose := is_loose(hint)) or self._has_types or self.shared:
+            made = as_type(self._without_types(value), hint, where=where)
+            arrived = self._merged(made, value, hint if loose else None, False)
+        else:
+            arrived = as_type(value, hint, where=where)
+        for tree in filter(None, classes):
+            try:
+                _ClassCheck(hint).check(tree, value, arrived)
+            except _Changed as change:
+                path = f", {change.path}" if change.path else ""
+                raise TypeError(f"{where}{path}: {change}") from None
+        return arrived
+
+    def _without_types(self, value: Any) -> Any:
+        kind = type(value)
+        if kind in SINGLE or not self._has_types:
+            return value
+        if kind in _COLLECTIONS:
+            is_flat = SINGLE.issuperset(map(type, value))
+            return value if is_flat else kind(map(self._without_types, value))
+        if isinstance(value, dict):
+            return {self._without_types(k): self._without_types(v) for k, v in value.items()}
+        return self._plain.get(id(value), (value,))[0]
+
+    def _merged(self, made: Any, sent: Any, hint: Any, is_shared: bool) -> Any:
+        """`hint` is None unless it may accept more than msgspec makes of it."""
+        if made is sent:
+            return sent
+        kind: Any = type(made)
+        is_shared = is_shared or id(sent) in self.shared
+        if isinstance(sent, dict):
+            if (fields := fields_of(kind)) is not None:
+                return self._object(made, sent, fields, is_shared)
+            return self._mapping(made, sent, hint, is_shared) if isinstance(made, dict) else made
+        if type(sent) in _COLLECTIONS:
+            is_alike = isinstance(made, list | tuple | set | frozenset) and len(made) == len(sent)
+            return self._collection(made, sent, hint, is_shared) if is_alike else made
+        is_noted = id(sent) in self._plain
+        plain = self._plain[id(sent)][0] if is_noted else sent
+        # An int that became a float would split the list that holds it from its other uses.
+        is_number = kind is float or (is_noted and kind.__module__ == "numpy")
+        if kind in (type(plain), type(sent)) or (is_number and (is_noted or is_shared)):
+            return made if _differ(made, plain) else sent
+        return made
+
+    def _once(self, made: Any, sent: Any, content: Hashable) -> Any:
+        """What was made of one object in the same way twice is one object again."""
+        return self._made.setdefault((id(sent), type(made), content), (made, sent))[0]
+
+    def _collection(self, made: Any, sent: Any, hint: Any, is_shared: bool) -> Any:
+        kind: Any = type(made)
+        if kind in _COLLECTIONS and hint is not None and is_accepted(sent, hint):
+            kind = type(sent)
+        originals = sent
+        if isinstance(made, set | frozenset):
+            with contextlib.suppress(TypeError):  # lists that have become tuples
+                members = {self._without_types(one): one for one in sent}
+                originals = [members.get(one, one) for one in made]
+            if originals is sent:
+                return made
+        if all(map(operator.is_, made, originals)):
+            parts = list(made)
+        else:
+            hints = hints_of_parts(hint, len(sent))
+            parts = [
+                self._merged(*one, is_shared) for one in zip(made, originals, hints, strict=True)
+            ]
+        if kind is type(sent) and self._is_unchanged(parts, originals, sent):
+            return sent
+        if kind in _COLLECTIONS or hasattr(kind, "_make"):
+            made = getattr(kind, "_make", kind)(parts)
+        return self._once(made, sent, _contents(parts)) if is_shared else made
+
+    @staticmethod
+    def _is_unchanged(parts: list[Any], originals: Any, sent: Any) -> bool:
+        if originals is sent:
+            return all(map(operator.is_, parts, sent))
+        return set(map(id, parts)) == set(map(id, sent))
+
+    def _mapping(self, made: dict[Any, Any], sent: Any, hint: Any, is_shared: bool) -> Any:
+        hints = _hints_of_values(hint)
+        pairs = [
+            (self._merged(made_key, key, None, is_shared), self._merged(it, one, hints(key), is_shared))
+            if it is not _MISSING
+            else (key, one)  # a typed dictionary does not declare it
+            for (key, one), (made_key, it) in zip(sent.items(), _aligned(sent, made), strict=True)
+        ]  # fmt: skip
+        parts = [one for pair in pairs for one in pair]
+        is_own = type(made) in (dict, type(sent))
+        if is_own and all(map(operator.is_, parts, (one for pair in sent.items() for one in pair))):
+            return sent
+        merged = copy.copy(sent if is_own else made)
+        merged.clear()
+        for key, one in pairs:
+            merged[key] = one
+        return self._once(merged, sent, _contents(parts)) if is_shared else merged
+
+    def _object(self, made: Any, sent: Any, fields: list[tuple[str, str]], is_shared: bool) -> Any:
+        kind: Any = type(made)
+        is_struct = isinstance(made, msgspec.Struct)
+        put: Any = msgspec.structs.force_setattr if is_struct else object.__setattr__
+        hints = field_hints(kind) if is_loose(kind) else {}
+        for name, key in fields:
+            if key in sent and (one := getattr(made, name, _MISSING)) is not _MISSING:
+                merged = self._merged(one, sent[key], hints.get(name), is_shared)
+                if merged is not one:
+                    put(made, name, merged)
+        return self._once(made, sent, None) if is_shared else made
+
+
+def _contents(parts: list[Any]) -> Hashable:
+    """Containers count by identity, because `_once` has already made equal ones the same."""
+    return tuple([one if _hashes(one) else id(one) for one in parts]), tuple(map(type, parts))
+
+
+def _hashes(value: Any) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
+
+
+def _hints_of_values(hint: Any) -> Any:
+    """Returns a function from a key to the annotation of its value."""
+    if typing.is_typeddict(hint):
+        return field_hints(hint).get
+    said = hints_of_parts(hint, 1, is_mapping=True)[0]
+    return lambda _: said
+
+
+def _aligned(sent: dict[Any, Any], made: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
+    """The items of a converted dictionary in the order of the original."""
+    if len(made) == len(sent) and not all(type(key) is str and key in sent for key in made):
+        return made.items()
+    return [(key, made.get(key, _MISSING)) for key in sent]
+
+
+def _differ(one: Any, other: Any) -> bool:
+    try:
+        return bool(one != other and (one == one or other == other))  # noqa: PLR0124 - NaN
+    except (TypeError, ValueError, ArithmeticError):  # arrays, or a signaling NaN
+        return False
+
+
+# --- classes ------------------------------------------------------------------------------------------
+
+
+class _Changed(Exception):
+    """The path is put together on the way up, so that parts which arrive well cost no text."""
+
+    path = ""
+
+
+class _ClassCheck:
+    """Compares the classes that were sent with those that an annotation has made."""
+
+    def __init__(self, hint: Any) -> None:
+        self._hint = hint
+
+    def check(self, node: Any, sent: Any, arrived: Any) -> None:
+        if type(node) is str:
+            self._own(node, sent, arrived)
+        elif node[0] == notes.MEMBERS:
+            for one in {msgspec.msgpack.encode(one): one for _, one in node[1]}.values():
+                self._some(one, sent, arrived)
+        else:
+            if node[1] is not None:
+                self._own(node[1], sent, arrived)
+            for (path, one, other), inner in zip(
+                _parts(sent, arrived), notes.each(node[2]), strict=False
+            ):
+                if inner is not None and other is not _MISSING:
+                    try:
+                        self.check(inner, one, other)
+                    except _Changed as change:
+                        change.path = (path if type(path) is str else repr(path)) + change.path
+                        raise
+            if node[3] is not None:
+                keys = arrived if isinstance(arrived, dict) else sent
+                for one, other, inner in zip(sent, keys, notes.each(node[3]), strict=False):
+                    if inner is not None:
+                        self.check(inner, one, other)
+
+    def _some(self, node: Any, sent: Any, arrived: Any) -> None:
+        """One member of a set must be of this class."""
+        changes = []
+        for one, other in zip(sent, arrived, strict=False):
+            try:
+                return self.check(node, other if type(node) is str else one, other)
+            except _Changed as change:
+                changes.append(change)
+        if changes:
+            raise changes[0]
+        return None
+
+    def _own(self, text: str, sent: Any, arrived: Any) -> None:
+        kind: Any = type(arrived)
+        if kind is dict and text[0] == notes.NAMED:
+            return
+        name = text[1:].partition(" ")[0] if text[0] == notes.NAMED else text[1:]
+        if notes.name_of(kind) == name:
+            if type(sent) is dict and _has_hooks(kind):
+                _check_fields(sent, arrived)
+            return
+        found = f"{name} would arrive as {notes.name_of(kind)}"
+        if text[0] == notes.OTHER:
+            serializer = "cloudpickle" if "<" in name else "pickle"
+            raise _Changed(f"{found}; give the task serializer={serializer!r}")
+        # A class that has nothing to do with the sender's is the reader's own view of the data.
+        if is_named_data(kind) and not self._names.isdisjoint(text[1:].split(" ")):
+            raise _Changed(
+                f"{found}; annotate it with the exact class, or give the task serializer='pickle'"
+            )
+
+    @functools.cached_property
+    def _names(self) -> set[str]:
+        return {notes.name_of(one) for one in parts_of_hint(self._hint) if isinstance(one, type)}
+
+
+def _parts(sent: Any, arrived: Any) -> Iterator[tuple[Any, Any, Any]]:
+    """Each part with its place, which is an attribute or a list of one key, and what it has become."""
+    kind: Any = type(arrived)
+    if not isinstance(sent, dict):
+        if isinstance(sent, list | tuple) and isinstance(arrived, Iterable):
+            others = arrived if isinstance(arrived, list | tuple) else sent
+            yield from (([n], *pair) for n, pair in enumerate(zip(sent, others, strict=False)))
+    elif (fields := fields_of(kind)) is not None:
+        names = {key: name for name, key in fields}
+        for key, one in sent.items():
+            name = names.get(key, "")
+            yield f".{name}", one, getattr(arrived, name, _MISSING)
+    elif isinstance(arrived, dict):
+        for (key, one), (_, other) in zip(sent.items(), _aligned(sent, arrived), strict=True):
+            yield [key], one, other
+
+
+@functools.lru_cache(maxsize=1024)
+def _has_hooks(kind: Any) -> bool:
+    """Whether making an object runs code that may change the fields which it is given."""
+    if is_model(kind) or hasattr(kind, "__attrs_attrs__") or hasattr(kind, "__post_init__"):
+        return True
+    code = getattr(kind.__init__, "__code__", None)
+    return code is not None and code.co_filename != "<string>"  # not a generated one
+
+
+def _check_fields(sent: dict[Any, Any], arrived: Any) -> None:
+    for path, one, other in _parts(sent, arrived):
+        if _is_changed(one, other):
+            raise _Changed(
+                f"{notes.name_of(type(arrived))} would change when serialized, because making it "
+                f"again changes {path}; give the task serializer='pickle'"
+            )
+
+
+def _is_changed(sent: Any, arrived: Any) -> bool:
+    """Looks only at what no annotation has converted."""
+    kind = type(sent)
+    if kind is not type(arrived):
+        return (sent is None or arrived is None) and arrived is not _MISSING
+    if kind in (list, tuple, dict):
+        changes = (_is_changed(one, other) for _, one, other in _parts(sent, arrived))
+        return len(sent) != len(arrived) or any(changes)
+    if kind in _COLLECTIONS:
+        return len(sent) != len(arrived)
+    if kind.__module__ == "numpy" and sent is not arrived:
+        return bool(sent.tobytes() != arrived.tobytes())
+    return sent is not arrived and _differ(sent, arrived)

@@ -1,0 +1,175 @@
+"""The types that travel as a plainer value with a note: `Counter`, NumPy scalars, pandas times and others.
+
+This is the whole list. A note is a text that names one of them, so reading it runs no code of the
+sender's. These texts are stored with results: never change one.
+"""
+
+from __future__ import annotations
+
+import collections
+import datetime
+import decimal
+import functools
+import re
+import uuid
+from pathlib import Path, PurePosixPath, PureWindowsPath
+from typing import Any, Final
+
+MAPPINGS: Final = (collections.Counter, collections.OrderedDict, collections.defaultdict)
+_FROM_PLAIN: Final[dict[str, Any]] = {
+    one.__name__: one for one in (*MAPPINGS[:2], bytearray, PurePosixPath, PureWindowsPath)
+}
+_FACTORIES: Final[dict[str, Any]] = {
+    "None": None,
+    **{
+        one.__name__: one
+        for one in (bool, int, float, str, bytes, list, tuple, set, dict, collections.deque)
+    },
+    **{one.__name__: one for one in (*MAPPINGS, decimal.Decimal, datetime.timedelta)},
+}
+_NEED_NO_NOTE: Final = frozenset(
+    (
+        *(type(None), bool, int, float, complex, str, bytes, memoryview),
+        *(list, tuple, dict, set, frozenset),
+        *(datetime.date, datetime.timedelta, decimal.Decimal, uuid.UUID, type(Path())),
+    )
+)
+_NUMBERS: Final = re.compile(r"bool_?|u?int\d+|float(16|32|64)")
+
+
+@functools.lru_cache(maxsize=1024)
+def note_of_number(kind: Any) -> str:
+    """`note_of` for the types of NumPy that are a bool, an int or a float, of which lists hold many."""
+    is_number = kind.__module__ == "numpy" and _NUMBERS.fullmatch(kind.__name__)
+    return f"scalar {kind().dtype.str}" if is_number else ""
+
+
+def note_of(value: Any) -> str | None:
+    """The note that gives the plain form of a value its type back; "" if it needs none, and None if
+    no note can."""
+    kind: Any = type(value)
+    if kind in _NEED_NO_NOTE:
+        return ""
+    if kind in (datetime.datetime, datetime.time):
+        zone = _zone_of(value)
+        return None if zone is None else f"time {value.fold} {zone}" if value.fold or zone else ""
+    if kind is collections.defaultdict:
+        names = (name for name, one in _FACTORIES.items() if one is value.default_factory)
+        return next((f"defaultdict {name}" for name in names), None)
+    if kind in _FROM_PLAIN.values():
+        return None if getattr(value, "__dict__", None) else str(kind.__name__)
+    package = kind.__module__.partition(".")[0]
+    if kind.__module__ == "numpy" and getattr(value, "shape", None) == ():
+        form = "array" if kind.__name__ == "ndarray" else "scalar"
+        is_whole = value.dtype.kind in "biufcmMSU" and (form == "array" or kind is value.dtype.type)
+        return f"{form} {value.dtype.str}" if is_whole else None
+    if package == "pandas" and kind.__name__ == "Timedelta":
+        return f"Timedelta {_unit_of(value)} {value.value if value.nanoseconds else '-'}"
+    if package == "pandas" and kind.__name__ == "Timestamp":
+        zone, exact = _zone_of(value), value.value if value.nanosecond else "-"
+        return None if zone is None else f"Timestamp {_unit_of(value)} {exact} {value.fold} {zone}"
+    is_address = package.startswith("pydantic") and hasattr(value, "scheme")
+    return "" if is_address else None
+
+
+def _unit_of(value: Any) -> str:
+    return getattr(value, "unit", "ns")
+
+
+def _zone_of(value: Any) -> str | None:
+    """What the plain form, which has an offset or the key of a date's `ZoneInfo`, leaves out."""
+    zone = value.tzinfo
+    if zone is None:
+        return ""
+    if key := getattr(zone, "key", None):
+        return f"zoneinfo:{key}" if isinstance(value, datetime.time) else ""
+    if type(zone) is datetime.timezone:
+        name = zone.tzname(None)
+        return (
+            "" if name == datetime.timezone(zone.utcoffset(None)).tzname(None) else f"name:{name}"
+        )
+    package = type(zone).__module__.partition(".")[0]
+    # The sender's local zone has no name that the receiver could look up.
+    if (package, type(zone).__name__) == ("dateutil", "tzlocal"):
+        return ""
+    if package == "dateutil" and isinstance(file := getattr(zone, "_filename", None), str):
+        return f"dateutil:{file.rpartition('zoneinfo/')[2]}"
+    if zone.utcoffset(None) is not None:
+        return ""
+    return f"pytz:{zone.zone}" if package == "pytz" and hasattr(value, "year") else None
+
+
+def with_type(plain: Any, note: str) -> Any:
+    """The inverse of `note_of`. Raises `TypeError` for a note of a later release."""
+    name, _, detail = note.partition(" ")
+    if name in _FROM_PLAIN:
+        return _FROM_PLAIN[name](plain)
+    if name == "defaultdict" and detail in _FACTORIES:
+        return collections.defaultdict(_FACTORIES[detail], plain)
+    if name == "time":
+        return _in_zone(plain, detail)
+    if name not in ("array", "scalar", "Timestamp", "Timedelta"):
+        raise TypeError(f"this release of Titan cannot read a {note}; upgrade it")
+    try:
+        if name == "scalar":
+            return _scalar_maker(detail)(plain)
+        if name == "array":
+            return _array(plain, detail)
+        return _of_pandas(plain, name, detail)
+    except ModuleNotFoundError:  # code without the library can only have meant the plain value
+        return plain
+
+
+def _array(plain: Any, dtype: str) -> Any:
+    import numpy as np
+
+    return np.array(plain, dtype=dtype)
+
+
+@functools.lru_cache(maxsize=64)
+def _scalar_maker(dtype: str) -> Any:
+    try:
+        import numpy as np
+    except ModuleNotFoundError:  # remembered, because a failing import is slow
+        return lambda plain: plain
+    described = np.dtype(dtype)
+    return (lambda plain: _array(plain, dtype)[()]) if described.kind in "mM" else described.type
+
+
+def _of_pandas(plain: Any, name: str, detail: str) -> Any:
+    import pandas as pd
+
+    unit, exact, *zone = detail.split(" ", 2)
+    if name == "Timedelta":
+        made = pd.Timedelta(plain if exact == "-" else int(exact))
+    else:
+        moment = _in_zone(plain, zone[0])
+        made = pd.Timestamp(moment) if exact == "-" else pd.Timestamp(int(exact), tz=moment.tzinfo)
+    return made.as_unit(unit) if hasattr(made, "as_unit") else made
+
+
+def _in_zone(plain: Any, detail: str) -> Any:
+    fold, _, zone = detail.partition(" ")
+    library, _, name = zone.partition(":")
+    made = plain.replace(fold=int(fold))
+    try:
+        if library == "name":
+            return made.replace(tzinfo=datetime.timezone(plain.utcoffset(), name))
+        if library == "zoneinfo":
+            import zoneinfo
+
+            return made.replace(tzinfo=zoneinfo.ZoneInfo(name))
+        if library == "dateutil":
+            made = made.replace(tzinfo=_imported("dateutil.tz").gettz(name) or plain.tzinfo)
+        elif library == "pytz":
+            made = plain.astimezone(_imported("pytz").timezone(name))
+    except (ModuleNotFoundError, OverflowError):
+        return plain
+    # The moment counts more than the zone, should the two machines disagree about its rules.
+    return made if plain.utcoffset() in (None, made.utcoffset()) else plain
+
+
+def _imported(module: str) -> Any:
+    import importlib
+
+    return importlib.import_module(module)
