@@ -376,6 +376,7 @@ ENVIRONMENTS_MAX: Final = 16  # virtual environments kept by a worker; each may 
 IMAGES_REMEMBERED_MAX: Final = 1000  # names of images known to be on a worker
 ENVIRONMENT_FILES_BYTES_MAX: Final = 256 * MIB  # lock files and local wheels, hashed for every job
 ENVIRONMENTS_LISTED_MAX: Final = 1_000  # in one answer; ask for one worker to see the rest
+INSTALLERS_MAX: Final = 6  # Poetry, PDM and versions of uv kept by a worker; tens of megabytes each
 ENVIRONMENTS_TIMEOUT_S: Final = 3.0  # for a worker to list its environments
 BUILD_TEXT_CHARS_MAX: Final = 200  # of what an environment is built from, as users see it
 PROJECT_BUILDS_MAX: Final = 32  # installed copies of projects kept by a worker; most are a few KiB

@@ -94,10 +94,13 @@ NEEDS = 'dependencies = ["My_Lib>=1"]\n'
         (WORKSPACE, 'dependencies = ["a[b]"]\noptional-dependencies.b = ["my-lib"]'),
         ('[tool.uv]\nworkspace.members = ["project"]\nsources.my-lib.index = "own"', NEEDS),
         ("", f'{NEEDS}[tool.uv.sources]\nmy-lib.path = "../lib"'),
+        ("", 'dependencies = ["my-lib @ file:///${PROJECT_ROOT}/../lib"]'),
         ("", '[tool.poetry.dependencies]\nmy-lib = {path = "../lib", develop = true}'),
     ],
 )
-def test_a_project_that_needs_code_beside_it_is_refused(here: Path, above: str, own: str) -> None:
+def test_a_project_that_needs_code_beside_it_is_uploaded_with_it_or_refused(
+    here: Path, above: str, own: str
+) -> None:
     pipeline = "jobs: [{id: a, command: x, environment: auto}]"
     write(here, {"pyproject.toml": PROJECT + own, "p.yaml": pipeline})
     write(here.parent, {"pyproject.toml": above, "lib/pyproject.toml": "project.name = 'my.lib'"})
@@ -106,11 +109,12 @@ def test_a_project_that_needs_code_beside_it_is_refused(here: Path, above: str, 
     with pytest.raises(InvalidSpec, match="my-lib"):
         load_pipeline(here / "p.yaml")
     with pytest.raises(InvalidSpec, match="my-lib"):
-        pack([job], project=Project(here))
-    with pytest.raises(InvalidSpec) as refused:
-        check_environment(job.to_spec(), folder=here, script=None, inputs=work.inputs)
-    command = "cd .. && titan run --environment project -- 'cd project && pytest -x'"
-    assert refused.value.hint.endswith(command)
+        pack([TitanJob("a", command="x", environment="auto")], project=Project(here))
+    assert (work.folder, job.to_spec().environment) == (
+        here.parent,
+        EnvironmentSpec(source="project"),
+    )
+    check_environment(job.to_spec(), folder=work.folder, script=None, inputs=work.inputs)
     (here.parent / "p.yaml").write_text(pipeline.replace("auto", "project"))
     load_pipeline(here.parent / "p.yaml")
 

@@ -242,8 +242,8 @@ async def test_what_a_backend_generates_follows_the_source(project):
 
 async def test_a_file_that_auto_passes_over_is_named_on_submission_and_in_every_log(project):
     pipeline = "jobs: [{id: a, command: x, environment: auto}]"
-    project.write({"pdm.lock": "", "environment.yml": "", "p.yaml": pipeline})
-    text = "the environment comes from pyproject.toml; not used: pdm.lock, environment.yml"
+    project.write({"pixi.lock": "", "environment.yml": "", "p.yaml": pipeline})
+    text = "the environment comes from pyproject.toml; not used: pixi.lock, environment.yml"
     (note,) = load_pipeline(project.folder / "p.yaml").notes
     assert text in note
     for _ in range(2):

@@ -43,6 +43,15 @@ def write(folder, files):
         ),
         ({"pyproject.toml": BARE, "environment.yml": CONDA}, "conda", "environment.yml"),
         ({"setup.py": ""}, "pyproject", "setup.py"),
+        ({"pdm.lock": "", "pyproject.toml": PROJECT}, "pdm", "pdm.lock"),
+        (
+            {
+                "environment.yml": CONDA.replace("pip.txt", "requirements.txt"),
+                "requirements.txt": "",
+            },
+            "conda",
+            "environment.yml",
+        ),
     ],
 )
 def test_auto_prefers_the_most_exact_declaration(tmp_path, files, kind, label):

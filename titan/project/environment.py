@@ -22,14 +22,13 @@ from titan.spec.environments import AUTO, EnvironmentSpec
 from titan.spec.file_names import readable
 from titan.spec.problems import did_you_mean
 
-Kind = Literal["script", "uv", "poetry", "pylock", "pyproject", "requirements", "conda"]
+Kind = Literal["script", "uv", "poetry", "pdm", "pylock", "pyproject", "requirements", "conda"]
 
 PYPROJECT: Final = "pyproject.toml"
 REQUIREMENTS: Final = "requirements.txt"
-_LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml")
+_LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml", "pdm.lock")
 _CONDA: Final = ("environment.yml", "environment.yaml")
 _UNSUPPORTED: Final = (
-    "pdm.lock",
     "Pipfile.lock",
     "pixi.lock",
     "conda-lock.yml",
@@ -37,7 +36,7 @@ _UNSUPPORTED: Final = (
 )
 _METADATA: Final = (PYPROJECT, "setup.py", "setup.cfg")
 DECLARING_FILES: Final = (*_LOCKS, PYPROJECT, "setup.py", REQUIREMENTS, *_CONDA)
-_SETTINGS: Final = (".python-version", "uv.toml", "poetry.toml")
+_SETTINGS: Final = (".python-version", "uv.toml", "poetry.toml", "pdm.toml")
 _ARCHIVES: Final = (".whl", ".tar.gz", ".zip")
 _SCRIPT_BLOCK: Final = re.compile(r"^# /// script\n(?:#(?: .*)?\n)*# ///$", re.MULTILINE)
 _TOML_PATH: Final = re.compile(
@@ -107,7 +106,14 @@ def find_declaration(root: Path, wanted: EnvironmentSpec, *, script: str = "") -
     else:
         hint = did_you_mean(source, (AUTO, *filter(project.has, DECLARING_FILES)))
         raise InvalidSpec(f"environment: {source} is not in the project{hint}")
-    if (wanted.extras or wanted.groups) and found.kind in ("script", "requirements", "conda"):
+    if found.kind in ("poetry", "pdm", "pylock") and (
+        wanted.has("package") or wanted.has("all_packages")
+    ):
+        raise InvalidSpec(f"environment: {found.file} is not of a uv workspace")
+    if found.kind == "pylock" and wanted.selection:
+        raise InvalidSpec(f"environment: with {found.file}, name the `extras` and `groups`")
+    is_selected = wanted.extras or wanted.groups or wanted.selection
+    if is_selected and found.kind in ("script", "requirements", "conda"):
         raise InvalidSpec(f"environment: {found.file} has no extras or dependency groups")
     return found
 
@@ -138,7 +144,36 @@ def groups_of(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
     known = table(declaration.pyproject, "dependency-groups")
     defaults = table(declaration.pyproject, "tool", "uv").get("default-groups", ["dev"])
     chosen = [name for name in known if defaults == "all" or name in defaults]
-    return list(dict.fromkeys((*chosen, *wanted.groups)))
+    return selected_groups(wanted, known=known, defaults=chosen)
+
+
+def only_groups(wanted: EnvironmentSpec) -> list[str]:
+    """The groups that are installed without the project and its dependencies."""
+    return wanted.names("only_group") + ["dev"] * wanted.has("only_dev")
+
+
+def selected_groups(
+    wanted: EnvironmentSpec, *, known: Iterable[str], defaults: Iterable[str]
+) -> list[str]:
+    """The dependency groups that the job selects."""
+    if only_groups(wanted) or wanted.has("no_default_groups"):
+        defaults = ()
+    chosen = (*(known if wanted.has("all_groups") else defaults), *only_groups(wanted))
+    left_out = {*map(canonical, wanted.names("no_group") + ["dev"] * wanted.has("no_dev"))}
+    return [
+        one for one in dict.fromkeys((*chosen, *wanted.groups)) if canonical(one) not in left_out
+    ]
+
+
+def extras_of(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
+    """The extras that the job selects."""
+    pyproject, left_out = declaration.pyproject, {*map(canonical, wanted.names("no_extra"))}
+    known = [
+        *table(pyproject, "project", "optional-dependencies"),
+        *table(pyproject, "tool", "poetry", "extras"),
+    ]
+    chosen = (*(known if wanted.has("all_extras") else ()), *wanted.extras)
+    return [one for one in dict.fromkeys(chosen) if canonical(one) not in left_out]
 
 
 def sources_of(pyproject: Mapping[str, Any]) -> dict[str, Any]:
@@ -245,6 +280,8 @@ class ProjectFiles:
         pins = _join(folder, REQUIREMENTS)
         is_pip = has_dependencies or self.has(pins)
         order = (*_LOCKS, *own, REQUIREMENTS) if is_pip else (*_LOCKS, *_CONDA, *own)
+        if including := [one for one in _CONDA if self._includes(_join(folder, one), pins)]:
+            order = (*_LOCKS, *including)
         for name in order:
             if self.has(file := _join(folder, name)):
                 found = self.declaration(file, pins=pins if name in own and self.has(pins) else "")
@@ -258,6 +295,16 @@ class ProjectFiles:
             f"environment: {where} declares no dependencies",
             hint=f"Titan looks for {', '.join(DECLARING_FILES[:-1])} and a script's inline metadata",
         )
+
+    def _includes(self, conda: str, pins: str) -> bool:
+        """Whether the conda environment installs this requirements file."""
+        other = ProjectFiles(self._root)
+        try:
+            if self.has(conda):
+                other._add_conda(conda)
+        except InvalidSpec:
+            return False
+        return pins in other._files
 
     def declaration(self, file: str, *, pins: str = "") -> Declaration:
         """The declaration in this file."""
@@ -287,6 +334,11 @@ class ProjectFiles:
         ):  # its indexes and overrides apply to any `uv pip install`
             self._add(_join(folder, PYPROJECT))
         workspace = self.workspace_of(folder)
+        if kind == "pdm":
+            for path in re.findall(
+                rb"\$\{PROJECT_ROOT\}/([^\"'#;\s]+)", self._files.get(_join(folder, PYPROJECT), b"")
+            ):
+                self._add_local(_join(folder, os.fsdecode(path)))
         if kind == "pyproject" and workspace:  # its sources and members decide what is installed
             self._add_package(workspace)
         return Declaration(
@@ -475,6 +527,8 @@ def _kind_of(file: str) -> Kind:
         return "conda"
     if name.startswith("pylock.") and name.endswith(".toml"):
         return "pylock"
+    if name == "pdm.lock":
+        return "pdm"
     if name in ("uv.lock", "poetry.lock"):
         return "uv" if name == "uv.lock" else "poetry"
     if name.endswith((".txt", ".in", ".pip")) or "requirements" in name:

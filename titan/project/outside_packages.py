@@ -8,9 +8,10 @@ must never do.
 from __future__ import annotations
 
 import os
-import shlex
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any, Final
 
 from titan.errors import InvalidSpec
 from titan.project.environment import (
@@ -18,6 +19,7 @@ from titan.project.environment import (
     Declaration,
     ProjectFiles,
     canonical,
+    extras_of,
     groups_of,
     named_in,
     paths_in,
@@ -27,6 +29,8 @@ from titan.project.environment import (
 )
 from titan.spec.environments import EnvironmentSpec
 
+_BESIDE: Final = re.compile(r"@ *file:///\$\{PROJECT_ROOT\}/([^#;\s]+)")  # as PDM writes a path
+
 
 def check_self_contained(
     root: Path,
@@ -34,37 +38,43 @@ def check_self_contained(
     *,
     wanted: EnvironmentSpec,
     lines: tuple[str, ...] = (),
-    command: str = "",
 ) -> None:
     """Raises `InvalidSpec` if the job needs a package of the user's that `root` does not hold.
 
-    `lines` are the job's further requirements. With its `command`, the hint is one for `titan run`.
+    `lines` are the job's further requirements.
     """
-    if declaration.kind in ("requirements", "conda", "pylock"):  # they install no sources
-        return
     root = root.resolve()
+    top, names = needed_above(root, declaration, wanted=wanted, lines=lines)
+    if top == root:
+        return
+    own = declaration.file if declaration.kind == "script" else declaration.folder
+    source = os.path.relpath(root / own, top)
+    hint = f"submit from {top} with `environment: {source}`"
+    if not names:
+        hint += f"; or name {declaration.file} in `environment` to do without the lock"
+    what = f"the source of {', '.join(names)}" if names else "the workspace's uv.lock"
+    raise InvalidSpec(f"environment: {what} is outside the uploaded folder", hint=hint)
+
+
+def needed_above(
+    root: Path, declaration: Declaration, *, wanted: EnvironmentSpec, lines: tuple[str, ...] = ()
+) -> tuple[Path, list[str]]:
+    """The folder that holds all that the job needs, and the packages that `root`, a real path, lacks."""
+    if declaration.kind in ("requirements", "conda", "pylock"):  # they install no sources
+        return root, []
     outside = {
         name: place
         for name, place in _places(root, declaration).items()
         if not place.is_relative_to(root)
     }
     needed = {*_needed(root, declaration, wanted), *(named_in(line)[0] for line in lines)}
-    if not (names := sorted(outside.keys() & needed)):
-        return
-    top = Path(os.path.commonpath([root, *(outside[name] for name in names)]))
-    top = top if (workspace := _workspace_above(root, declaration)) is None else min(top, workspace)
-    own = declaration.file if declaration.kind == "script" else declaration.folder
-    source, up = os.path.relpath(root / own, top), os.path.relpath(top, root)
-    hint = f"submit from {top} with `environment: {source}`"
-    if command:
-        options = [("--extra", wanted.extras), ("--group", wanted.groups), ("--with", lines)]
-        words = ["titan", "run", "--environment", source]
-        words += [word for option, values in options for one in values for word in (option, one)]
-        words += ["--", f"cd {shlex.quote(os.path.relpath(root, top))} && {command}"]
-        hint = f"run it from the folder that holds both: cd {up} && {shlex.join(words)}"
-    raise InvalidSpec(
-        f"environment: the source of {', '.join(names)} is outside the uploaded folder", hint=hint
-    )
+    is_whole = wanted.has("package") or wanted.has("all_packages")
+    names = sorted(outside.keys() & needed)
+    places = [root, *(outside[name] for name in names)]
+    if (workspace := _workspace_above(root, declaration)) is not None:
+        is_locked = (workspace / "uv.lock").is_file() and wanted.source != declaration.file
+        places += [workspace] if names or is_whole or is_locked else []
+    return Path(os.path.commonpath(places)), names
 
 
 def _workspace_above(root: Path, declaration: Declaration) -> Path | None:
@@ -76,10 +86,22 @@ def _workspace_above(root: Path, declaration: Declaration) -> Path | None:
     return Path(root.anchor, found) if found else None
 
 
+def _of_poetry(poetry: Mapping[str, Any]) -> dict[str, Any]:
+    """The dependencies that `poetry install` installs."""
+    found = {**table(poetry, "dependencies"), **table(poetry, "dev-dependencies")}
+    for name in table(poetry, "group"):
+        if not table(poetry, "group", name).get("optional"):
+            found |= table(poetry, "group", name, "dependencies")
+    return found
+
+
 def _places(root: Path, declaration: Declaration) -> dict[str, Path]:
     """Where the source of each package is, or the workspace whose root says so."""
     poetry = table(declaration.pyproject, "tool", "poetry")
-    paths = dict(paths_in(table(poetry, "dependencies"), folder=declaration.folder))
+    paths = dict(paths_in(_of_poetry(poetry), folder=declaration.folder))
+    for line in table(declaration.pyproject, "project").get("dependencies", ()):
+        if found := _BESIDE.search(str(line)):
+            paths[named_in(line)[0]] = os.path.normpath(Path(declaration.folder, found[1]))
     places = {
         name: Path(os.path.normpath(root / path))
         for name, path in (paths | dict(declaration.local)).items()
@@ -98,7 +120,7 @@ def _places(root: Path, declaration: Declaration) -> dict[str, Path]:
 def _needed(root: Path, declaration: Declaration, wanted: EnvironmentSpec) -> Iterator[str]:
     """The packages that the uploaded code asks for, with the job's extras and groups."""
     pyproject, files = declaration.pyproject, ProjectFiles(root)
-    yield from map(canonical, table(pyproject, "tool", "poetry", "dependencies"))
+    yield from map(canonical, _of_poetry(table(pyproject, "tool", "poetry")))
     own = canonical(str(table(pyproject, "project").get("name", "project")))
     projects = {
         name: table(files.pyproject(path), "project")
@@ -107,7 +129,7 @@ def _needed(root: Path, declaration: Declaration, wanted: EnvironmentSpec) -> It
         and f"{path}/{PYPROJECT}" in declaration.files
     }
     projects[own] = pyproject if declaration.kind == "script" else table(pyproject, "project")
-    entries = [f"{own}[{','.join(wanted.extras)}]"]
+    entries = [f"{own}[{','.join(extras_of(declaration, wanted))}]"]
     entries += table(pyproject, "build-system").get("requires", ())
     for name in declaration.files:  # pins, and what a backend reads dynamic dependencies from
         if name.endswith((".txt", ".in")):

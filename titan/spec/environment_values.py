@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from titan.spec import globs, values
-from titan.spec.environments import AUTO, NONE, EnvironmentSpec, SetupSpec
+from titan.spec.environments import AUTO, NAMING, NONE, SELECTION, EnvironmentSpec, SetupSpec
 from titan.spec.problems import did_you_mean
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -18,7 +18,8 @@ ENVIRONMENT_SCHEMA: Final[Mapping[str, Any]] = {
         _TEXT,
         {
             "type": "object",
-            "properties": {"from": _TEXT, "extras": _TEXTS, "groups": _TEXTS},
+            "properties": {"from": _TEXT, "extras": _TEXTS, "groups": _TEXTS}
+            | {key: _TEXTS if key in NAMING else {"type": "boolean"} for key in SELECTION},
             "additionalProperties": False,
         },
     ]
@@ -37,21 +38,32 @@ SETUP_SCHEMA: Final[Mapping[str, Any]] = {
 
 
 def read_environment(value: object) -> EnvironmentSpec:
-    """`auto`, `none`, a path, or `{from, extras, groups}`."""
+    """`auto`, `none`, a path, or `{from, extras, groups}` with the keys of `SELECTION`."""
     given = value if isinstance(value, Mapping) else {"from": value}
     source = given.get("from", AUTO)
     unknown = given.keys() - {"from", "extras", "groups"}
     is_variables = isinstance(source, list) or "=" in str(source)
     if is_variables or any(str(key).isupper() for key in unknown):
         raise ValueError("selects packages, as in `environment: auto`; put variables in 'env'")
-    _check_keys(given, ("from", "extras", "groups"))
+    _check_keys(given, ("from", "extras", "groups", *SELECTION))
     source = _fixed(source)
     extras, groups = (_texts(given.get(key, ())) for key in ("extras", "groups"))
     for name in (*extras, *groups):
         if not _NAME.fullmatch(name):
             raise ValueError(f"{name!r} is not the name of an extra or a dependency group")
+    selection: list[str] = []
+    for key in filter(given.__contains__, SELECTION):
+        if key in NAMING:
+            names = _texts(given[key])
+            if not all(map(_NAME.fullmatch, names)):
+                raise ValueError(f"{key} takes names, not paths or patterns")
+            selection += (f"{key}={name}" for name in names)
+        elif str(given[key]).lower() not in ("true", "false"):
+            raise ValueError(f"{key} must be true or false")
+        elif str(given[key]).lower() == "true":
+            selection.append(key)
     source = AUTO if source in (".", "./") else globs.clean(source)
-    return EnvironmentSpec(source=source, extras=extras, groups=groups)
+    return EnvironmentSpec(source=source, extras=extras, groups=groups, selection=tuple(selection))
 
 
 def read_setup(value: object) -> SetupSpec:

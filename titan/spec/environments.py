@@ -11,8 +11,24 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from titan.spec.versions import Since8
+
 AUTO: Final = "auto"
 NONE: Final = "none"  # overrides a default
+# The further selection options of `uv sync`, with their help. Those in `NAMING` take names.
+SELECTION: Final = {
+    "package": "Install this workspace member instead of the root.",
+    "all_packages": "Install all workspace members.",
+    "all_extras": "Install all extras.",
+    "no_extra": "Leave out this extra.",
+    "all_groups": "Install all dependency groups.",
+    "no_group": "Leave out this dependency group.",
+    "only_group": "Install only this dependency group.",
+    "no_default_groups": "Leave out the default dependency groups.",
+    "no_dev": "Leave out the dev group.",
+    "only_dev": "Install only the dev group.",
+}
+NAMING: Final = ("package", "no_extra", "no_group", "only_group")
 _VERSION: Final = re.compile(r"[23]\.[0-9]{1,2}(?:\.[0-9]{1,2})?t?")
 _MISSING_MODULE: Final = re.compile(
     r"(?:\bModuleNotFoundError|python[\d.]*): No module named '?([\w.]+)"
@@ -29,6 +45,15 @@ class EnvironmentSpec(
     extras: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()  # in addition to the project's default groups
     script: str = ""  # whose inline metadata `auto` reads, if not the job's own file
+    selection: Since8[tuple[str, ...]] = ()  # keys of `SELECTION`: "no_dev", "package=api"
+
+    def has(self, key: str) -> bool:
+        """Whether this option of `SELECTION` is set."""
+        return any(one.partition("=")[0] == key for one in self.selection)
+
+    def names(self, key: str) -> list[str]:
+        """The values of an option of `NAMING`."""
+        return [one.partition("=")[2] for one in self.selection if one.startswith(f"{key}=")]
 
 
 class SetupSpec(
@@ -60,7 +85,8 @@ def missing_module(reason: str) -> str:
 def written_environment(environment: EnvironmentSpec) -> str | Mapping[str, Any]:
     """The field as it is written in YAML."""
     lists = {"extras": list(environment.extras), "groups": list(environment.groups)}
-    given = {name: names for name, names in lists.items() if names}
+    given: dict[str, Any] = {name: names for name, names in lists.items() if names}
+    given |= {key: environment.names(key) or True for key in SELECTION if environment.has(key)}
     return {"from": environment.source, **given} if given else environment.source
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from titan.cli.submit.work import (
     WorkCommand,
     checked_pipeline,
     is_service,
+    is_shell_line,
     words_argument,
     work_of,
     work_options,
@@ -309,6 +311,7 @@ class _Submission:
         items: dict[str, bytes] | None = None,
         is_service: bool = False,
         out: tuple[str, ...] = (),
+        root: Path | None = None,
         watches_stdin: bool = False,
         hint: Callable[[str, str], str] | None = None,
         debugging: Debugging = _PLAIN,
@@ -319,6 +322,7 @@ class _Submission:
         self._job = job  # "" of a pipeline
         self._items = items
         self._out = out
+        self._root = root  # where the paths of a job's files start, if not in the current folder
         self._watches_stdin = watches_stdin
         self._hint = hint
 
@@ -334,7 +338,8 @@ class _Submission:
             if self._job:
                 from titan.cli.submit.many import download_outputs
 
-                await download_outputs(client, handle.id)
+                with contextlib.chdir(self._root or Path()):
+                    await download_outputs(client, handle.id)
             elif not await local_files.download_matching(client, handle.id, self._out):
                 return code or 1
         return code
@@ -461,7 +466,7 @@ def _of_work(
     watches_stdin = (
         not (asked.stdin or asked.each or debugging.tty) and not local_files.note_unread_input()
     )
-    is_line = isinstance(work.how.get("command"), bytes)
+    is_line = is_shell_line(words.words)
     arguments = (
         [one.strip("'\";<") for one in words.words[0].split()] if is_line else words.words[1:]
     )
@@ -503,6 +508,7 @@ def _of_work(
         items=items,
         is_service=keeps_alive,
         out=asked.out,
+        root=work.folder if work.member else None,
         watches_stdin=watches_stdin,
         hint=hint,
         debugging=debugging,

@@ -89,6 +89,7 @@ class Asked:
     environment: str = ""
     extra: tuple[str, ...] = ()
     group: tuple[str, ...] = ()
+    selection: tuple[tuple[str, Any], ...] = ()  # keys of `environment`, with their values
     with_: tuple[str, ...] = ()
     python: str = ""
     setup: str = ""
@@ -103,7 +104,8 @@ class Asked:
         """The first of them that was given, as it is typed; "" when none was."""
         for name, value in vars(self).items():
             if value != getattr(Asked, name):
-                return f"--{name.rstrip('_').replace('_', '-')}"
+                option = self.selection[0][0] if name == "selection" else name
+                return f"--{option.rstrip('_').replace('_', '-')}"
         return ""
 
 
@@ -114,6 +116,7 @@ class Work(NamedTuple):
     how: dict[str, Any]
     folder: Path | None
     inputs: Inputs
+    member: str = ""  # where below `folder` it runs, if not in `folder` itself
 
 
 def _memory(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
@@ -317,7 +320,12 @@ def work_of(given: Words, asked: Asked) -> Work:
         how |= {"job_type": "service", "port": asked.port or _port_among(rest)}
         del how["retries"]
     name = asked.name or _name_of(given.words)
-    return Work(name, how, folder, inputs)
+    work = Work(name, how, folder, inputs)
+    if "environment" not in how:
+        return work
+    from titan.cli.submit.member_folder import with_workspace
+
+    return with_workspace(work)
 
 
 def is_shell_line(words: tuple[str, ...]) -> bool:

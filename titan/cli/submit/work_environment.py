@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -15,12 +14,27 @@ from titan.limits import BUNDLE_FILES_MAX
 from titan.spec import environments
 
 if TYPE_CHECKING:
+    from titan.cli.options import Decorator
     from titan.cli.submit.work import Asked
     from titan.spec.model import JobSpec
 
 _PYTHON_PROGRAMS: Final = ("python", "python3")
 
-OPTIONS: Final = (
+
+def _selection_option(key: str, about: str) -> Decorator:
+    """All of them end up in `Asked.selection`."""
+
+    def collect(ctx: click.Context, _param: click.Parameter, value: Any) -> None:
+        if value:
+            ctx.params["selection"] = (*ctx.params.get("selection", ()), (key, value))
+
+    is_naming = key in environments.NAMING
+    how: dict[str, Any] = {"multiple": True, "metavar": "NAME"} if is_naming else {"is_flag": True}
+    name = f"--{key.replace('_', '-')}"
+    return click.option(name, expose_value=False, callback=collect, help=about, **how)
+
+
+OPTIONS: Final[tuple[Decorator, ...]] = (
     click.option("--environment", default="", metavar="auto|FILE",
                  help="Install the project and its dependencies from uv.lock, pyproject.toml, "
                  "requirements.txt, environment.yml or the like.  [default: from [tool.titan]]"),
@@ -28,6 +42,7 @@ OPTIONS: Final = (
                  help="Also install this extra of the project. May be repeated."),
     click.option("--group", multiple=True, metavar="NAME",
                  help="Also install this dependency group. May be repeated."),
+    *(_selection_option(key, about) for key, about in environments.SELECTION.items()),
     click.option("--with", "with_", multiple=True, metavar="PACKAGE",
                  help="Install a Python package, such as 'pandas>=2'. May be repeated."),
     click.option("--python", default="", metavar="VERSION|PATH",
@@ -73,15 +88,22 @@ def job_fields(asked: Asked, *, words: Sequence[str], folder: Path | None) -> di
         how["setup"] = {"run": asked.setup, "key": list(asked.setup_key)}
     elif "setup" in defaults:
         how["setup"] = environments.written_setup(defaults["setup"])
-    if asked.environment or asked.extra or asked.group or "environment" in defaults:
+    is_selected = asked.extra or asked.group or asked.selection
+    if asked.environment or is_selected or "environment" in defaults:
         default = defaults.get("environment", environments.EnvironmentSpec())
         source = asked.environment or default.source
-        if asked.environment == "" and source == environments.NONE and (asked.extra or asked.group):
+        if asked.environment == "" and source == environments.NONE and is_selected:
             source = environments.AUTO
         how["environment"] = {
             "from": _script_of(words, folder) or source if source == environments.AUTO else source,
             "extras": [*default.extras, *asked.extra],
             "groups": [*default.groups, *asked.group],
+            **{
+                key: default.names(key) or True
+                for key in environments.SELECTION
+                if default.has(key)
+            },
+            **dict(asked.selection),
         }
     return how
 
@@ -119,10 +141,7 @@ def check_environment(
             hint="run this in the project's folder without --no-files, or use --with PACKAGE",
         )
     if root is not None and found is not None:
-        program = ["python", name] if name.endswith(".py") else [f"./{name}"] if name else []
-        words = [*program, *map(os.fsdecode, (*spec.argv, *spec.args))]
-        command = os.fsdecode(spec.shell) or shlex.join(words)
-        check_self_contained(root, found, wanted=wanted, lines=spec.requirements, command=command)
+        check_self_contained(root, found, wanted=wanted, lines=spec.requirements)
 
 
 def missing_package_hint(
@@ -135,7 +154,8 @@ def missing_package_hint(
     if spec.isolation == "container" or not (module or program):
         return ""
     if environments.wanted(spec.environment) is not None:
-        return f"{module or program} is not in the environment; use --with, --extra or --group"
+        options = "--with, --extra or --group, or --all-packages for a workspace's members"
+        return f"{module or program} is not in the environment; use {options}"
     name = "" if script is None else os.path.relpath(script, folder or script.parent)
     root = folder or (script.parent if script is not None else None)
     if root is not None and (declared := declared_in(root, script=name)):

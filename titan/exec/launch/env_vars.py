@@ -31,7 +31,8 @@ _FALLBACK: Final = {
     "PYTHONUNBUFFERED": "1",
 }
 _TO_PACKAGES: Final = (
-    "PIP_", "UV_", "MAMBA_", "CONDA_SSL_", "CONDARC", "POETRY_HTTP_BASIC_", "NPM_CONFIG_", "npm_config_",
+    "PIP_", "UV_", "MAMBA_", "CONDA_SSL_", "CONDARC", "POETRY_HTTP_BASIC_", "POETRY_CERTIFICATES_",
+    "PDM_PYPI_", "NPM_CONFIG_", "npm_config_",
     "SSL_CERT_", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS",
 )  # fmt: skip
 # These describe the worker's own environment, and would redirect or unlock the builds of jobs.

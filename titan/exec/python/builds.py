@@ -48,6 +48,7 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
     pip: str = ""  # the folder of a pip that the environment borrows
     prefixes: tuple[str, ...] = ()  # what its interpreter needs in a sandbox
     projects: dict[str, bool] = {}  # folders that each attempt installs, and whether as editable
+    required_uv: str = ""  # the requirement for the uv that installs them
     variables: dict[str, str] = {}  # that conda's activation sets
     paths: tuple[str, ...] = ()  # of a snapshot: see `snapshots.py`
     relocated: tuple[str, ...] = ()
@@ -105,6 +106,7 @@ class Builder:
         self.user = tools.user
         self.env = env
         self.log = log
+        self.hidden: Sequence[bytes] = ()  # what the log must not show
         self._tools = tools
         self._deadline_s = time.monotonic() + timeout_s
 
@@ -116,6 +118,10 @@ class Builder:
         """Whether a program exits with 0. Its output is dropped."""
         code, _ = await self._tools.ask(argv, env=env, timeout_s=self._left_s())
         return not code
+
+    async def ask(self, argv: Sequence[str], *, env: Mapping[str, str]) -> str:
+        """The end of what a program prints, which stays out of the log."""
+        return (await self._tools.ask(argv, env=env, timeout_s=self._left_s()))[1]
 
     def _left_s(self) -> float:
         return max(0.1, round(self._deadline_s - time.monotonic(), 1))
@@ -132,7 +138,13 @@ class Builder:
         start = self.log.stat().st_size if self.log.exists() else 0
         try:
             code = await self._tools.run(
-                argv, env=env, log=self.log, timeout_s=self._left_s(), cwd=cwd, how=how
+                argv,
+                env=env,
+                log=self.log,
+                timeout_s=self._left_s(),
+                cwd=cwd,
+                how=how,
+                hidden=self.hidden,
             )
         except HelperFailed as error:
             if time.monotonic() < self._deadline_s - 0.1:  # `_left_s` rounds

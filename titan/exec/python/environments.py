@@ -15,7 +15,7 @@ from titan.errors import InvalidSpec
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.handover.records import IsolationRecord
 from titan.exec.host.job_user import JobUser
-from titan.exec.launch import command_line
+from titan.exec.launch import command_line, secret_env
 from titan.exec.launch.command_line import Launch
 from titan.exec.python import installers
 from titan.exec.python import interpreters as pythons
@@ -25,11 +25,12 @@ from titan.exec.python.layers import Layer, Layers
 from titan.exec.python.project_recipe import ProjectRecipe
 from titan.exec.python.provisioning import Provisioner, Target
 from titan.exec.python.requirements_recipe import RequirementsRecipe
+from titan.exec.python.toolbox import Toolbox
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
 from titan.exec.warden.helpers import HelperPrograms
 from titan.exec.workspaces.workspace import Workspace, seen_at
 from titan.ids import AttemptId
-from titan.limits import PROJECT_BUILDS_MAX
+from titan.limits import INSTALLERS_MAX, PROJECT_BUILDS_MAX
 from titan.project import requirements
 from titan.project.environment import Declaration, find_declaration
 from titan.spec import environments, namespaces
@@ -109,8 +110,12 @@ class Environments:
         projects = store(
             private / "projects", count_max=PROJECT_BUILDS_MAX, on_removed=lambda _: None
         )
+        kept_tools = store(
+            root.with_name("installers"), count_max=INSTALLERS_MAX, on_removed=lambda _: None
+        )
+        self._toolbox = Toolbox(kept_tools, python=self._own)
         self._provisioner = Provisioner(
-            setups=self.store, projects=projects, scratch=private / "setups"
+            setups=self.store, projects=projects, scratch=private / "setups", toolbox=self._toolbox
         )
 
     async def prepare(
@@ -158,7 +163,14 @@ class Environments:
     ) -> None:
         order, cwd = target.order, target.workspace.cwd
         base = python.interpreter = await self._interpreters.ask(path)
-        recipe = await _recipe_for(order, cwd, python=base, interpreters=self._interpreters)
+        recipe = await _recipe_for(
+            order,
+            cwd,
+            python=base,
+            interpreters=self._interpreters,
+            toolbox=self._toolbox,
+            handed=self._handed,
+        )
         if recipe is None:
             return
         declaration = recipe.declaration if isinstance(recipe, ProjectRecipe) else None
@@ -273,6 +285,7 @@ class Environments:
         """Stop building."""
         await self._provisioner.close()
         await self.store.close()
+        await self._toolbox.store.close()
         await self._layers.wait_removed()
 
 
@@ -290,7 +303,13 @@ def _needs_environment(spec: JobSpec) -> bool:
 
 
 async def _recipe_for(
-    order: RunAttempt, cwd: Path, *, python: Interpreter, interpreters: Interpreters
+    order: RunAttempt,
+    cwd: Path,
+    *,
+    python: Interpreter,
+    interpreters: Interpreters,
+    toolbox: Toolbox,
+    handed: Collection[str],
 ) -> Recipe | None:
     """How to build the job's environment; None if it has none. Raises `CannotStart`."""
     spec, job_env = order.spec, {**order.env, **order.spec.env}
@@ -307,6 +326,15 @@ async def _recipe_for(
             declaration = None if wanted is None else find_declaration(cwd, wanted, script=script)
         except InvalidSpec as error:
             raise CannotStart(str(error), hint=error.hint) from None
+        files = declaration.files.items() if declaration else ()
+        texts = [data.decode(errors="replace") for name, data in files if not name.endswith(".whl")]
+        of_worker = {name: os.environ[name] for name in handed if name in os.environ}
+        settings = installers.job_settings(
+            of_worker | job_env | secret_env.variables(order),
+            texts=[*lines, *texts],
+            secrets=order.secrets.values(),
+            is_sandboxed=is_sandboxed,
+        )
         return ProjectRecipe(
             declaration,
             project=cwd,
@@ -315,7 +343,8 @@ async def _recipe_for(
             is_python_named=bool(spec.python) and not is_version,
             version=spec.python if is_version else "",
             lines=lines,
-            settings=installers.job_settings(job_env, is_sandboxed=is_sandboxed),
+            settings=settings,
+            toolbox=toolbox,
             is_sandboxed=is_sandboxed,
             namespace=order.env.get(namespaces.VARIABLE, ""),
             interpreters=interpreters,

@@ -8,15 +8,19 @@ import functools
 import os
 import re
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+import ssl
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from titan.exec.attempt_errors import NotPrepared
+from titan.exec.host.job_user import JobUser
+from titan.exec.host.trees import below
 from titan.exec.python.builds import Builder
 from titan.project.environment import Declaration, requirement_lines, table
+from titan.spec.secret_forms import forms_of
 
-POETRY: Final = ("--from", "poetry>=2.1,<3", "--with", "poetry-plugin-export>=1.9,<2", "poetry")
 # The same in pip's and in uv's words. They are for `uv pip`: a lock file names its own indexes.
 _INDEXES: Final = {
     "PIP_INDEX_URL": "UV_DEFAULT_INDEX",
@@ -24,7 +28,20 @@ _INDEXES: Final = {
     "PIP_FIND_LINKS": "UV_FIND_LINKS",
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
 }
-_INDEX_SETTINGS: Final = (*_INDEXES, *_INDEXES.values(), "PIP_NO_INDEX", "UV_OFFLINE")
+_INDEX_SETTINGS: Final = (
+    *_INDEXES,
+    *_INDEXES.values(),
+    "PIP_NO_INDEX",
+    "UV_OFFLINE",
+    "UV_INDEX_STRATEGY",
+    "UV_INDEX_URL",
+    "UV_EXTRA_INDEX_URL",
+)
+_LOGINS: Final = re.compile(
+    r"(?:UV_INDEX|POETRY_HTTP_BASIC|PDM_PYPI)_(?:\w+_)?(?:USERNAME|PASSWORD)"
+)
+_REFERENCE: Final = re.compile(r"\$\{(\w+)\}")
+_EDITABLE_GIT: Final = re.compile(rb"^(?:-e|--editable)[ =]*(?=git\+)", re.MULTILINE)
 _BUILD_SETTINGS: Final = re.compile(
     r"CC|CXX|C(?:XX|PP)?FLAGS|LDFLAGS|CMAKE_ARGS|UV_TORCH_BACKEND|SETUPTOOLS_SCM_PRETEND_\w+"
 )
@@ -58,27 +75,97 @@ def micromamba_program(env: Mapping[str, str]) -> str:
     raise NotPrepared("a conda environment needs micromamba on this worker's PATH")
 
 
-def job_settings(job_env: Mapping[str, str], *, is_sandboxed: bool) -> dict[str, str]:
-    """The job's variables that apply to its build, and so belong in the digest."""
-    return {
+class Settings(NamedTuple):
+    """The job's variables that apply to its build, and so belong in the digest. Some may be `secret`."""
+
+    variables: Mapping[str, str]
+    secret: Sequence[str]
+
+    @property
+    def is_private(self) -> bool:
+        """Whether they may hold credentials. What those fetch stays out of shared caches."""
+        return bool(self.secret) or any(
+            "@" in value or not (name in _INDEX_SETTINGS or _BUILD_SETTINGS.fullmatch(name))
+            for name, value in self.variables.items()
+        )
+
+
+def job_settings(
+    job_env: Mapping[str, str], *, texts: Iterable[str], secrets: Iterable[str], is_sandboxed: bool
+) -> Settings:
+    """`texts` may refer to variables as `${NAME}`. `secrets` are the values of all of the job's.
+
+    A sandboxed job must not choose variables such as `LD_PRELOAD` for a build outside its sandbox.
+    """
+    named = {name for text in texts for name in _REFERENCE.findall(text)}
+    variables = {
         name: value
         for name, value in sorted(job_env.items())
-        if name in _INDEX_SETTINGS or (not is_sandboxed and _BUILD_SETTINGS.fullmatch(name))
+        if name in _INDEX_SETTINGS
+        or _LOGINS.fullmatch(name)
+        or (not is_sandboxed and (name in named or _BUILD_SETTINGS.fullmatch(name)))
     }
+    return Settings(
+        variables, [one for one in secrets if any(one in text for text in variables.values())]
+    )
 
 
-def uv_env(builder: Builder, settings: Mapping[str, str]) -> dict[str, str]:
-    """The variables of every uv command."""
+def uv_env(builder: Builder, settings: Settings) -> dict[str, str]:
+    """The variables of every installer. From now on, the builder's log hides the secrets among them."""
+    builder.hidden = forms_of(settings.secret)
     with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
         configured = as_variables(builder.env)
-    env = {**_NO_GIT, **configured, **builder.env, **settings}
+    env = {**_NO_GIT, **configured, **builder.env, **settings.variables}
     # A hard link would let a job that edits an installed file corrupt uv's cache.
     env |= {"UV_LINK_MODE": "copy", "UV_NO_PROGRESS": "1", "NO_COLOR": "1", "UV_NO_WRAP": "1"}
-    if builder.user is not None:  # jobs could write to a cache of their own user
-        env["UV_NO_CACHE"] = "1"
-    if "PIP_CERT" in env:
-        env.setdefault("SSL_CERT_FILE", env["PIP_CERT"])
+    if builder.user is not None or settings.is_private:  # jobs could write to a cache of their user
+        env |= {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
+    # uv and Poetry would trust only the authorities that they come with.
+    system = (ssl.get_default_verify_paths().openssl_cafile, "/etc/ssl/certs/ca-certificates.crt")
+    if (
+        bundle := env.get("SSL_CERT_FILE")
+        or env.get("PIP_CERT")
+        or next(filter(os.path.isfile, system), "")
+    ):
+        env = dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), bundle) | env
     return env
+
+
+def without_editable_git(data: bytes) -> bytes:
+    """A requirements file in which `-e git+…`, which uv refuses, installs the same commit as a copy."""
+    return _EDITABLE_GIT.sub(b"", data)
+
+
+def required_uv(declaration: Declaration) -> str:
+    """The requirement for uv, if the project has a `required-version`."""
+    for folder in (Path(declaration.file).parent, Path(declaration.folder), Path()):
+        for name, keys in (("uv.toml", ()), ("pyproject.toml", ("tool", "uv"))):
+            with contextlib.suppress(ValueError):
+                document = tomllib.loads(declaration.files.get(str(folder / name), b"").decode())
+                if text := str(table(document, *keys).get("required-version", "")).strip():
+                    return f"uv=={text}" if text[0].isdigit() else f"uv{text}"
+    return ""
+
+
+def give_to(user: JobUser | None, root: Path) -> None:
+    """Let the user of jobs build in the folder. Blocks."""
+    if user is not None:
+        for entry in below(root):
+            os.chown(entry.path, user.uid, -1, follow_symlinks=False)
+        os.chown(root, user.uid, -1)
+
+
+def mirror_of(env: Mapping[str, str]) -> str:
+    """The index that replaces PyPI in uv's or pip's settings; "" without one."""
+    found = env.get("UV_DEFAULT_INDEX") or env.get("UV_INDEX_URL") or ""
+    own = f"{env.get('HOME', '')}/.config/uv/uv.toml"
+    for path in (env["UV_CONFIG_FILE"],) if "UV_CONFIG_FILE" in env else (own, "/etc/uv/uv.toml"):
+        with contextlib.suppress(OSError, ValueError, LookupError):
+            config = tomllib.loads(Path(path).read_text())
+            defaults = (one["url"] for one in config.get("index", ()) if one.get("default"))
+            found = found or next(defaults, config.get("index-url", ""))
+    found = found or env.get("PIP_INDEX_URL", "")
+    return "" if "://pypi.org/" in found else found
 
 
 def index_options(env: Mapping[str, str]) -> list[str]:
@@ -95,6 +182,8 @@ def with_pip_indexes(env: Mapping[str, str]) -> dict[str, str]:
         ]
         if places:
             found["UV_FIND_LINKS"] = ",".join(places)
+    if "UV_INDEX_URL" in env:
+        found.pop("UV_DEFAULT_INDEX", None)
     return {**found, **env}
 
 

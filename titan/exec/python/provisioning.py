@@ -24,6 +24,7 @@ from titan.exec.host.trees import below, remove_tree
 from titan.exec.python import installers, node_installs, snapshots
 from titan.exec.python.builds import Builder, Contents, JobLog
 from titan.exec.python.layers import Layer
+from titan.exec.python.toolbox import Toolbox
 from titan.exec.python.virtualenvs import FILES, Virtualenv, Virtualenvs
 from titan.exec.workspaces.workspace import Workspace, refuse_link
 from titan.spec import globs
@@ -85,7 +86,10 @@ class Provisioner:
     """See the module. `setups` is the store of environments; `projects` is a store of its own, so that
     edits of a project evict no environment."""
 
-    def __init__(self, *, setups: Virtualenvs, projects: Virtualenvs, scratch: Path) -> None:
+    def __init__(
+        self, *, setups: Virtualenvs, projects: Virtualenvs, scratch: Path, toolbox: Toolbox
+    ) -> None:
+        self._toolbox = toolbox
         self._setups, self._projects, self._scratch = setups, projects, scratch
         self._locks: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
         self._spares: dict[Path, asyncio.Task[None]] = {}  # being copied, by their snapshot
@@ -113,7 +117,7 @@ class Provisioner:
         target: Target,
         environment: Virtualenv,
         *,
-        settings: Mapping[str, str],
+        settings: installers.Settings,
         how: Mapping[str, Any],
     ) -> None:
         """Install the environment's local packages into the attempt's layer."""
@@ -129,7 +133,9 @@ class Provisioner:
             is_cached = found is not None
             if found is None:
                 with self._projects.remembering(same_bundle, order):
-                    found = await self._build_project(target, folders, digests, settings, how)
+                    found = await self._build_project(
+                        target, environment.contents, digests, settings, how
+                    )
         try:
             await undisturbed(_add_project, found, cwd, layer, is_cached)
             target.workspace.provide(found.contents.paths)
@@ -139,9 +145,9 @@ class Provisioner:
     async def _build_project(
         self,
         target: Target,
-        folders: Mapping[str, bool],
+        contents: Contents,
         digests: Sequence[str],
-        settings: Mapping[str, str],
+        settings: installers.Settings,
         how: Mapping[str, Any],
     ) -> Virtualenv:
         cwd, layer, stage = (
@@ -150,12 +156,16 @@ class Provisioner:
             target.workspace.tmp / "titan-project",
         )
         assert layer is not None
+        folders = contents.projects
         target.report("installing the project")
         await undisturbed(target.hand_over)
         before = await undisturbed(snapshots.list_tree, cwd)
-        argv = [installers.uv_program(), "pip", "install", "--quiet", "--no-deps"]
+        argv = ["pip", "install", "--quiet", "--no-deps"]
         argv += ["--reinstall", "--python", layer.python, "--prefix", str(stage)]
-        async with self._running(target, self._projects) as builder:
+        async with (
+            self._running(target, self._projects) as builder,
+            self._toolbox.uv(contents.required_uv, project=cwd, builder=builder) as uv,
+        ):
             env = installers.with_pip_indexes(installers.uv_env(builder, settings))
             env |= {os.fsdecode(name): os.fsdecode(text) for name, text in layer.defaults.items()}
             env["PATH"] = os.fsdecode(layer.path) + env.get("PATH", "")
@@ -168,7 +178,7 @@ class Provisioner:
                         "Git history is not uploaded, so the project's version is a stand-in"
                     )
                 failure = "the project could not be installed"
-                await builder.run(argv, env=env, cwd=cwd, how=how, failure=failure)
+                await builder.run([uv, *argv], env=env, cwd=cwd, how=how, failure=failure)
         changes = await undisturbed(snapshots.changes_in, cwd, before)
         paths = changes.created + changes.modified
         capture = _Capture(

@@ -71,21 +71,24 @@ class HelperPrograms:
         timeout_s: float | None,
         cwd: Path = _ROOT,
         how: Mapping[str, Any] | None = None,
+        hidden: Sequence[bytes] = (),
     ) -> int:
         """Run a program to its end; its exit code. Cancelling kills it. Raises `HelperFailed`.
 
         `how`: its spawn options. By default it runs as the user of jobs; with `{}`, as the worker's.
+        `hidden`: what its log must not show.
         """
         self._last -= 1
         key = AttemptId(self._last)
         over = self._running[key] = asyncio.get_running_loop().create_future()
+        how = self.user.how(key) if how is None and self.user is not None else how
         self._spawner.spawn(
             key,
             argv=[os.fsencode(word) for word in argv],
             cwd=cwd,
             env={os.fsencode(name): os.fsencode(value) for name, value in env.items()},
             log=log,
-            how=self.user.how(key) if how is None and self.user is not None else how,
+            how={**(how or {}), "hidden": list(hidden)} if hidden else how,
         )
         try:
             async with asyncio.timeout(timeout_s):

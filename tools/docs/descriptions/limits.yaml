@@ -188,6 +188,7 @@ Workers, pools and services:
   RESTART_TIMEOUT_S_MAX: Longest wait for a restarting worker
   DISK_FREE_TARGET_BYTES: Free disk below which a worker evicts caches
   DISK_FREE_MIN_BYTES: Free disk below which a worker takes no jobs
+  INSTALLERS_MAX: Installations of Poetry, PDM and uv that a worker keeps.
   ENVIRONMENTS_MAX: Environments and setups cached per worker
   ENVIRONMENT_FILES_BYTES_MAX: Lock files and local wheels of an environment
   CALLS_PER_PROCESS_MAX: Calls before a function process is replaced

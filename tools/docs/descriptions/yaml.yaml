@@ -39,6 +39,16 @@ Nested keys without a description in the JSON Schema:
   environment.from: '`auto` (the default), or a file or folder of the project.'
   environment.extras: Extras of the project to install.
   environment.groups: Dependency groups to install in addition to the default ones.
+  environment.package: Install this workspace member instead of the root.
+  environment.all_packages: Install all workspace members.
+  environment.all_extras: Install all extras.
+  environment.no_extra: Leave out this extra.
+  environment.all_groups: Install all dependency groups.
+  environment.no_group: Leave out this dependency group.
+  environment.only_group: Install only this dependency group.
+  environment.no_default_groups: Leave out the default dependency groups.
+  environment.no_dev: Leave out the dev group.
+  environment.only_dev: Install only the dev group.
   volumes.NAME.path: Where the job sees the volume. Defaults to its name.
   volumes.NAME.cache: Keep a separate copy on each worker, which jobs share and which may be evicted.
   setup.run: A bash command, such as `npm ci`.

@@ -1,0 +1,109 @@
+"""A job has the distributions that the project's own tool installs, from indexes on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.cluster.cluster import titan
+from tests.exec.index_server import PASSWORD, indexes
+from titan.exec.python.installers import uv_program
+from titan.exec.python.locks import PYPI
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+LIST = 'ls "$VIRTUAL_ENV"/lib/*/site-packages | grep "^sample.*info$"; cat here'
+MEMBER = """
+[project]
+name = "api"
+version = "1"
+dependencies = ["sample-lib"]
+optional-dependencies.more = ["sample-more"]
+[dependency-groups]
+dev = ["sample-dev"]
+"""
+
+
+@pytest.fixture
+def url(tmp_path):
+    with indexes(tmp_path / "indexes") as address:
+        yield address
+
+
+def write(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    return folder
+
+
+async def locally(folder, *commands, **env):
+    """What `LIST` prints after the commands, in a new virtual environment."""
+    venv = str(folder / ".venv")
+    env = {**os.environ, "VIRTUAL_ENV": venv, "UV_PROJECT_ENVIRONMENT": venv, **env}
+    create = (uv_program(), "venv", "-q", "--clear", "--no-config", "-p", sys.executable, venv)
+    for command in (create, *commands, ("sh", "-c", LIST)):
+        done = await asyncio.to_thread(
+            subprocess.run, command, cwd=folder, env=env, capture_output=True, text=True
+        )
+        assert done.returncode == 0, done
+    return done.stdout
+
+
+async def on(cluster, folder, *options):
+    env = {"TITAN_MASTERS": ",".join(cluster.addresses)}
+    words = ("run", "--environment", "auto", *options, "--", LIST)
+    return await titan(*words, cwd=folder, env=env, timeout_s=200)
+
+
+async def test_a_workspace_member_gets_what_uv_sync_installs_from_the_roots_lock(
+    shared, tmp_path, url
+):
+    root = (
+        f'[tool.uv]\nworkspace.members = ["api"]\nindex = [{{url = "{url}/main", default = true}}]'
+    )
+    files = {"pyproject.toml": root, "api/pyproject.toml": MEMBER, "api/here": "in api\n"}
+    member = write(tmp_path / "project", files) / "api"
+    await locally(member, (uv_program(), "lock", "-P", "sample-lib==1.0"))
+    options = ("--all-extras", "--no-dev")
+    expected = await locally(member, (uv_program(), "sync", "--locked", *options))
+    assert expected == "sample_lib-1.0.dist-info\nsample_more-1.0.dist-info\nin api\n"
+    code, out, err = await on(shared, member, *options)
+    assert (code, out) == (0, expected), err
+
+
+async def test_a_second_index_gives_pips_result_or_a_refusal_that_names_the_setting(
+    shared, tmp_path, url
+):
+    lines = f"-i {url}/main\n--extra-index-url {url}/extra\nsample-accel\nsample-lib\n"
+    project = write(tmp_path / "project", {"requirements.txt": lines, "here": ""})
+    setting = "UV_INDEX_STRATEGY=unsafe-best-match"
+    code, out, err = await on(shared, project)
+    assert (bool(code), out, setting in err) == (True, "", True), err
+    code, out, err = await on(shared, project, "--env", setting)
+    assert (code, out) == (0, "sample_accel-1.0.dist-info\nsample_lib-2.0.dist-info\n"), err
+
+
+async def test_a_lock_of_pypi_is_installed_from_a_mirror(shared, tmp_path, url):
+    project = write(tmp_path / "project", {"pyproject.toml": MEMBER, "here": ""})
+    sync = (uv_program(), "sync", "-P", "sample-lib==1.0")
+    expected = await locally(project, sync, UV_DEFAULT_INDEX=f"{url}/main")
+    lock = (project / "uv.lock").read_text().replace(f'"{url}/main"', f'"{PYPI}"')
+    write(project, {"uv.lock": lock.replace(f"{url}/main", f"{url}/unreachable")})
+    code, out, err = await on(shared, project, "--env", f"UV_DEFAULT_INDEX={url}/main")
+    assert (code, out) == (0, expected), err
+
+
+async def test_a_secret_reaches_the_build_and_what_it_fetched_no_other_job(shared, tmp_path, url):
+    private = url.replace("://", "://user:${INDEX_TOKEN}@") + "/private"
+    project = write(tmp_path / "p", {"requirements.txt": f"-i {private}\nsample-inner", "here": ""})
+    await shared.client.set_secret("INDEX_TOKEN", PASSWORD)
+    code, out, err = await on(shared, project, "--secret", "INDEX_TOKEN")
+    assert (code, out, PASSWORD in err) == (0, "sample_inner-1.0.dist-info\n", False), err
+    for options in ((), ("--env", "UV_OFFLINE=1")):
+        code, out, err = await on(shared, project, *options)
+        assert (bool(code), out) == (True, ""), err

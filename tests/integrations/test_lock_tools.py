@@ -1,0 +1,64 @@
+"""Poetry, PDM and other versions of uv install their own locks. They are fetched from the package index."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.differential.test_installs import MEMBER, locally, on, write
+from tests.exec.index_server import PASSWORD, indexes
+from titan.exec.python.installers import uv_program
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+
+POETRY_PROJECT = """
+[tool.poetry]
+package-mode = false
+source = [
+  {name = "main", url = "URL/main", priority = "primary"},
+  {name = "accel", url = "URL/extra", priority = "explicit"},
+  {name = "corp", url = "URL/private", priority = "explicit"},
+]
+[tool.poetry.dependencies]
+python = "^3.11"
+sample-lib = "^2.0"
+sample-accel = {version = "1.0", source = "accel"}
+sample-inner = {version = "1.0", source = "corp"}
+"""
+
+
+@pytest.fixture
+def url(tmp_path):
+    with indexes(tmp_path / "indexes") as address:
+        yield address
+
+
+async def test_poetry_uses_its_own_sources_and_credentials(shared, tmp_path, url):
+    files = {"pyproject.toml": POETRY_PROJECT.replace("URL", url), "here": ""}
+    project, name = write(tmp_path / "project", files), "POETRY_HTTP_BASIC_CORP"
+    login = {f"{name}_USERNAME": "user", f"{name}_PASSWORD": PASSWORD}
+    poetry = (uv_program(), "tool", "run", "poetry", "install")
+    expected = await locally(project, poetry, POETRY_KEYRING_ENABLED="false", **login)
+    await shared.client.set_secret(f"{name}_PASSWORD", PASSWORD)
+    options = ("--env", f"{name}_USERNAME=user", "--secret", f"{name}_PASSWORD")
+    code, out, err = await on(shared, project, *options)
+    assert (code, out, expected.count("\n")) == (0, expected, 3), err
+
+
+async def test_pdm_installs_its_lock(shared, tmp_path, url):
+    text = f'{MEMBER}[tool.pdm]\ndistribution = false\nsource = [{{name = "pypi", url = "{url}/main"}}]'
+    project = write(tmp_path / "project", {"pyproject.toml": text, "here": ""})
+    (project / "old.txt").write_text("sample-lib==1.0\n")
+    pdm = (uv_program(), "tool", "run", "--from", "pdm[locked]", "pdm")
+    env = {"PDM_PYTHON": str(project / ".venv/bin/python"), "PDM_CHECK_UPDATE": "false"}
+    lock = (*pdm, "lock", "--override", "old.txt")
+    expected = await locally(project, lock, (*pdm, "sync", "--prod"), **env)
+    code, out, err = await on(shared, project, "--no-dev")
+    assert (code, out, expected) == (0, expected, "sample_lib-1.0.dist-info\n"), err
+
+
+async def test_the_required_version_of_uv_installs_the_project(shared, tmp_path, url):
+    text = f'{MEMBER}[tool.uv]\nrequired-version = ">=0.9,<0.10"\nindex-url = "{url}/main"'
+    project = write(tmp_path / "project", {"pyproject.toml": text, "here": ""})
+    expected = await locally(project, (uv_program(), "tool", "run", "uv>=0.9,<0.10", "sync"))
+    code, out, err = await on(shared, project)
+    assert (code, out) == (0, expected), err

@@ -1,0 +1,88 @@
+"""What installing a lock file needs to know: the words for Poetry and PDM, and what a mirror may supply."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+from titan.errors import InvalidSpec
+from titan.exec.python.builds import BuildFailed
+from titan.project.environment import (
+    Declaration,
+    canonical,
+    extras_of,
+    named_in,
+    only_groups,
+    parse_toml,
+    selected_groups,
+    table,
+)
+from titan.spec.environments import NAMING, SELECTION, EnvironmentSpec
+
+PYPI: Final = "https://pypi.org/simple"
+PDM: Final = (
+    "pdm[locked]>=2.20,<3",
+)  # with the versions of its dependencies that it was tested with
+_POETRY: Final = ">=2.1,<3"
+
+
+def uv_selection(wanted: EnvironmentSpec) -> list[str]:
+    """The options of `uv sync` and `uv export`."""
+    words = [f"--extra={name}" for name in wanted.extras]
+    words += [f"--group={name}" for name in wanted.groups]
+    for key in filter(wanted.has, SELECTION):
+        option = f"--{key.replace('_', '-')}"
+        words += [f"{option}={name}" for name in wanted.names(key)] if key in NAMING else [option]
+    return words
+
+
+def poetry_requirements(declaration: Declaration) -> list[str]:
+    """A Poetry that the project accepts, with the plug-in that lists what a mirror must supply."""
+    required = str(table(declaration.pyproject, "tool", "poetry").get("requires-poetry", ""))
+    is_range = re.fullmatch(r"[<>=!][<>=!\w.,* ]+", required)
+    return [f"poetry{required if is_range else _POETRY}", "poetry-plugin-export>=1.9,<2"]
+
+
+def poetry_selection(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
+    """The options of `poetry install` and `poetry export`."""
+    own = table(declaration.pyproject, "tool", "poetry")
+    known = [*table(own, "group"), *table(declaration.pyproject, "dependency-groups")]
+    known += ["dev"] if "dev-dependencies" in own else []
+    defaults = [name for name in known if not table(own, "group", name).get("optional")]
+    groups = selected_groups(wanted, known=known, defaults=defaults)
+    words = [f"--only={name}" for name in (groups if only_groups(wanted) else ("main", *groups))]
+    return words + [f"--extras={name}" for name in extras_of(declaration, wanted)]
+
+
+def pdm_selection(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
+    """The options of `pdm install`. Without any, it installs every group of the lock file."""
+    if not (wanted.extras or wanted.groups or wanted.selection):
+        return []
+    known = [*table(declaration.pyproject, "dependency-groups")]
+    known += table(declaration.pyproject, "tool", "pdm", "dev-dependencies")
+    locked = table(_lock(declaration), "metadata").get("groups", known)
+    groups = selected_groups(
+        wanted, known=known, defaults=[one for one in known if canonical(one) in locked]
+    )
+    words = [f"--group={name}" for name in (*groups, *extras_of(declaration, wanted))]
+    return words + ["--no-default"] * bool(only_groups(wanted)) + ["--prod"] * (not groups)
+
+
+def from_pypi(declaration: Declaration) -> set[str]:
+    """The packages that a lock file of uv or Poetry takes from PyPI."""
+    pypi = {"registry": PYPI} if declaration.kind == "uv" else None
+    packages = _lock(declaration).get("package", ())
+    return {canonical(str(one.get("name"))) for one in packages if one.get("source") == pypi}
+
+
+def for_mirror(lines: Iterable[str], names: set[str]) -> list[str]:
+    """The exported lines of these packages. Their hashes make it safe to take them from any index."""
+    return [line for line in lines if named_in(line)[0] in names and "--hash=" in line]
+
+
+def _lock(declaration: Declaration) -> dict[str, Any]:
+    try:
+        return parse_toml(declaration.files[declaration.file], name=declaration.file)
+    except InvalidSpec as error:
+        raise BuildFailed(str(error)) from None
