@@ -41,8 +41,9 @@ from titan.limits import (
     TIMELINE_STEPS,
 )
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery, state_named
+from titan.master.http.derived import reads
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.runs import state_named
 from titan.spec.cron import Calendar
 
 
@@ -129,17 +130,6 @@ async def search_runs(api: Api, call: Call) -> RunsFound:
     return found
 
 
-async def search_jobs(api: Api, call: Call) -> Page[JobView]:
-    """The few that fit best."""
-    return Page(api.read(SearchJobs(word=call.query.word, run=call.query.run)))
-
-
-async def get_activity(api: Api, call: Call) -> Activity:
-    """Live runs with their probable end, and the last failure of each pipeline."""
-    found: Activity = api.read(GetActivity(since_ms=call.query.since_ms))
-    return found
-
-
 async def get_attention(api: Api, call: Call) -> Attention:
     """The leader is asked, so there is no answer while nobody leads."""
     return await api.read_at_leader(GetAttention(namespaces=call.query.only), Attention)
@@ -210,10 +200,8 @@ _ACTIVITY: Final = "/api/v1/activity"
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/search/runs", Can.VIEW, search_runs, "Find runs", RunsFound,
              SearchQuery),
-    Endpoint("GET", "/api/v1/search/jobs", Can.VIEW, search_jobs, "Find jobs", Page[JobView],
-             JobSearchQuery),
-    Endpoint("GET", _ACTIVITY, Can.VIEW, get_activity, "Get active and failed runs", Activity,
-             ActivityQuery),
+    reads("/api/v1/search/jobs", SearchJobs, "Find jobs", Page[JobView], JobSearchQuery),
+    reads(_ACTIVITY, GetActivity, "Get active and failed runs", Activity, ActivityQuery),
     Endpoint("GET", "/api/v1/attention", Can.VIEW, get_attention, "List items that need attention",
              Attention, AttentionQuery),
     Endpoint("GET", f"{_ACTIVITY}/decisions", Can.VIEW, get_decisions, "List pending gates and budgets",

@@ -10,8 +10,8 @@ from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
 from titan.api.rules import Can
 from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.wire.messages import Ok, ReplaceAuthority
 
 
@@ -23,11 +23,6 @@ class Rotation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     replaces: str = ""
     keep_ms: Annotated[int, msgspec.Meta(ge=0, le=DURATION_MS_MAX)] = 86_400_000
     drop_old: bool = False
-
-
-async def list_authorities(api: Api, call: Call) -> Page[AuthorityView]:
-    """The one that signs first."""
-    return Page(api.read(ListAuthorities()))
 
 
 async def rotate(api: Api, call: Call) -> Page[AuthorityView]:
@@ -44,8 +39,8 @@ async def rotate(api: Api, call: Call) -> Page[AuthorityView]:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/authorities", Can.VIEW, list_authorities, "List certificate authorities",
-             Page[AuthorityView], ReadQuery),
+    reads("/api/v1/authorities", ListAuthorities, "List certificate authorities",
+          Page[AuthorityView], ReadQuery),
     Endpoint("POST", "/api/v1/authorities/rotate", Can.MANAGE_MASTERS, rotate,
              "Rotate the certificate authority", Page[AuthorityView], body=Rotation),
 )  # fmt: skip

@@ -16,8 +16,8 @@ from titan.api.backups import (
 from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.security import recovery
 from titan.spec.backups import why_not, why_not_times
 from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
@@ -49,11 +49,6 @@ class BackupsChange(msgspec.Struct, frozen=True):
     done: str
 
 
-async def list_backup_plans(api: Api, call: Call) -> Page[BackupPlanView]:
-    """By place: when the next one is due, and how the last ones went."""
-    return Page(api.read(ListBackupPlans()))
-
-
 async def plan_backups(api: Api, call: Call) -> BackupsChange:
     """The first one is made at once."""
     given = msgspec.structs.asdict(call.body)
@@ -65,12 +60,6 @@ async def plan_backups(api: Api, call: Call) -> BackupsChange:
         raise UserError(problem)
     done = await api.write(PlanBackups(**given), key=call.idempotency_key)
     return BackupsChange(done.index, str(done.value))
-
-
-async def drop_backups(api: Api, call: Call) -> BackupsChange:
-    """Make none there any more; those that are there stay."""
-    done = await api.write(DropBackups(to=call.query.to), key=call.idempotency_key)
-    return BackupsChange(done.index, "dropped")
 
 
 class RecoveryKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -94,13 +83,11 @@ async def set_recovery_key(api: Api, call: Call) -> BackupsChange:
 
 _PATH: Final = "/api/v1/cluster/backups"
 ENDPOINTS: Final = (
-    Endpoint("GET", _PATH, Can.VIEW, list_backup_plans, "List backup plans", Page[BackupPlanView],
-             ReadQuery),
+    reads(_PATH, ListBackupPlans, "List backup plans", Page[BackupPlanView], ReadQuery),
     Endpoint("PUT", _PATH, Can.MANAGE_MASTERS, plan_backups, "Set a backup plan", BackupsChange,
              body=NewBackups),
-    Endpoint("DELETE", _PATH, Can.MANAGE_MASTERS, drop_backups, "Delete a backup plan",
-             BackupsChange,
-             Place),
+    writes("DELETE", _PATH, DropBackups, "Delete a backup plan", BackupsChange, query=Place,
+           result=lambda done: BackupsChange(done.index, "dropped")),
     Endpoint("GET", "/api/v1/cluster/keyring", Can.VIEW, check_keyring, "Check the key ring",
              KeyringStatus),
     Endpoint("PUT", "/api/v1/cluster/recovery-key", Can.MANAGE_MASTERS, set_recovery_key,

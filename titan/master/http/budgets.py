@@ -20,8 +20,8 @@ from titan.api.rules import Can
 from titan.errors import UserError
 from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.budgets import BudgetSpec, problem_of
 
 
@@ -57,22 +57,10 @@ async def list_agents(api: Api, call: Call) -> Page[AgentRunView]:
     return Page(items, cursor)
 
 
-async def get_agent(api: Api, call: Call) -> AgentRunView:
-    """Stages in order, states, times, totals, budget."""
-    view: AgentRunView = api.read(GetAgentRun(agent_run_id=call.path["id"]))
-    return view
-
-
 async def list_budgets(api: Api, call: Call) -> Page[BudgetView]:
     """By id."""
     items, cursor = api.page(ListBudgets(limit=call.query.limit, after=call.query.after))
     return Page(items, cursor)
-
-
-async def get_budget(api: Api, call: Call) -> BudgetView:
-    """`id` is that of a run, or `agent:` and that of an agent run."""
-    view: BudgetView = api.read(GetBudget(budget=call.path["id"]))
-    return view
 
 
 async def set_budget(api: Api, call: Call) -> BudgetSet:
@@ -113,10 +101,10 @@ _AGENTS: Final = "/api/v1/agents"
 ENDPOINTS: Final = (
     Endpoint("GET", _AGENTS, Can.VIEW, list_agents, "List agent runs, newest first", Page[AgentRunView],
              PageQuery),
-    Endpoint("GET", f"{_AGENTS}/{{id}}", Can.VIEW, get_agent, "Get an agent run", AgentRunView,
-             ReadQuery),
+    reads(f"{_AGENTS}/{{id}}", GetAgentRun, "Get an agent run", AgentRunView, ReadQuery,
+          renamed={"id": "agent_run_id"}),
     Endpoint("GET", "/api/v1/budgets", Can.VIEW, list_budgets, "List budgets", Page[BudgetView],
              PageQuery),
-    Endpoint("GET", _BUDGET, Can.VIEW, get_budget, "Get a budget", BudgetView, ReadQuery),
+    reads(_BUDGET, GetBudget, "Get a budget", BudgetView, ReadQuery, renamed={"id": "budget"}),
     Endpoint("PUT", _BUDGET, Can.OPERATE, set_budget, "Set a budget", BudgetSet, body=Limits),
 )  # fmt: skip

@@ -18,8 +18,8 @@ from titan.api.channels import (
 from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.channels import why_not_address
 from titan.spec.pace import why_not_timezone
 
@@ -56,11 +56,6 @@ class NoticeQuery(msgspec.Struct, frozen=True):
     consistent: bool = False
 
 
-async def list_channels(api: Api, call: Call) -> Page[ChannelView]:
-    """By name: where each leads, what it is told, how it went last."""
-    return Page(api.read(ListChannels()))
-
-
 async def set_channel(api: Api, call: Call) -> ChannelChange:
     """Add one, or change it."""
     new: NewChannel = call.body
@@ -73,35 +68,14 @@ async def set_channel(api: Api, call: Call) -> ChannelChange:
     return ChannelChange(done.index, done.value)
 
 
-async def remove_channel(api: Api, call: Call) -> ChannelChange:
-    """With what it has not been told yet."""
-    done = await api.write(RemoveChannel(name=call.path["name"]), key=call.idempotency_key)
-    return ChannelChange(done.index, "removed")
-
-
-async def try_channel(api: Api, call: Call) -> ChannelChange:
-    """Send a message now; `GET /notices?number=N` says what the other side answered."""
-    done = await api.write(TryChannel(name=call.path["name"]), key=call.idempotency_key)
-    return ChannelChange(done.index, done.value)
-
-
-async def list_notices(api: Api, call: Call) -> Page[NoticeView]:
-    """What people were told, or are to be, newest first."""
-    asked: NoticeQuery = call.query
-    query = ListNotices(channel=asked.channel, number=asked.number, limit=asked.limit)
-    return Page(api.read(query))
-
-
 _ONE: Final = "/api/v1/channels/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/channels", Can.VIEW, list_channels, "List channels", Page[ChannelView],
-             ReadQuery),
+    reads("/api/v1/channels", ListChannels, "List channels", Page[ChannelView], ReadQuery),
     Endpoint("PUT", _ONE, Can.SET_CHANNELS, set_channel, "Create or update a notification channel",
              ChannelChange, body=NewChannel),
-    Endpoint("DELETE", _ONE, Can.SET_CHANNELS, remove_channel, "Delete a notification channel",
-             ChannelChange),
-    Endpoint("POST", f"{_ONE}/test", Can.SET_CHANNELS, try_channel, "Send a test notification",
-             ChannelChange),
-    Endpoint("GET", "/api/v1/notices", Can.VIEW, list_notices, "List notifications", Page[NoticeView],
-             NoticeQuery),
+    writes("DELETE", _ONE, RemoveChannel, "Delete a notification channel", ChannelChange,
+           result=lambda done: ChannelChange(done.index, "removed")),
+    writes("POST", f"{_ONE}/test", TryChannel, "Send a test notification", ChannelChange,
+           result=lambda done: ChannelChange(done.index, done.value)),
+    reads("/api/v1/notices", ListNotices, "List notifications", Page[NoticeView], NoticeQuery),
 )  # fmt: skip

@@ -9,8 +9,7 @@ import msgspec
 from titan.api.masters import Masters, masters_of
 from titan.api.rules import Can
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint
-from titan.master.http.runs import ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, ReadQuery
 from titan.wire.messages import (
     AddMaster,
     LeaderNamed,

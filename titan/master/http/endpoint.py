@@ -52,6 +52,12 @@ class NoQuery(msgspec.Struct, frozen=True):
     """The endpoint takes nothing in its query string."""
 
 
+class ReadQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """With `consistent`, the response reflects every write committed before the request."""
+
+    consistent: bool = False
+
+
 class Page(msgspec.Struct, Generic[T], frozen=True):
     """A page of results. `next` is the cursor of the next page, or null on the last page."""
 

@@ -12,8 +12,7 @@ from titan.errors import UserError
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar
 

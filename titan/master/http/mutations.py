@@ -25,8 +25,8 @@ from titan.errors import NotFound
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page, page_of
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery, page_of
 
 
 class GraphQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -116,25 +116,6 @@ class Replayed(msgspec.Struct, frozen=True):
     more: bool
 
 
-async def change_run(api: Api, call: Call) -> Revised:
-    """One change."""
-    body: Changes = call.body
-    command = MutateRun(
-        run=RunId(call.path["run"]),
-        edits=body.edits,
-        if_revision=body.if_revision,
-        by=body.by,
-        note=body.note,
-    )
-    return Revised((await api.write(command, key=call.idempotency_key)).value)
-
-
-async def list_changes(api: Api, call: Call) -> list[RevisionView]:
-    """Newest first."""
-    found: list[RevisionView] = api.read(ListRevisions(run=RunId(call.path["run"])))
-    return found
-
-
 async def get_graph(api: Api, call: Call) -> GraphView:
     """A page of it."""
     query: GraphQuery = call.query
@@ -217,10 +198,10 @@ def _letters(api: Api, which: Which) -> tuple[Letter, ...]:
 
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
-    Endpoint("POST", f"{_RUN}/changes", Can.CHANGE_RUNS, change_run, "Edit a run", Revised,
-             body=Changes),
-    Endpoint("GET", f"{_RUN}/changes", Can.VIEW, list_changes, "List a run's revisions",
-             list[RevisionView], ReadQuery),
+    writes("POST", f"{_RUN}/changes", MutateRun, "Edit a run", Revised, body=Changes,
+           result=lambda done: Revised(done.value)),
+    reads(f"{_RUN}/changes", ListRevisions, "List a run's revisions", list[RevisionView],
+          ReadQuery),
     Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphView, GraphQuery),
     Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "List dead letters", Page[DeadView], DeadQuery),
     Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "Count dead letters", Counted,

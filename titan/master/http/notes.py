@@ -12,8 +12,8 @@ from titan.api.rules import Can
 from titan.errors import UserError
 from titan.ids import RunId
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.http.schedules import Effect
 
 
@@ -31,19 +31,6 @@ class NoteAdded(msgspec.Struct, frozen=True):
     number: int
 
 
-async def list_notes(api: Api, call: Call) -> Page[NoteView]:
-    """Oldest first."""
-    return Page(api.read(ListNotes(run=RunId(call.path["run"]))))
-
-
-async def add_note(api: Api, call: Call) -> NoteAdded:
-    """On a run that is live or has ended."""
-    note: NewNote = call.body
-    command = AddNote(run=RunId(call.path["run"]), text=note.text, by=note.by)
-    done = await api.write(command, key=call.idempotency_key)
-    return NoteAdded(done.index, done.value)
-
-
 async def remove_note(api: Api, call: Call) -> Effect:
     """Says whether it was there."""
     number = call.path["number"]
@@ -56,9 +43,9 @@ async def remove_note(api: Api, call: Call) -> Effect:
 
 _NOTES: Final = "/api/v1/runs/{run}/notes"
 ENDPOINTS: Final = (
-    Endpoint("GET", _NOTES, Can.VIEW, list_notes, "List a run's notes", Page[NoteView], ReadQuery),
-    Endpoint("POST", _NOTES, Can.CHANGE_RUNS, add_note, "Add a note to a run", NoteAdded,
-             body=NewNote),
+    reads(_NOTES, ListNotes, "List a run's notes", Page[NoteView], ReadQuery),
+    writes("POST", _NOTES, AddNote, "Add a note to a run", NoteAdded, body=NewNote,
+           result=lambda done: NoteAdded(done.index, done.value)),
     Endpoint("DELETE", f"{_NOTES}/{{number}}", Can.CHANGE_RUNS, remove_note, "Remove a note",
              Effect),
 )  # fmt: skip

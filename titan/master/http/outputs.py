@@ -25,8 +25,7 @@ from titan.limits import LIST_PAGE_MAX, OUTPUT_SHOWN_BYTES_MAX, SOURCE_BYTES_MAX
 from titan.master.http import submitting
 from titan.master.http.api import Api
 from titan.master.http.downloads import Sending
-from titan.master.http.endpoint import Call, Endpoint, Page, page_of
-from titan.master.http.runs import ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery, page_of
 from titan.spec.manifest import FileEntry, Manifest, decode_listing
 from titan.wire.messages import GetBlob
 

@@ -10,8 +10,8 @@ from titan.api.pauses import ListPauses, PauseRun, PauseStarts, PauseView
 from titan.api.rules import Can
 from titan.ids import RunId
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.http.schedules import Effect
 
 
@@ -20,11 +20,6 @@ class PauseOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     reason: str = ""
     by: str = ""
-
-
-async def list_pauses(api: Api, call: Call) -> Page[PauseView]:
-    """What is paused, longest first."""
-    return Page(api.read(ListPauses()))
 
 
 async def pause(api: Api, call: Call) -> Effect:
@@ -55,9 +50,7 @@ _PAUSED: Final = (
     ("/api/v1/cluster", "everything", Can.OPERATE),
 )
 ENDPOINTS: Final = (
-    Endpoint(
-        "GET", "/api/v1/pauses", Can.VIEW, list_pauses, "List pauses", Page[PauseView], ReadQuery
-    ),
+    reads("/api/v1/pauses", ListPauses, "List pauses", Page[PauseView], ReadQuery),
     *(
         Endpoint("POST", f"{path}/pause", can, pause, f"Pause {what}", Effect, body=PauseOrder)
         for path, what, can in _PAUSED

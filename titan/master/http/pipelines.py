@@ -21,6 +21,7 @@ from titan.errors import UserError
 from titan.ids import RunId, is_run_id, new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
+from titan.master.http.derived import reads, writes
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar
@@ -82,13 +83,6 @@ async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
     return Page(items, cursor)
 
 
-async def get_pipeline(api: Api, call: Call) -> PipelineView:
-    """A version with its jobs."""
-    query: VersionQuery = call.query
-    view: PipelineView = api.read(GetPipeline(name=call.path["name"], version=query.version))
-    return view
-
-
 async def start(api: Api, call: Call) -> Started:
     """A run of it. With an `Idempotency-Key` a repeat answers the same run."""
     asked: Start = call.body
@@ -112,22 +106,13 @@ async def start(api: Api, call: Call) -> Started:
     return Started(done.index, RunId(done.value))
 
 
-async def delete(api: Api, call: Call) -> Deleted:
-    """Forget it; its runs go on."""
-    query: WhichQuery = call.query
-    command = DeletePipeline(name=call.path["name"], version=query.version)
-    done = await api.write(command, key=call.idempotency_key)
-    return Deleted(done.index, done.value)
-
-
 _PIPELINE: Final = "/api/v1/pipelines/{name}"
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/pipelines", Can.VIEW, list_pipelines, "List saved pipelines",
              Page[PipelineView], PipelinesQuery),
-    Endpoint("GET", _PIPELINE, Can.VIEW, get_pipeline, "Get a saved pipeline", PipelineView,
-             VersionQuery),
+    reads(_PIPELINE, GetPipeline, "Get a saved pipeline", PipelineView, VersionQuery),
     Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Run a saved pipeline", Started,
              body=Start),
-    Endpoint("DELETE", _PIPELINE, Can.SAVE_PIPELINES, delete, "Delete a saved pipeline", Deleted,
-             WhichQuery),
+    writes("DELETE", _PIPELINE, DeletePipeline, "Delete a saved pipeline", Deleted, query=WhichQuery,
+           result=lambda done: Deleted(done.index, done.value)),
 )  # fmt: skip

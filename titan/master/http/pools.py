@@ -12,8 +12,8 @@ from titan.api.workers import ListPools, PoolView, RecordLaunch, RemovePool, Set
 from titan.ids import RunId, new_launch_id
 from titan.limits import LAUNCHES_PER_COMMAND_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.sched.explain_types import Why
 from titan.spec.worker_policy import worker_policy
 from titan.wire.messages import ExplainJob, JobExplained
@@ -70,17 +70,6 @@ async def set_pool(api: Api, call: Call) -> PoolChange:
     return PoolChange((await api.write(command, key=call.idempotency_key)).index)
 
 
-async def remove_pool(api: Api, call: Call) -> PoolChange:
-    """Its workers finish their jobs first."""
-    command = RemovePool(name=call.path["pool"])
-    return PoolChange((await api.write(command, key=call.idempotency_key)).index)
-
-
-async def list_pools(api: Api, call: Call) -> Page[PoolView]:
-    """By name."""
-    return Page(api.read(ListPools()))
-
-
 async def launch(api: Api, call: Call) -> Launched:
     """Whatever the autoscaler thinks, up to the pool's maximum."""
     names = tuple(new_launch_id() for _ in range(call.body.count))
@@ -96,22 +85,15 @@ async def why(api: Api, call: Call) -> Why:
     return msgspec.msgpack.decode(answer.why, type=Why)
 
 
-async def list_deadlocks(api: Api, call: Call) -> Page[DeadlockView]:
-    """Cycles of jobs and runs that wait for each other."""
-    return Page(api.read(ListDeadlocks()))
-
-
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pools", Can.VIEW, list_pools, "List worker pools", Page[PoolView],
-             ReadQuery),
+    reads("/api/v1/pools", ListPools, "List worker pools", Page[PoolView], ReadQuery),
     Endpoint("PUT", "/api/v1/pools/{pool}", Can.OPERATE, set_pool, "Create or replace a pool",
              PoolChange, body=PoolSettings, role_in="default"),
-    Endpoint("DELETE", "/api/v1/pools/{pool}", Can.OPERATE, remove_pool, "Remove a pool",
-             PoolChange, role_in="default"),
+    writes("DELETE", "/api/v1/pools/{pool}", RemovePool, "Remove a pool", PoolChange,
+           role_in="default", renamed={"pool": "name"}),
     Endpoint("POST", "/api/v1/pools/{pool}/launches", Can.OPERATE, launch,
              "Launch workers in a pool", Launched, body=Launches, role_in="default"),
     Endpoint("GET", "/api/v1/runs/{run}/jobs/{job}/why", Can.VIEW, why,
              "Explain why a job is not running", Why),
-    Endpoint("GET", "/api/v1/deadlocks", Can.VIEW, list_deadlocks, "List deadlocks",
-             Page[DeadlockView], ReadQuery),
+    reads("/api/v1/deadlocks", ListDeadlocks, "List deadlocks", Page[DeadlockView], ReadQuery),
 )  # fmt: skip

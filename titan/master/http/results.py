@@ -27,9 +27,8 @@ from titan.limits import (
     ROWS_PER_TURN_MAX,
 )
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.endpoint import Call, Endpoint, ReadQuery
 from titan.master.http.outputs import entries_of
-from titan.master.http.runs import ReadQuery
 from titan.master.http.sources import run_named
 
 _RENDERED: Final = (

@@ -15,7 +15,7 @@ from titan.errors import UserError
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.model import JobSpec
 
 
@@ -45,12 +45,6 @@ class JobsQuery(msgspec.Struct, frozen=True, kw_only=True):
     limit: int = 1000
     after: str = ""
     state: str = ""
-    consistent: bool = False
-
-
-class ReadQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """With `consistent`, the response reflects every write committed before the request."""
-
     consistent: bool = False
 
 

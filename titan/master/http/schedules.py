@@ -27,8 +27,7 @@ from titan.errors import Conflict, InvalidSpec, UserError
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api, Done
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.cron import Calendar
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar, ScheduleSpec

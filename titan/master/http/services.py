@@ -23,8 +23,9 @@ from titan.api.services import (
 )
 from titan.ids import JobId, RunId, new_run_id
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import Changed, ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.runs import Changed
 from titan.spec.replicas import scale_for
 
 
@@ -55,32 +56,10 @@ class RolloutStarted(msgspec.Struct, frozen=True):
     run: RunId
 
 
-async def list_services(api: Api, call: Call) -> Page[ServiceView]:
-    """Those that have not ended."""
-    return Page(api.read(ListServices()))
-
-
-async def get_service(api: Api, call: Call) -> ServiceView:
-    """The version that others are to use."""
-    view: ServiceView = api.read(GetService(name=call.path["name"]))
-    return view
-
-
-async def stop_service(api: Api, call: Call) -> Changed:
-    """End the service of one run for good."""
-    command = StopService(run=RunId(call.path["run"]), job=JobId(call.path["name"]))
-    return Changed((await api.write(command, key=call.idempotency_key)).index)
-
-
 async def service_status(api: Api, call: Call) -> ServiceStatus:
     """A service with its replicas."""
     status: ServiceStatus = api.read(GetServiceStatus(name=call.path["name"]))
     return status
-
-
-async def service_history(api: Api, call: Call) -> Page[ServiceRevision]:
-    """Its revisions, newest first."""
-    return Page(api.read(ListServiceRevisions(name=call.path["name"])))
 
 
 async def scale_service(api: Api, call: Call) -> Changed:
@@ -115,20 +94,18 @@ async def _redeploy(api: Api, call: Call, *, action: str, revision: int) -> Roll
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/services", Can.VIEW, list_services, "List services", Page[ServiceView],
-             ReadQuery),
-    Endpoint("GET", "/api/v1/services/{name}", Can.VIEW, get_service, "Get a service",
-             ServiceView, ReadQuery),
+    reads("/api/v1/services", ListServices, "List services", Page[ServiceView], ReadQuery),
+    reads("/api/v1/services/{name}", GetService, "Get a service", ServiceView, ReadQuery),
     Endpoint("GET", "/api/v1/services/{name}/status", Can.VIEW, service_status,
              "Get a service with its replicas", ServiceStatus, ReadQuery),
-    Endpoint("GET", "/api/v1/services/{name}/history", Can.VIEW, service_history,
-             "List a service's revisions", Page[ServiceRevision], ReadQuery),
+    reads("/api/v1/services/{name}/history", ListServiceRevisions, "List a service's revisions",
+          Page[ServiceRevision], ReadQuery),
     Endpoint("POST", "/api/v1/services/{name}/scale", Can.CHANGE_RUNS, scale_service,
              "Scale a service", Changed, body=ScaleBody),
     Endpoint("POST", "/api/v1/services/{name}/restart", Can.START_RUNS, restart_service,
              "Restart a service", RolloutStarted, body=RestartBody),
     Endpoint("POST", "/api/v1/services/{name}/rollback", Can.START_RUNS, rollback_service,
              "Roll a service back", RolloutStarted, body=RollbackBody),
-    Endpoint("POST", "/api/v1/runs/{run}/services/{name}/stop", Can.CHANGE_RUNS, stop_service,
-             "Stop a service", Changed),
+    writes("POST", "/api/v1/runs/{run}/services/{name}/stop", StopService, "Stop a service",
+           Changed, renamed={"name": "job"}),
 )  # fmt: skip

@@ -38,9 +38,8 @@ from titan.limits import (
 )
 from titan.master.http import submitting
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.endpoint import Call, Endpoint, ReadQuery
 from titan.master.http.pipelines import VersionQuery
-from titan.master.http.runs import ReadQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import SourceText, read_tree

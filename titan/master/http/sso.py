@@ -16,6 +16,7 @@ from titan.api.rules import Can
 from titan.api.sign_in import GetSignIn, Grant, Provider, SignInView
 from titan.errors import AccessDenied, NotSignedIn, TitanError
 from titan.master.http.api import Api, Done
+from titan.master.http.derived import reads
 from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.signing_in import keep_session
 from titan.master.logins import need_sign_ins
@@ -119,12 +120,6 @@ def _own_page(to: str) -> str:
     return to if is_own and not parts.scheme and not parts.netloc else "/"
 
 
-async def get_provider(api: Api, call: Call) -> SignInView:
-    """Without the secret."""
-    view: SignInView = api.read(GetSignIn())
-    return view
-
-
 async def set_provider(api: Api, call: Call) -> Done:
     """The secret goes to the key rings of the masters."""
     given: ProviderGiven = call.body
@@ -157,8 +152,7 @@ ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/session/sso", PUBLIC, begin,
              "Start single sign-on (SSO) in a browser", query=BeginQuery, status=302,
              content="text/html"),
-    Endpoint("GET", "/api/v1/sign-in", Can.VIEW, get_provider,
-             "Get the SSO configuration", SignInView),
+    reads("/api/v1/sign-in", GetSignIn, "Get the SSO configuration", SignInView),
     Endpoint("PUT", "/api/v1/sign-in", Can.MANAGE_ACCESS, set_provider, "Configure SSO", Done,
              body=ProviderGiven),
     Endpoint("DELETE", "/api/v1/sign-in", Can.MANAGE_ACCESS, remove_provider,

@@ -23,8 +23,8 @@ from titan.api.rules import Can
 from titan.api.storage import PruneRuns, StorageView, budget_command
 from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.http.schedules import Effect
 from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket, ReadDone
 
@@ -104,11 +104,6 @@ async def prune(api: Api, call: Call) -> Pruned:
     return Pruned(total)
 
 
-async def list_locations(api: Api, call: Call) -> Page[StorageLocation]:
-    """The masters, then each bucket."""
-    return Page(api.read(ListStorageLocations()))
-
-
 async def use_storage(api: Api, call: Call) -> Effect:
     """A bucket is tested first."""
     body: StorageLocationBody = call.body
@@ -125,40 +120,17 @@ async def use_storage(api: Api, call: Call) -> Effect:
     return Effect(done.index, bool(done.value))
 
 
-async def get_retention(api: Api, call: Call) -> Retention:
-    """Of the cluster."""
-    policy: Retention = api.read(GetRetention())
-    return policy
-
-
-async def set_retention(api: Api, call: Call) -> Effect:
-    """Expired runs are deleted in the background."""
-    command = SetRetention(**msgspec.structs.asdict(call.body))
-    return Effect((await api.write(command, key=call.idempotency_key)).index, True)
-
-
-async def list_pipeline_retention(api: Api, call: Call) -> Page[PipelineRetention]:
-    """In the request's namespace."""
-    return Page(api.read(ListPipelineRetention()))
-
-
-async def set_pipeline_retention(api: Api, call: Call) -> Effect:
-    """For every run of that name in the request's namespace."""
-    command = SetPipelineRetention(name=call.path["name"], **msgspec.structs.asdict(call.body))
-    return Effect((await api.write(command, key=call.idempotency_key)).index, True)
-
-
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/retention", Can.VIEW, get_retention, "Get the retention policy", Retention,
-             ReadQuery),
-    Endpoint("PUT", "/api/v1/retention", Can.OPERATE, set_retention, "Change the retention policy",
-             Effect, body=RetentionBody, role_in="default"),
-    Endpoint("GET", "/api/v1/retention/pipelines", Can.VIEW, list_pipeline_retention,
-             "List the retention limits of pipelines", Page[PipelineRetention], ReadQuery),
-    Endpoint("PUT", "/api/v1/retention/pipelines/{name}", Can.OPERATE, set_pipeline_retention,
-             "Change the retention limits of a pipeline", Effect, body=PipelineRetentionBody),
-    Endpoint("GET", "/api/v1/storage/locations", Can.VIEW, list_locations, "List where blobs are stored",
-             Page[StorageLocation], ReadQuery),
+    reads("/api/v1/retention", GetRetention, "Get the retention policy", Retention, ReadQuery),
+    writes("PUT", "/api/v1/retention", SetRetention, "Change the retention policy", Effect,
+           body=RetentionBody, role_in="default", result=lambda done: Effect(done.index, True)),
+    reads("/api/v1/retention/pipelines", ListPipelineRetention,
+          "List the retention limits of pipelines", Page[PipelineRetention], ReadQuery),
+    writes("PUT", "/api/v1/retention/pipelines/{name}", SetPipelineRetention,
+           "Change the retention limits of a pipeline", Effect, body=PipelineRetentionBody,
+           result=lambda done: Effect(done.index, True)),
+    reads("/api/v1/storage/locations", ListStorageLocations, "List where blobs are stored",
+          Page[StorageLocation], ReadQuery),
     Endpoint("PUT", "/api/v1/storage/location", Can.MANAGE_MASTERS, use_storage,
              "Choose where new blobs are stored", Effect, body=StorageLocationBody),
     Endpoint("GET", "/api/v1/storage", Can.VIEW, list_storage, "Get storage usage and budgets",

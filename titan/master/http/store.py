@@ -23,8 +23,7 @@ from titan.api.rules import Can
 from titan.errors import NotFound
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 
 
 class KeysQuery(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,8 +9,8 @@ import msgspec
 from titan.api.rules import Can
 from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.http.schedules import Effect
 from titan.wire.messages import AskFleet
 
@@ -36,25 +36,14 @@ async def set_team(api: Api, call: Call) -> Effect:
     return Effect(done.index, bool(done.value))
 
 
-async def remove_team(api: Api, call: Call) -> Effect:
-    """Back to a share of 1 and no quota."""
-    done = await api.write(RemoveTeam(name=call.path["team"]), key=call.idempotency_key)
-    return Effect(done.index, bool(done.value))
-
-
-async def list_limits(api: Api, call: Call) -> LimitsView:
-    """Of the namespace."""
-    found: LimitsView = api.read(ListLimits())
-    return found
-
-
 ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/teams", Can.VIEW, list_teams, "List teams with their usage and queued jobs",
              Page[TeamView]),
     Endpoint("PUT", "/api/v1/teams/{team}", Can.OPERATE, set_team, "Set share and quotas", Effect,
              body=TeamOrder, role_in="default"),
-    Endpoint("DELETE", "/api/v1/teams/{team}", Can.OPERATE, remove_team, "Remove share and quotas",
-             Effect, role_in="default"),
-    Endpoint("GET", "/api/v1/limits", Can.VIEW, list_limits, "List concurrency keys and rate limits",
-             LimitsView, ReadQuery),
+    writes("DELETE", "/api/v1/teams/{team}", RemoveTeam, "Remove share and quotas", Effect,
+           role_in="default", result=lambda done: Effect(done.index, bool(done.value)),
+           renamed={"team": "name"}),
+    reads("/api/v1/limits", ListLimits, "List concurrency keys and rate limits", LimitsView,
+          ReadQuery),
 )  # fmt: skip

@@ -21,8 +21,8 @@ from titan.api.triggers import (
 from titan.errors import InvalidSpec
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.http.schedules import Effect
 from titan.spec.triggers import read as read_triggers
 
@@ -64,12 +64,6 @@ async def list_triggers(api: Api, call: Call) -> Page[TriggerView]:
         ListTriggers(limit=query.limit, after=query.after, pipeline=query.pipeline)
     )
     return Page(found, cursor)
-
-
-async def get_trigger(api: Api, call: Call) -> TriggerView:
-    """With its newest events, and what each has started or why not."""
-    found: TriggerView = api.read(GetTrigger(name=call.path["name"]))
-    return found
 
 
 async def try_trigger(api: Api, call: Call) -> TrialView:
@@ -117,7 +111,7 @@ _ONE: Final = "/api/v1/triggers/{name}"
 _OF_PIPELINE: Final = "/api/v1/pipelines/{name}/triggers"
 ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint("GET", _ALL, Can.VIEW, list_triggers, "List triggers", Page[TriggerView], TriggersQuery),
-    Endpoint("GET", _ONE, Can.VIEW, get_trigger, "Get a trigger", TriggerView, ReadQuery),
+    reads(_ONE, GetTrigger, "Get a trigger", TriggerView, ReadQuery),
     Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Delete a trigger", Effect),
     Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Pause a trigger", Effect),
     Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Resume a trigger", Effect),

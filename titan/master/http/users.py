@@ -20,8 +20,8 @@ from titan.api.security import (
 from titan.errors import UserError
 from titan.limits import DAY_MS, DURATION_MS_MAX
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.security.tokens import JOIN, Token
 from titan.spec.namespaces import read_roles
 
@@ -87,25 +87,12 @@ async def invite(api: Api, call: Call) -> Invitation:
     return Invitation(done.index, str(token))
 
 
-async def revoke_logins(api: Api, call: Call) -> UserChange:
-    """The role, password and access tokens are kept."""
-    done = await api.write(RevokeLogins(name=call.path["name"]), key=call.idempotency_key)
-    return UserChange(done.index)
-
-
 async def hand_over(api: Api, call: Call) -> UserChange:
     """Also works for a user who was already removed."""
     order: Transfer = call.body
     if not order.to and not order.pause:
         raise UserError("specify `to`, `pause` or both")
     command = HandOver(name=call.path["name"], successor=order.to, pause=order.pause)
-    return UserChange((await api.write(command, key=call.idempotency_key)).index)
-
-
-async def remove(api: Api, call: Call) -> UserChange:
-    """Revokes all tokens that the user holds or issued."""
-    order: Transfer = call.body
-    command = RemoveUser(name=call.path["name"], successor=order.to, pause=order.pause)
     return UserChange((await api.write(command, key=call.idempotency_key)).index)
 
 
@@ -117,10 +104,10 @@ ENDPOINTS: Final = (
              Page[OwnedView], ReadQuery),
     Endpoint("POST", f"{_ONE}/invite", Can.MANAGE_ACCESS, invite, "Invite a user", Invitation,
              body=NewInvitation),
-    Endpoint("POST", f"{_ONE}/revoke", Can.MANAGE_ACCESS, revoke_logins,
-             "Revoke a user's certificates and sessions", UserChange),
+    writes("POST", f"{_ONE}/revoke", RevokeLogins, "Revoke a user's certificates and sessions",
+           UserChange),
     Endpoint("POST", f"{_ONE}/hand-over", Can.MANAGE_ACCESS, hand_over,
              "Transfer or pause a user's work", UserChange, body=Transfer),
-    Endpoint("POST", f"{_ONE}/remove", Can.MANAGE_ACCESS, remove, "Remove a user", UserChange,
-             body=Transfer),
+    writes("POST", f"{_ONE}/remove", RemoveUser, "Remove a user", UserChange, body=Transfer,
+           renamed={"to": "successor"}),
 )  # fmt: skip

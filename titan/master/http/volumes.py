@@ -6,11 +6,9 @@ from typing import Final
 
 import msgspec
 
-from titan.api.rules import Can
 from titan.api.volumes import DeleteVolume, ListVolumes, RestoreVolume, SnapshotVolume, VolumeView
-from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Page, ReadQuery
 
 
 class SnapshotRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,39 +31,13 @@ class VolumeChange(msgspec.Struct, frozen=True):
     snapshot: int = 0
 
 
-async def list_volumes(api: Api, call: Call) -> Page[VolumeView]:
-    """By name, each with its worker, its job and its snapshots."""
-    return Page(api.read(ListVolumes()))
-
-
-async def snapshot_volume(api: Api, call: Call) -> VolumeChange:
-    """Answers at once. The snapshot is complete when the volume lists its number."""
-    command = SnapshotVolume(name=call.path["name"], stop=call.body.stop)
-    done = await api.write(command, key=call.idempotency_key)
-    return VolumeChange(done.index, done.value)
-
-
-async def restore_volume(api: Api, call: Call) -> VolumeChange:
-    """The next job gets the snapshot's content, on any worker."""
-    asked: RestoreRequest = call.body
-    command = RestoreVolume(name=call.path["name"], snapshot=asked.snapshot, stop=asked.stop)
-    done = await api.write(command, key=call.idempotency_key)
-    return VolumeChange(done.index, done.value)
-
-
-async def delete_volume(api: Api, call: Call) -> VolumeChange:
-    """With its snapshots. Refused while a job uses it."""
-    done = await api.write(DeleteVolume(name=call.path["name"]), key=call.idempotency_key)
-    return VolumeChange(done.index)
-
-
 _ONE: Final = "/api/v1/volumes/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/volumes", Can.VIEW, list_volumes, "List volumes", Page[VolumeView],
-             ReadQuery),
-    Endpoint("POST", f"{_ONE}/snapshot", Can.MANAGE_VOLUMES, snapshot_volume,
-             "Take a snapshot of a volume", VolumeChange, body=SnapshotRequest),
-    Endpoint("POST", f"{_ONE}/restore", Can.MANAGE_VOLUMES, restore_volume,
-             "Restore a volume from a snapshot", VolumeChange, body=RestoreRequest),
-    Endpoint("DELETE", _ONE, Can.MANAGE_VOLUMES, delete_volume, "Delete a volume", VolumeChange),
+    reads("/api/v1/volumes", ListVolumes, "List volumes", Page[VolumeView], ReadQuery),
+    writes("POST", f"{_ONE}/snapshot", SnapshotVolume, "Take a snapshot of a volume", VolumeChange,
+           body=SnapshotRequest, result=lambda done: VolumeChange(done.index, done.value)),
+    writes("POST", f"{_ONE}/restore", RestoreVolume, "Restore a volume from a snapshot",
+           VolumeChange, body=RestoreRequest,
+           result=lambda done: VolumeChange(done.index, done.value)),
+    writes("DELETE", _ONE, DeleteVolume, "Delete a volume", VolumeChange),
 )  # fmt: skip

@@ -10,10 +10,11 @@ from titan.api.fleet import Beat, FleetStatus
 from titan.api.rules import Can
 from titan.api.security import Bar
 from titan.api.workers import ListWorkers, SetWorkerMode, WorkerView
-from titan.ids import RunId, WorkerId
+from titan.ids import RunId
 from titan.master.http.api import Api
-from titan.master.http.endpoint import Call, Endpoint, Page
-from titan.master.http.runs import Changed, ReadQuery
+from titan.master.http.derived import reads, writes
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.runs import Changed
 from titan.master.metrics.throughput import BEAT_MS
 from titan.wire.messages import AskFleet
 
@@ -28,19 +29,6 @@ class Mode(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     mode: Literal["open", "cordoned", "draining"]
     timeout_ms: int | None = None
-
-
-async def list_workers(api: Api, call: Call) -> Page[WorkerView]:
-    """By id."""
-    return Page(api.read(ListWorkers()))
-
-
-async def set_mode(api: Api, call: Call) -> Changed:
-    """Whether the worker takes work."""
-    body: Mode = call.body
-    worker = WorkerId(call.path["worker"])
-    command = SetWorkerMode(worker=worker, mode=body.mode, timeout_ms=body.timeout_ms)
-    return Changed((await api.write(command, key=call.idempotency_key)).index)
 
 
 class Barring(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -82,10 +70,9 @@ async def pulse(api: Api, call: Call) -> PulseView:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/workers", Can.VIEW, list_workers, "List workers", Page[WorkerView],
-             ReadQuery),
-    Endpoint("POST", "/api/v1/workers/{worker}/mode", Can.OPERATE, set_mode,
-             "Cordon, drain or uncordon a worker", Changed, body=Mode, role_in="default"),
+    reads("/api/v1/workers", ListWorkers, "List workers", Page[WorkerView], ReadQuery),
+    writes("POST", "/api/v1/workers/{worker}/mode", SetWorkerMode,
+           "Cordon, drain or uncordon a worker", Changed, body=Mode, role_in="default"),
     Endpoint("POST", "/api/v1/workers/{worker}/bar", Can.MANAGE_ACCESS, bar,
              "Revoke or restore a worker's access", Changed, body=Barring),
     Endpoint("GET", "/api/v1/fleet", Can.VIEW, fleet,
