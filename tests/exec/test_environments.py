@@ -52,7 +52,7 @@ async def test_requirements_are_built_once_and_shared_by_all_who_ask(
         last = log_text(running, attempt).splitlines()[-1]
         (root,) = built(running)
         assert last == f"42 {root / 'venv'}"
-        assert "Successfully installed titan_tiny-1.0" in log_text(running, attempt)
+        assert "+ titan-tiny==1.0" in log_text(running, attempt)
     master.say(order(5, file="a.py", bundle=digest, env=env, requirements=lines))
     await result(master, 5)
     assert log_text(running, 5) == f"42 {root / 'venv'}\n"

@@ -132,7 +132,7 @@ def _memory(_ctx: click.Context, _param: click.Parameter, text: str | None) -> i
 def work_options() -> Decorator:
     """The options of `Asked`."""
     count = click.FloatRange(min=0)
-    options = (
+    options: tuple[Decorator, ...] = (
         click.option("--gpus", type=count, metavar="N", help="Number of GPUs to reserve."),
         click.option("--cpus", type=count, metavar="N", help="Number of CPUs to reserve."),
         click.option("--memory", metavar="SIZE", callback=_memory,

@@ -24,7 +24,6 @@ from titan.exec.python.interpreters import Interpreter, Interpreters
 from titan.exec.python.layers import Layer, Layers
 from titan.exec.python.project_recipe import ProjectRecipe
 from titan.exec.python.provisioning import Provisioner, Target
-from titan.exec.python.requirements_recipe import RequirementsRecipe
 from titan.exec.python.toolbox import Toolbox
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
 from titan.exec.warden.helpers import HelperPrograms
@@ -173,12 +172,12 @@ class Environments:
         )
         if recipe is None:
             return
-        declaration = recipe.declaration if isinstance(recipe, ProjectRecipe) else None
+        declaration = recipe.declaration
         if declaration is not None and declaration.note:
             target.log.say(declaration.note)
         shared, layer = await self._layer_for(recipe, target, python=base, user=user)
         python.environment, python.layer = shared, layer
-        if not isinstance(recipe, ProjectRecipe) or recipe.declaration is None:
+        if recipe.declaration is None:
             return
         # The project's own code must be importable in the layer.
         if shared.contents.projects:
@@ -310,15 +309,13 @@ async def _recipe_for(
     interpreters: Interpreters,
     toolbox: Toolbox,
     handed: Collection[str],
-) -> Recipe | None:
+) -> ProjectRecipe | None:
     """How to build the job's environment; None if it has none. Raises `CannotStart`."""
     spec, job_env = order.spec, {**order.env, **order.spec.env}
     lines, is_sandboxed = _lines(spec, cwd), spec.isolation == "sandbox"
     wanted, is_version = environments.wanted(spec.environment), environments.is_version(spec.python)
-    if wanted is None and not is_version:
-        if not lines:
-            return None
-        return RequirementsRecipe(python, lines, job_env=job_env, wheels_only=is_sandboxed)
+    if wanted is None and not is_version and not lines:
+        return None
 
     def read() -> ProjectRecipe:
         script = spec.file or (spec.call.path if spec.call is not None else "")

@@ -28,7 +28,19 @@ _INDEXES: Final = {
     "PIP_FIND_LINKS": "UV_FIND_LINKS",
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
 }
+_PIP_VARIABLES: Final = {
+    "PIP_RETRIES": "UV_HTTP_RETRIES",
+    "PIP_TIMEOUT": "UV_HTTP_TIMEOUT",
+    "PIP_DEFAULT_TIMEOUT": "UV_HTTP_TIMEOUT",
+    "PIP_CONSTRAINT": "UV_CONSTRAINT",
+    "PIP_CERT": "SSL_CERT_FILE",
+    "PIP_CLIENT_CERT": "SSL_CLIENT_CERT",
+    "PIP_PROXY": "ALL_PROXY",
+}
+_PIP_FLAGS: Final = ("pre", "no-deps", "require-hashes", "no-build-isolation")
+_TRUE: Final = ("1", "true", "yes", "on")
 _INDEX_SETTINGS: Final = (
+    *("PIP_PRE", "PIP_NO_BINARY", "PIP_ONLY_BINARY", "PIP_RETRIES", "PIP_TIMEOUT"),
     *_INDEXES,
     *_INDEXES.values(),
     "PIP_NO_INDEX",
@@ -52,7 +64,18 @@ _NO_GIT: Final = dict.fromkeys(
     UNKNOWN_VERSION,
 )
 _POETRY_RANGE: Final = re.compile(r"([\^~])(?!=) *(\d+)\.(\d+)(\.\d+)?")
-_OPTIONS: Final = ("index-url", "extra-index-url", "find-links", "trusted-host", "no-index", "cert")
+_OPTIONS: Final = (
+    *(
+        "index-url",
+        "extra-index-url",
+        "find-links",
+        "trusted-host",
+        "no-index",
+        "cert",
+        "client-cert",
+    ),
+    *("proxy", "timeout", "retries", "constraint", "no-binary", "only-binary", *_PIP_FLAGS),
+)
 
 
 @functools.cache
@@ -116,6 +139,9 @@ def uv_env(builder: Builder, settings: Settings) -> dict[str, str]:
     with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
         configured = as_variables(builder.env)
     env = {**_NO_GIT, **configured, **builder.env, **settings.variables}
+    if "PIP_INDEX_URL" in settings.variables:  # the job's index replaces the worker's
+        for name in {"UV_DEFAULT_INDEX", "UV_INDEX_URL"} - settings.variables.keys():
+            env.pop(name, None)
     # A hard link would let a job that edits an installed file corrupt uv's cache.
     env |= {"UV_LINK_MODE": "copy", "UV_NO_PROGRESS": "1", "NO_COLOR": "1", "UV_NO_WRAP": "1"}
     if builder.user is not None or settings.is_private:  # jobs could write to a cache of their user
@@ -170,7 +196,34 @@ def mirror_of(env: Mapping[str, str]) -> str:
 
 def index_options(env: Mapping[str, str]) -> list[str]:
     """What pip's variables mean for `uv pip install`, where uv has no variable for it."""
-    return ["--no-index"] if env.get("PIP_NO_INDEX", "").lower() in ("1", "true", "yes") else []
+    return ["--no-index"] if env.get("PIP_NO_INDEX", "").lower() in _TRUE else []
+
+
+def as_pip(
+    env: Mapping[str, str], lines: Sequence[str], *, is_sandboxed: bool
+) -> tuple[dict[str, str], list[str]]:
+    """The variables and options with which `uv pip install` gives pip's result for these lines."""
+    env = {**env, **{uv: env[pip] for pip, uv in _PIP_VARIABLES.items() if env.get(pip)}}
+    if "UV_HTTP_TIMEOUT" in env:  # pip's may have a fraction
+        env["UV_HTTP_TIMEOUT"] = env["UV_HTTP_TIMEOUT"].partition(".")[0].lstrip("0") or "1"
+    has_extra = "PIP_EXTRA_INDEX_URL" in env or any(
+        one.startswith("--extra-index") for one in lines
+    )
+    if has_extra and "UV_INDEX" not in env:  # an index in uv's words keeps uv's protection
+        env.setdefault("UV_INDEX_STRATEGY", "unsafe-best-match")
+    if any(one.startswith(("-i", "--index-url")) for one in lines):
+        for name in ("PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX_URL"):
+            env.pop(name, None)
+    options = ["--pre"] if "--pre" in lines else []
+    for flag in _PIP_FLAGS:
+        if env.get(f"PIP_{flag.upper().replace('-', '_')}", "").lower() in _TRUE:
+            options.append(f"--{flag}")
+    hosts = (re.fullmatch(r"--trusted-host[ =](\S+)", line) for line in lines)
+    options += [f"--allow-insecure-host={found[1]}" for found in hosts if found]
+    for option in () if is_sandboxed else ("no-binary", "only-binary"):
+        names = env.get(f"PIP_{option.upper().replace('-', '_')}", "").replace(",", " ").split()
+        options += [f"--{option}={name}" for name in names]
+    return env, list(dict.fromkeys(options))
 
 
 def with_pip_indexes(env: Mapping[str, str]) -> dict[str, str]:
