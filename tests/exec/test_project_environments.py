@@ -7,6 +7,7 @@ import hashlib
 import io
 import os
 import subprocess
+import sys
 import tarfile
 import tempfile
 from itertools import count
@@ -322,7 +323,8 @@ async def test_setup_runs_once_for_a_key_and_jobs_get_copies(project):
     assert sum("running setup" in log_text(project.worker, one) for one in both) == 1
     project.write({"README": "not in the key"})
     check = 'test -L deps/link && test "$(cat deps/home)" = "$PWD" && cat deps/link'
-    assert await project.run(check, setup=SETUP) == "1\n"
+    said, read = (await project.run(check, setup=SETUP)).splitlines()
+    assert (said.split()[-4:-1], read) == (["titan", "environments", "remove"], "1")
     assert await project.run("test ! -e deps") == ""
     project.write({"lock": "2\n"})
     assert (await project.run(check, setup=SETUP)).endswith("\n2\n")
@@ -356,6 +358,60 @@ async def test_the_node_pipeline_of_init_follows_what_the_install_reads(project)
         project.write({"source": text})
         log = await project.run("cat built", **how)
     assert log.endswith("two")
+
+
+@pytest.mark.parametrize(
+    "install",
+    [
+        "mkdir -p ~/tool; cp lock ~/tool/x",
+        "mkdir new; cp lock new/x; rm -rf ~/tool; mv new ~/tool",
+        "mkdir -p ~/tool; ln -s ~/tool door; cd door; cp -p $OLDPWD/lock x",
+        "cmp -s lock ~/tool/x || (mkdir -p ~/tool; cat lock > ~/tool/x)",
+    ],
+)
+async def test_a_saved_setup_counts_only_while_its_tool_is_in_place(project, tmp_path, install):
+    tool = tmp_path / "home/tool/x"
+    tool.parent.mkdir(parents=True)
+    tool.write_text("v1")
+    project.write({"install.sh": f"touch deps; echo kept > $TMPDIR/t; {install}"})
+    setup = SetupSpec(run="sh install.sh", key=("lock",))
+
+    async def is_saved(version):
+        project.write({"lock": version})
+        env = {"HOME": str(tmp_path / "home")}
+        log = await project.run("cat $TMPDIR/t ~/tool/x", setup=setup, env=env)
+        assert log.endswith(f"kept\n{version}")
+        return "running setup" not in log
+
+    assert [await is_saved(one) for one in ("v1", "v2", "v1", "v1")] == [False, False, False, True]
+    tool.unlink()
+    assert not await is_saved("v1")
+
+
+async def test_a_setup_without_files_runs_again_unless_its_tool_is_in_use(project, tmp_path):
+    count, gate = tmp_path / "count", tmp_path / "gate"
+    setup = SetupSpec(run=f"echo >> {count}")
+    os.mkfifo(gate)
+    both = [project.send(f"{verb} {gate}", setup=setup) for verb in ("cat", "echo >")]
+    assert [(await result(project.master, one)).exit_code for one in both] == [0, 0]
+    assert count.stat().st_size == 1
+    await project.run("true", setup=setup)
+    assert count.stat().st_size == 2
+
+
+async def test_a_setup_that_cannot_be_repeated_keeps_its_tool(project, tmp_path):
+    setup = SetupSpec(run=f"mkdir {tmp_path}/tool; echo ok > {tmp_path}/tool/x")
+    for _ in range(2):
+        assert (await project.run(f"cat {tmp_path}/tool/x", setup=setup)).endswith("ok\n")
+    (tmp_path / "tool/x").unlink()
+    assert (await project.fail(setup=setup)).cause == "start_failed"
+
+
+async def test_a_setup_that_cannot_run_while_traced_runs_for_every_attempt(project):
+    trace_me = "import ctypes; assert not ctypes.CDLL(None).ptrace(0, 0, 0, 0)"
+    setup = SetupSpec(run=f"mkdir deps; {sys.executable} -S -c '{trace_me}'; touch deps/done")
+    for _ in range(2):
+        assert "not cached" in await project.run("ls deps/done", setup=setup)
 
 
 async def test_a_saved_setup_never_hides_a_file_of_the_project(project):

@@ -180,6 +180,10 @@ class FunctionProcess(Holder):
         """A path in its folder that a call has changed; "" if there is none, or it takes no more calls."""
         return "" if self.is_closed else self.workspace.first_change(since_ns=self._loaded_ns)
 
+    def why_setup_is_outdated(self) -> str:
+        """What has changed of the things that its setup command used outside the folder."""
+        return "" if self.python.setup is None else self.python.setup.trace.why_outdated()
+
     def take_value(self) -> Path:
         """The file with the result of its call; the next call writes another one."""
         assert self.end is not None

@@ -82,6 +82,8 @@ class IdleProcesses:
                 self.retire(process, "the cluster's masters or certificates changed")
             elif path := process.run != order.run and process.changed_path():
                 self.retire(process, f"a call of another run changed {readable(path)}")
+            elif reason := process.run != order.run and process.why_setup_is_outdated():
+                self.retire(process, f"its setup command has to run again: {reason}")
             if not process.is_closed:
                 return process
         return None

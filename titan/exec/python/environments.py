@@ -23,7 +23,7 @@ from titan.exec.python.builds import JobLog, Recipe, public_text
 from titan.exec.python.interpreters import Interpreter, Interpreters
 from titan.exec.python.layers import Layer, Layers
 from titan.exec.python.project_recipe import ProjectRecipe
-from titan.exec.python.provisioning import Provisioner, Target
+from titan.exec.python.provisioning import Provisioner, SetupUse, Target
 from titan.exec.python.toolbox import Toolbox
 from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs
 from titan.exec.warden.helpers import HelperPrograms
@@ -51,6 +51,7 @@ class JobPython:
     interpreter: Interpreter | None = None
     environment: Virtualenv | None = None
     layer: Layer | None = None
+    setup: SetupUse | None = None
 
     @property
     def has_project(self) -> bool:
@@ -114,7 +115,11 @@ class Environments:
         )
         self._toolbox = Toolbox(kept_tools, python=self._own)
         self._provisioner = Provisioner(
-            setups=self.store, projects=projects, scratch=private / "setups", toolbox=self._toolbox
+            setups=self.store,
+            projects=projects,
+            scratch=private / "setups",
+            toolbox=self._toolbox,
+            python=self._own.path,
         )
 
     async def prepare(
@@ -233,7 +238,7 @@ class Environments:
 
     async def _set_up(self, python: JobPython, target: Target, launch: Launch) -> None:
         order, spec = target.order, target.order.spec
-        await self._provisioner.set_up(
+        python.setup = await self._provisioner.set_up(
             replace(target, layer=python.layer),
             (launch.argv, launch.env, launch.how),
             context=(
@@ -269,6 +274,7 @@ class Environments:
 
     def release(self, python: JobPython) -> None:
         """Its process is gone."""
+        python.setup = None
         if python.layer is not None:
             self._layers.give_back(python.layer)
         if python.environment is not None:

@@ -1,7 +1,7 @@
 """What each attempt adds to its environment: the project's own packages, and the files of `setup`.
 
 The first attempt runs the command in its own folder. What that created is saved as a snapshot, which later
-attempts on this worker copy.
+attempts on this worker copy, for as long as what it used elsewhere is unchanged (`setup_traces.py`).
 """
 
 from __future__ import annotations
@@ -11,22 +11,27 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import weakref
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from titan.exec.attempt_errors import CannotStart
+from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.trees import below, remove_tree
-from titan.exec.python import installers, node_installs, snapshots
-from titan.exec.python.builds import Builder, Contents, JobLog
+from titan.exec.python import installers, node_installs, setup_traces, snapshots
+from titan.exec.python.builds import Builder, BuildFailed, Contents, JobLog
 from titan.exec.python.layers import Layer
+from titan.exec.python.setup_traces import Trace
 from titan.exec.python.toolbox import Toolbox
 from titan.exec.python.virtualenvs import FILES, Virtualenv, Virtualenvs
+from titan.exec.warden.helpers import HelperFailed
 from titan.exec.workspaces.workspace import Workspace, refuse_link
+from titan.limits import SETUPS_UNTRACEABLE_MAX
 from titan.spec import globs
 from titan.spec.environments import SetupSpec
 from titan.wire.in_threads import undisturbed
@@ -34,6 +39,9 @@ from titan.wire.messages import RunAttempt
 
 _PACKAGES: Final = "packages"  # in a project's snapshot: what goes into the layer
 _SPARE: Final = "spare"  # in a setup's snapshot: the copy for the next attempt
+_TMP: Final = "tmp"  # in a setup's snapshot: what it left in TMPDIR
+_REPORT: Final = ".titan-setup-trace"
+_SUDO: Final = re.compile(r"\bsudo\s")  # known in advance, so that the command need not start twice
 _NAMES_SHOWN: Final = 5
 
 Command = tuple[Sequence[bytes], Mapping[bytes, bytes], Mapping[str, Any]]  # argv, env, how
@@ -51,6 +59,13 @@ class Target:
     report: Callable[[str], None]  # what the attempt is waiting for
 
 
+@dataclass(frozen=True, slots=True, weakref_slot=True)
+class SetupUse:
+    """Running jobs rely on what a setup has left outside their folders."""
+
+    trace: Trace
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _Capture:
     """The recipe of a snapshot. `packages`: a folder of installed packages to save as well."""
@@ -61,6 +76,8 @@ class _Capture:
     paths: Sequence[str]
     origins: Sequence[str]
     packages: Path | None = None
+    trace: Trace | None = None
+    tmp: Path | None = None
 
     async def build(self, root: Path, builder: Builder) -> Contents:
         return await undisturbed(self._save, root)
@@ -73,11 +90,16 @@ class _Capture:
             refuse_link(self.packages)
             names = [one.name for one in self.packages.iterdir() if one.name != ".lock"]
             snapshots.copy_paths(self.packages, root / _PACKAGES, names)
+        if self.tmp is not None:
+            snapshots.copy_paths(self.tmp, root / _TMP, _temporary_names(self.tmp))
+        relocated = tuple(snapshots.find_mentions(root, self.origins))
+        if self.trace is not None:
+            self.trace.save(root)
         return Contents(
             kind="snapshot",
             source=self.source,
             paths=tuple(self.paths),
-            relocated=tuple(snapshots.find_mentions(root, self.origins)),
+            relocated=relocated,
             origins=tuple(self.origins),
         )
 
@@ -87,12 +109,22 @@ class Provisioner:
     edits of a project evict no environment."""
 
     def __init__(
-        self, *, setups: Virtualenvs, projects: Virtualenvs, scratch: Path, toolbox: Toolbox
+        self,
+        *,
+        setups: Virtualenvs,
+        projects: Virtualenvs,
+        scratch: Path,
+        toolbox: Toolbox,
+        python: str,
     ) -> None:
         self._toolbox = toolbox
+        self._python = python  # runs the tracer
         self._setups, self._projects, self._scratch = setups, projects, scratch
         self._locks: weakref.WeakValueDictionary[str, asyncio.Lock] = weakref.WeakValueDictionary()
         self._spares: dict[Path, asyncio.Task[None]] = {}  # being copied, by their snapshot
+        self._uses: weakref.WeakValueDictionary[str, SetupUse] = weakref.WeakValueDictionary()
+        self._meanwhile: dict[str, list[tuple[str, Trace]]] = {}  # what ended during each setup
+        self._untraceable: dict[str, str] = {}  # why, by digest
         remove_tree(scratch)
         scratch.mkdir(parents=True)
 
@@ -195,8 +227,11 @@ class Provisioner:
 
     # --- setup --------------------------------------------------------------------------------
 
-    async def set_up(self, target: Target, command: Command, *, context: object) -> None:
-        """Run the job's `setup`, or restore its files. `context`: what else its result depends on."""
+    async def set_up(self, target: Target, command: Command, *, context: object) -> SetupUse:
+        """Run the job's `setup`, or restore its files. `context`: what else its result depends on.
+
+        The caller keeps the result for as long as the job runs.
+        """
         order, cwd, setup = target.order, target.workspace.cwd, target.order.spec.setup
         assert setup is not None
         keys = await undisturbed(_key_files, cwd, setup)
@@ -204,53 +239,168 @@ class Provisioner:
         lock = self._locks.setdefault(digest, asyncio.Lock())
         if lock.locked():
             target.report(f"waiting for its setup: {setup.run}")
-        async with lock:
-            found = self._setups.take(digest)
-            if found is None:
-                with self._setups.remembering(digest, order):
-                    await self._run_setup(target, command, digest=digest, keys=keys)
-                return
+        async with contextlib.AsyncExitStack() as held:
+            async with lock:
+                found, trace = self._setups.take(digest), None
+                if found is not None:
+                    held.callback(self._setups.release, found)
+                    trace = await self._trace_if_valid(found, target, keys=keys)
+                if found is None or trace is None or not found.contents.paths:
+                    with self._setups.remembering(digest, order):
+                        return await self._renew(target, command, digest, keys, earlier=trace)
+            await self._restore(found, target)
+        target.workspace.provide(found.contents.paths)
+        clear = f"titan environments remove {found.short_id}"
+        target.log.say(f"setup is restored from the cache; to run it again: {clear}")
+        return SetupUse(trace)
+
+    async def _trace_if_valid(
+        self, found: Virtualenv, target: Target, *, keys: Mapping[str, str]
+    ) -> Trace | None:
+        """Discards a snapshot that is outdated, or does not fit into the folder."""
+        trace = await undisturbed(setup_traces.load, found.root)
+        paths = found.contents.paths
+        if reason := await undisturbed(trace.why_outdated):
+            target.log.say(f"the cached setup is not used, because {reason}")
+        elif snapshots.fits(target.workspace.cwd, paths, replaces=list(keys) or paths):
+            return trace
+        self._setups.discard(found)
+        return None
+
+    async def _renew(
+        self,
+        target: Target,
+        command: Command,
+        digest: str,
+        keys: Mapping[str, str],
+        *,
+        earlier: Trace | None,
+    ) -> SetupUse:
+        """Run the command. `earlier`: the valid trace of a run that saved no files."""
+        if earlier is not None and (use := self._uses.get(digest)) is not None:
+            # Installing again would replace the tool under the job that is using it.
+            target.log.say("setup is shared with a job that is still running on this worker")
+            return use
         try:
-            replaces = list(keys) if keys else found.contents.paths
-            if snapshots.fits(cwd, found.contents.paths, replaces=replaces):
-                await self._restore(found, target)
-                target.workspace.provide(found.contents.paths)
-                return
-            self._setups.discard(found)
-        finally:
-            self._setups.release(found)
-        await self._run_setup(target, command, digest=digest, keys=keys)
+            use = SetupUse(await self._run_setup(target, command, digest=digest, keys=keys))
+        except BuildFailed:
+            # A command such as `git clone URL ~/tool` succeeds only once.
+            if earlier is None or not earlier.has_installed():
+                raise
+            if await undisturbed(earlier.why_outdated):
+                raise
+            target.log.say("setup failed, but what it installed earlier is unchanged, and is used")
+            use = SetupUse(earlier)
+        self._uses[digest] = use
+        return use
 
     async def _run_setup(
         self, target: Target, command: Command, *, digest: str, keys: Mapping[str, str]
-    ) -> None:
+    ) -> Trace:
         cwd, setup = target.workspace.cwd, target.order.spec.setup
         assert setup is not None
         target.report(f"running its setup: {setup.run}")
         target.log.say(f"running setup: {setup.run}")
         await undisturbed(target.hand_over)
         before = await undisturbed(snapshots.list_tree, cwd)
-        async with self._running(target, self._setups) as builder:
-            argv, env, how = command
-            await builder.run(argv, env=env, cwd=cwd, how=how, failure="its setup failed")
-        refuse_link(cwd)
-        changes = await undisturbed(snapshots.changes_in, cwd, before)
-        target.workspace.provide(changes.created + changes.modified)
-        # A saved copy of a file outside the key would hide later edits of it.
-        edited = [name for name in changes.modified if keys and name not in keys] + changes.removed
-        if edited:
-            target.log.say(f"setup is not cached, because it changed {_shown(edited)}")
-        elif target.layer is not None and target.layer.has_installs():
-            target.log.say("setup is not cached, because it installed Python packages")
-        else:
-            origins = _places(target)
+        meanwhile = self._meanwhile[digest] = []
+        try:
+            trace = await self._run_traced(target, command, digest=digest, before=before)
+            changes = await undisturbed(snapshots.changes_in, cwd, before)
             paths = changes.created + changes.modified
-            capture = _Capture(
-                digest=digest, source=setup.run, folder=cwd, paths=paths, origins=origins
-            )
-            found = await self._setups.acquire(capture, log=target.log)
-            target.log.say(f"setup is cached with {_shown(paths) or 'no files'}")
-            self._make_spare(found)
+            target.workspace.provide(paths)
+            self._discard(digest)
+            # A saved copy of a file outside the key would hide later edits of it.
+            edited = [name for name in changes.modified if keys and name not in keys]
+            if edited := edited + changes.removed:
+                reason = f"it changed {_shown(edited)}"
+            elif target.layer is not None and target.layer.has_installs():
+                reason = "it installed Python packages"
+            elif not (reason := trace.unknown):
+                reason = await self._save(target, trace, digest=digest, paths=paths)
+        finally:
+            del self._meanwhile[digest]
+        if self._has_collided(digest, trace, meanwhile):
+            reason = "another setup wrote its files at the same time"
+        target.log.say(
+            f"setup is not cached, because {reason}"
+            if reason
+            else f"setup is cached with {_shown(paths)}"
+        )
+        return trace
+
+    async def _run_traced(
+        self, target: Target, command: Command, *, digest: str, before: snapshots.Listing
+    ) -> Trace:
+        """Starts again without the tracer if the command turns out to need that."""
+        (argv, env, how), workspace, setup = command, target.workspace, target.order.spec.setup
+        assert setup is not None
+        report, layer = workspace.tmp / _REPORT, target.layer.root if target.layer else None
+        trace: Trace | None
+        async with self._running(target, self._setups) as builder:
+            if target.order.spec.isolation == "sandbox":  # it can write only in its workspace
+                trace = Trace()
+            elif reason := await self._why_untraceable(builder, setup, digest):
+                trace = Trace(unknown=reason)
+            else:
+                trace, argv = None, setup_traces.traced(argv, python=self._python, report=report)
+            await builder.run(argv, env=env, cwd=workspace.cwd, how=how, failure="its setup failed")
+        refuse_link(workspace.cwd)
+        refuse_link(workspace.tmp)
+        if trace is not None:
+            return trace
+        take = partial(setup_traces.take_report, workspace=workspace.root, layer=layer)
+        trace = await undisturbed(take, report)
+        if not trace.is_stopped:
+            return trace
+        self._untraceable[digest] = trace.unknown
+        if len(self._untraceable) > SETUPS_UNTRACEABLE_MAX:
+            del self._untraceable[next(iter(self._untraceable))]
+        target.log.say(f"setup starts again without being traced, because {trace.unknown}")
+        await undisturbed(_undo, workspace, before)
+        return await self._run_traced(target, command, digest=digest, before=before)
+
+    async def _why_untraceable(self, builder: Builder, setup: SetupSpec, digest: str) -> str:
+        if _SUDO.search(setup.run):
+            return "it runs sudo"
+        probe = (self._python, "-I", "-S", "-c", "import ctypes")
+        with contextlib.suppress(HelperFailed):
+            if builder.user is None or await builder.succeeds(probe, env={}):
+                return self._untraceable.get(digest, "")
+        return "the user of jobs cannot run the worker's Python"
+
+    async def _save(
+        self, target: Target, trace: Trace, *, digest: str, paths: Sequence[str]
+    ) -> str:
+        """Returns why later attempts will run the command all the same; "" if they will not."""
+        assert target.order.spec.setup is not None
+        capture = _Capture(
+            digest=digest,
+            source=target.order.spec.setup.run,
+            folder=target.workspace.cwd,
+            paths=paths,
+            origins=_places(target),
+            trace=trace,
+            tmp=target.workspace.tmp,
+        )
+        found = await self._setups.acquire(capture, log=target.log)
+        self._make_spare(found)
+        self._setups.release(found)
+        return "" if paths else "it left no files in the job's folder"
+
+    def _has_collided(self, digest: str, trace: Trace, meanwhile: list[tuple[str, Trace]]) -> bool:
+        """Of two setups that wrote one file at the same time, either may have recorded the other's."""
+        for others in self._meanwhile.values():
+            others.append((digest, trace))
+        spoiled = {other for other, its in meanwhile if trace.overwrites(its)}
+        spoiled |= {digest for _, its in meanwhile if its.overwrites(trace)}
+        for one in spoiled:
+            self._discard(one)
+        return digest in spoiled
+
+    def _discard(self, digest: str) -> None:
+        if (found := self._setups.take(digest)) is not None:
+            self._setups.discard(found)
             self._setups.release(found)
 
     async def _restore(self, found: Virtualenv, target: Target) -> None:
@@ -264,6 +414,7 @@ class Provisioner:
             except FileNotFoundError:
                 await undisturbed(snapshots.copy_paths, found.folder, mine, found.contents.paths)
             await undisturbed(_move_in, found, mine, target.workspace.cwd, _places(target))
+            await undisturbed(_restore_tmp, found, target.workspace.tmp, _places(target))
         finally:
             await asyncio.to_thread(remove_tree, mine)
         self._make_spare(found)
@@ -292,6 +443,32 @@ def _places(target: Target) -> tuple[str, ...]:
     """The paths that differ between attempts."""
     layer = () if target.layer is None else (str(target.layer.root),)
     return (str(target.workspace.root), *layer)
+
+
+def _temporary_names(tmp: Path) -> list[str]:
+    """Without the caches that Node.js fills for every program."""
+    return [one.name for one in tmp.iterdir() if "-compile-cache" not in one.name]
+
+
+def _restore_tmp(found: Virtualenv, tmp: Path, places: Sequence[str]) -> None:
+    saved, moves = found.root / _TMP, list(zip(found.contents.origins, places, strict=False))
+    names = _temporary_names(saved) if saved.exists() else []
+    snapshots.copy_paths(saved, tmp, [one for one in names if not os.path.lexists(tmp / one)])
+    for name in found.contents.relocated:
+        if name.startswith(f"{_TMP}/"):
+            snapshots.relocate(tmp / name.removeprefix(f"{_TMP}/"), moves)
+
+
+def _undo(workspace: Workspace, before: snapshots.Listing) -> None:
+    """Remove what a stopped setup has created. Raises `NotPrepared` if it has done more."""
+    changes = snapshots.changes_in(workspace.cwd, before)
+    if changes.modified or changes.removed:
+        raise NotPrepared("its setup has to start again in a new folder, without being traced")
+    for path in (*(workspace.cwd / name for name in changes.created), *workspace.tmp.iterdir()):
+        if path.is_dir() and not path.is_symlink():
+            remove_tree(path)
+        else:
+            path.unlink()
 
 
 def _move_in(found: Virtualenv, copy: Path, cwd: Path, places: Sequence[str]) -> None:

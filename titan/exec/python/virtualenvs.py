@@ -68,6 +68,11 @@ class Virtualenv:
         return self.root / (FILES if self.contents.kind == "snapshot" else VENV)
 
     @property
+    def short_id(self) -> str:
+        """What users call it."""
+        return self.digest[:_ID_CHARS]
+
+    @property
     def python(self) -> str:
         """Its interpreter."""
         return str(self.folder / "bin" / "python")
@@ -317,7 +322,7 @@ def _view(environment: Virtualenv) -> EnvironmentView:
     with contextlib.suppress(OSError):
         used_ms = (environment.root / _MARK).stat().st_mtime_ns // 1_000_000
     return EnvironmentView(
-        id=environment.digest[:_ID_CHARS],
+        id=environment.short_id,
         state="ready",
         kind="setup" if contents.kind == "snapshot" else contents.kind,
         source=public_text(contents.source),

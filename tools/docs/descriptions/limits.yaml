@@ -672,6 +672,9 @@ Worker and SDK internals:
   LAYERS_FREE_MAX: Reusable Python layers
   IMAGES_REMEMBERED_MAX: Container image names cached
   PROJECT_BUILDS_MAX: Installed projects cached per worker
+  SETUP_PATHS_MAX: Paths that a cached `setup` may use outside the job's folder
+  SETUP_REPORT_BYTES_MAX: Size of the list of all paths that a cached `setup` uses
+  SETUPS_UNTRACEABLE_MAX: Setups that a worker remembers as untraceable
   BUILD_FAILURES_MAX: Failed builds remembered per worker
   BUILD_TEXT_CHARS_MAX: Description of a build
   ENVIRONMENTS_LISTED_MAX: Environments in one listing
