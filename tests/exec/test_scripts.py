@@ -163,7 +163,20 @@ SHELL_TEXTS = {
     "unset TITAN_OUTPUT\nfalse\ntrue": "line 2 exited with 1",
     "if false; then\n:\nfi\nfalse || true\n! true\nwhile false; do :; done": "",
     "i=0\n((i++))\n[ $i = 0 ]\n[[ $i = 0 ]]\ntest $i = 0\necho $i": "",
-    "(false; true)\nx=$(false; true)\nfalse | true\necho": "",
+    "(false; true)\nx=$(false; true)\necho": "",
+    "cat missing | gzip > out.gz": "stage 1 of the pipe in line 1 exited with 1",
+    "echo a\necho | (exit 3) | cat\necho $_ $? ${PIPESTATUS[*]}\nfalse | cat": (
+        "stage 2 of the pipe in line 2 exited with 3"
+    ),
+    "set -aeux; IFS=:\nfalse | cat\nenv | grep TITAN_PIPE || :": (
+        "stage 1 of the pipe in line 2 exited with 1"
+    ),
+    "trap 'echo bye $?' EXIT\nfalse | cat": "stage 1 of the pipe in line 2 exited with 1",
+    "false | while read -r x; do :; done\necho": "stage 1 of the pipe in line 1 exited with 1",
+    "yes | head -1\necho a | cat\nmkdir -p d; echo $_; exit 0": "",
+    "set -o pipefail\nfalse | cat || true": "",
+    "set -v\necho a | cat": "",
+    "echo a | cat; kill $$": "",
     "set -e\necho 1\nfalse\necho 2": "",
     "echo 1\nexit 3": "",
     "echo 1\nfalse": "",

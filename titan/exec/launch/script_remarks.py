@@ -3,7 +3,9 @@
 A shell goes on after a line that has failed, and takes the line ends of Windows for text. The last failed
 line of a `command` of several lines, or of a `.sh` file, is noted by an ERR trap, which bash sets before it
 reads them: the text, its line numbers and its own traps stay as they are. Subshells, functions, conditions,
-`||` and `!` do not set it off, and what asks a question may be answered with no. Other shells note nothing.
+`||` and `!` do not set it off, and what asks a question may be answered with no. The first pipe that
+hides a failed stage is noted by DEBUG and EXIT traps, which only a script with a pipe gets, since they cost
+time at every command. Other shells note nothing.
 """
 
 from __future__ import annotations
@@ -15,41 +17,52 @@ from pathlib import Path
 from typing import Final
 
 from titan.exec.launch.shebang import SHELLS, shebang_of
+from titan.spec import editions
 from titan.spec.model import JobSpec
 
 _START_FILE: Final = os.fsencode(Path(__file__).with_name("note_failed_line.sh"))
+_START_FILE_FOR_PIPES: Final = os.fsencode(Path(__file__).with_name("note_failed_pipe.sh"))
 _BASH_ENV: Final = b"BASH_ENV"
-_NOTE_SUFFIX: Final = ".line"
 _NOTE_BYTES_MAX: Final = 4096
 _NUMBER: Final = re.compile(rb"\d+")
-_LOOKED_AT_BYTES: Final = 4096  # who saves one line with the line ends of Windows does so with all
+_LOOKED_AT_BYTES: Final = 1 << 16  # of a script file
+# With pipefail the ERR trap sees every stage, and `set -v` would print the DEBUG trap at each command.
+_NO_PIPE_TRAP: Final = re.compile(rb"(?:\bset|\A#!)[^\n;]* -(?:[a-z]*o pipefail|[a-z]*v|o verbose)")
 _WINDOWS: Final = b"\r\n"
 _EXCEPTION: Final = re.compile(r"[A-Za-z_][\w.]*(?:: .*)?")
 _FRAME: Final = '  File "'
 
 
 def watch(spec: JobSpec, env: dict[bytes, bytes], *, cwd: Path) -> None:
-    """Have the job's bash note lines that fail."""
-    if not _has_lines(spec) or _BASH_ENV in env or _is_expanded(_START_FILE):
+    """Have the job's bash note lines and pipe stages that fail."""
+    if not _is_watched(spec) or _BASH_ENV in env or _is_expanded(_START_FILE):
         return
-    if _is_for_bash(_head(cwd / spec.file) if spec.file else spec.shell):
-        env[_BASH_ENV] = _START_FILE
+    text = _head(cwd / spec.file) if spec.file else spec.shell
+    if _is_for_bash(text):
+        hides_stages = b"|" in text and not (spec.strict or _NO_PIPE_TRAP.search(text))
+        env[_BASH_ENV] = _START_FILE_FOR_PIPES if hides_stages else _START_FILE
 
 
 def remark_on(spec: JobSpec, *, cwd: Path, output: Path, exit_code: int) -> str:
     """What to say of a job that has ended; "" when there is nothing."""
     if _has_windows_lines(spec, cwd):
         return f"{spec.file or 'its command'} has Windows line endings (CRLF), which shells do not support"
-    if not _has_lines(spec):
+    if not _is_watched(spec):
         return ""
-    status, line = _take_note(output.with_name(output.name + _NOTE_SUFFIX))
+    status, line = _failed_line(_take_note(output, ".line"))
+    pipe_line, *stages = _take_note(output, ".pipe") or [0]
     if line and spec.strict:
         return f"line {line} of its command failed" if exit_code else ""
-    if not line or status == exit_code:
-        return ""  # it was the last one
+    if line and status != exit_code:  # else it was the last one
+        what = f"line {line}"
+    elif any(stages):
+        stage, status = next(one for one in enumerate(stages, 1) if one[1])
+        what = f"stage {stage} of the pipe in line {pipe_line or 1}"
+    else:
+        return ""
     if spec.file:
-        return f"line {line} of {spec.file} exited with {status} and the script continued"
-    return f"line {line} exited with {status} and the command continued"
+        return f"{what} of {spec.file} exited with {status} and the script continued"
+    return f"{what} exited with {status} and the command continued"
 
 
 def _is_for_bash(text: bytes) -> bool:
@@ -57,10 +70,13 @@ def _is_for_bash(text: bytes) -> bool:
     return shebang_of(text).program in (b"", b"sh", b"bash")
 
 
-def _has_lines(spec: JobSpec) -> bool:
-    """Whether it is a script of a shell with more than one line, as far as the declaration tells."""
-    is_text = b"\n" in spec.shell and b"\n" in spec.shell.strip()
-    return spec.type == "run" and (is_text or spec.file.endswith(".sh"))
+def _is_watched(spec: JobSpec) -> bool:
+    """Whether it is a shell script with several lines or a pipe, as far as the declaration tells."""
+    if spec.type != "run":
+        return False
+    if spec.file.endswith(".sh") or (b"\n" in spec.shell and b"\n" in spec.shell.strip()):
+        return True
+    return not spec.strict and editions.has_pipe(spec.shell)
 
 
 def _head(path: Path) -> bytes:
@@ -86,19 +102,27 @@ def _has_windows_lines(spec: JobSpec, cwd: Path) -> bool:
     return _WINDOWS in head and is_shell
 
 
-def _take_note(path: Path) -> tuple[int, int]:
+def _failed_line(note: list[int]) -> tuple[int, int]:
     """Status and number of the line that was noted; zeros when none was."""
+    if len(note) < 2:
+        return 0, 0
+    status, line, *callers = note
+    # In a function or a file the line counts in which that was called; 0 called the script itself.
+    outer = [caller for caller in callers if caller]
+    return status, outer[-1] if outer else line
+
+
+def _take_note(output: Path, suffix: str) -> list[int]:
+    """The numbers that a trap has written beside the job's output file."""
+    path = output.with_name(output.name + suffix)
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
-        return 0, 0
+        return []
     try:
-        status, line, *callers = map(int, _NUMBER.findall(os.read(fd, _NOTE_BYTES_MAX)))
-        # In a function or a file the line counts in which that was called; 0 called the script itself.
-        outer = [caller for caller in callers if caller]
-        return status, outer[-1] if outer else line
-    except (OSError, ValueError):
-        return 0, 0
+        return list(map(int, _NUMBER.findall(os.read(fd, _NOTE_BYTES_MAX))))
+    except OSError:
+        return []
     finally:
         os.close(fd)
         with contextlib.suppress(OSError):
