@@ -35,6 +35,7 @@ JOB_SPEC_BYTES_MAX: Final = 64 * KIB  # arguments and environment; larger data i
 PARENTS_PER_JOB_MAX: Final = 100_000
 NAME_CHARS_MAX: Final = 128
 RETRIES_MAX: Final = 1000
+PREPARATION_RETRIES_MAX: Final = 3  # in edition 2, as many as edition 1 has by default
 EXPRESSION_CHARS_MAX: Final = 4096  # a condition; whoever needs more writes a job
 EXPRESSION_DEPTH_MAX: Final = 64  # bounds the evaluator's stack
 EXPRESSION_DATA_BYTES_MAX: Final = 1 * MIB  # outputs that one expression may ask about

@@ -205,6 +205,25 @@ def test_a_deterministic_failure_is_not_retried(
     assert machine.states(run) == {"a": "FAILED"}
 
 
+@pytest.mark.parametrize(
+    ("version", "fields", "attempts"),
+    [
+        (8, {"edition": 2}, 4),
+        (8, {"strict": True}, 4),
+        (8, {}, 1),
+        (7, {"strict": True}, 1),
+    ],
+)
+def test_edition_2_retries_a_failed_preparation_without_retries(
+    version: int, fields: dict[str, object], attempts: int
+) -> None:
+    machine = MachineDriver(version=version)
+    run = machine.submit([job("a", retries=0, retry_backoff_ms=0, **fields)])
+    while machine.states(run) == {"a": "PENDING"}:
+        machine.run_job(run, "a", exit_code=-1, cause="not_prepared")
+    assert (machine.states(run), machine.view(run, "a").attempts) == ({"a": "FAILED"}, attempts)
+
+
 def test_a_timeout_is_a_failure_that_may_be_retried(machine: MachineDriver) -> None:
     run = machine.submit([job("a", retries=1, retry_backoff_ms=0)])
     machine.run_job(run, "a", exit_code=143, cause="timeout")

@@ -71,6 +71,12 @@ def test_more_memory_for_a_retry_that_never_happens_is_refused() -> None:
     )
 
 
+@pytest.mark.parametrize("fields", [BOX, "requirements: [six]", "python: python3.12"])
+def test_a_program_that_needs_preparing_names_its_edition(fields: str) -> None:
+    (job,) = jobs_in(f"edition: 2\njobs: [{{id: a, command: [x], {fields}}}]")
+    assert (job.edition, job.retries) == (2, 0)
+
+
 def test_the_written_form_keeps_the_meaning() -> None:
     jobs = jobs_in(
         f"edition: 2\njobs: [{{id: a, command: x | y, {BOX}}}, {{id: b, command: [x], retries: 3}},"

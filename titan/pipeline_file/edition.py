@@ -14,6 +14,7 @@ from titan.spec.problems import Place, Problems
 _NO_SHELL: Final = re.compile(rb"#!(?![^\n]*sh\b)")
 _SETS_ERREXIT: Final = re.compile(rb"(?:^\s*set|\A#!)[^\n;]* (?:-[a-z]*e|-o errexit)", re.MULTILINE)
 _SETS_PIPEFAIL: Final = re.compile(rb" -[a-zA-Z]*o pipefail")
+_PREPARED: Final = ("image", "environment", "requirements", "requirements_file", "python", "setup")
 _ADVICE: Final = f"with `edition: {editions.STRICT}`"
 
 
@@ -36,7 +37,7 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
         attrs = read.attrs
         if attrs.get("shell"):
             attrs["strict"] = True  # also for `shell: bash`, which is strict in GitHub Actions
-        if _needs_workers_to_know(attrs):
+        if _names_edition(attrs):
             attrs["edition"] = edition
         if _is_retried(attrs):
             if attrs.get("on_oom") and "retries" not in attrs:
@@ -50,9 +51,12 @@ def _is_retried(attrs: Mapping[str, Any]) -> bool:
     return bool(attrs.get("type", "run") == "run")
 
 
-def _needs_workers_to_know(attrs: Mapping[str, Any]) -> bool:
-    """`strict` covers neither health checks nor the shell of an image. Other jobs do not name their
-    edition, so that they still run on clusters and workers of version 7."""
+def _names_edition(attrs: Mapping[str, Any]) -> bool:
+    """`strict` covers neither health checks, nor the shell of an image, nor the retried preparation
+    of a job without a shell. Other jobs do not name their edition, so that they still run on
+    clusters and workers of version 7."""
+    if _is_retried(attrs) and not attrs.get("shell") and any(map(attrs.get, _PREPARED)):
+        return True
     health = attrs.get("health")
     check = b"" if health is None else health.shell
     if attrs.get("isolation") == "container":

@@ -348,7 +348,7 @@ class JobSpec(
     watch: Annotated[Since7[tuple[str, ...] | None], NoInput(ALL, old_workers=True)] = None
     # services of its namespace whose addresses it gets
     uses: Annotated[Since7[tuple[JobId, ...]], IsInput(ALL, old_workers=True)] = ()
-    # of its file, where `strict` is not enough: for the shell of an image, and for a health check
+    # of its file, where `strict` is not enough: see `titan/pipeline_file/edition.py`
     edition: Annotated[Since8[int], IsInput(ALL)] = 1
 
 

@@ -442,9 +442,13 @@ def _fail(
         reason = f"rank {rank}: {reason}"
     pointless = _POINTLESS if turn.state.version >= Since.UNSTORABLE_RESULTS else ("start_failed",)
     is_deterministic = cause in pointless or job.exit_code in policy.no_retry_exit_codes
-    if is_deterministic or not policy.retries:
+    retries = policy.retries
+    if cause == "not_prepared" and turn.state.version >= Since.PREPARATION_RETRIES:
+        retries = policy.preparation_retries
+    is_spent = job.retries_used >= retries
+    if is_deterministic or (is_spent and not policy.retries):
         jobs.end(turn, run, job, to=JobState.FAILED, reason=reason)
-    elif job.retries_used >= policy.retries:
+    elif is_spent:
         jobs.end(turn, run, job, to=JobState.DEAD, reason=reason)
     else:
         job.reason = reason

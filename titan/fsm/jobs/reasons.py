@@ -147,7 +147,9 @@ def _held(job: Job, *, now_ms: int) -> str:
     if not job.retries_used:
         is_due = not asks_for_worker(job) and not policy_of(job).delay_ms
         return msg("about to start") if is_due else f"delayed until {until}"
-    return f"retry {job.retries_used} of {policy_of(job).retries} at {until}, after: {job.reason}"
+    policy = policy_of(job)
+    retries = policy.retries if job.retries_used <= policy.retries else policy.preparation_retries
+    return f"retry {job.retries_used} of {retries} at {until}, after: {job.reason}"
 
 
 def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str:

@@ -11,6 +11,8 @@ from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job
 from titan.fsm.state.records import Service
 from titan.ids import JobId
+from titan.limits import PREPARATION_RETRIES_MAX
+from titan.spec import editions
 from titan.spec.model import JobSpec
 from titan.spec.service import HealthSpec, ReplicasSpec, RestartSpec
 
@@ -25,6 +27,18 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
     retry_backoff_cap_ms: int = 60_000
     no_retry_exit_codes: tuple[int, ...] = ()
     type: str = "run"
+    strict: bool = False
+    edition: int = editions.FIRST
+
+    @property
+    def preparation_retries(self) -> int:
+        """The retries after a failure to prepare the job, such as a failed image pull.
+
+        Edition 2 drops the retries of a job's own failures only. Its shell commands carry `strict`
+        instead of the edition, so that a cluster of version 7 accepts them.
+        """
+        is_spared = self.strict or self.edition >= editions.STRICT
+        return max(self.retries, PREPARATION_RETRIES_MAX) if is_spared else self.retries
 
 
 class ServicePolicy(msgspec.Struct, frozen=True, gc=False):

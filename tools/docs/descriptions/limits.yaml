@@ -5,6 +5,7 @@ Pipelines:
   NODES_MAX: Nodes per job
   NAME_CHARS_MAX: Name length
   RETRIES_MAX: Retries per job
+  PREPARATION_RETRIES_MAX: Retries of a failed image pull or download in edition 2, unless `retries` is higher
   DURATION_MS_MAX: Any duration
   JOB_LIMIT_MAX: Any value in a job's `limits`
   FOREACH_INSTANCES_MAX: Instances per `foreach`
