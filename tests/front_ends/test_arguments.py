@@ -35,7 +35,7 @@ from titan.master.http.routes import ENDPOINTS
 from titan.sdk.transport.retry import Transport
 from titan.security.permissions import EVERYBODY
 from titan.spec.model import ScheduleSpec
-from titan.wire.messages import Read, ReadDone, Write
+from titan.wire.messages import ClusterInfo, GetCluster, MasterInfo, Read, ReadDone, Write
 
 UNCHECKED = {
     f"{line.partition(':')[0]}: {name}"
@@ -45,6 +45,7 @@ UNCHECKED = {
 }
 # These examine the machine, start programs or take over the terminal.
 NOT_INVOKED = {"doctor", "mcp", "top", "run", "exec", "checkout", "sync", "login", "crontab"}
+SENT = "a command or message was sent"
 RUN = "r-" + "0" * 19 + "1"
 TEXTS = ("x", RUN, "7m", "k=7", "7GB", "@daily", "Asia/Tokyo", "2020-01-02", "https://x.invalid", "7",
          "FAILED", "cpus=7", "X=7", "s3://bucket/x", "/x", "local", "viewer", "x:7", "X",
@@ -80,12 +81,22 @@ class Recorder:
 
     async def stop_at(self, message, *_, **__):
         self.note(message)
+        self.asked.append(SENT)
         raise Enough
 
     async def call(self, message, **_):
         if isinstance(message, Read):
             found = self.read(queries.decode_query(message.query))
             return ReadDone(index=1, value=msgspec.msgpack.encode(found))
+        if isinstance(message, GetCluster):
+            master = MasterInfo(
+                address="x:7",
+                role="leader",
+                version=commands.VERSION,
+                cluster_version=commands.VERSION,
+                id="",
+            )
+            return ClusterInfo(cluster_id="x", leader="x:7", masters=(master,))
         if isinstance(message, Write):
             message = commands.decode_client_command(message.command)
         return await self.stop_at(message)
@@ -109,16 +120,15 @@ def recorder(monkeypatch, tmp_path):
     def refuse(*_, **__):
         raise Enough
 
-    async def latest(*_):
-        return commands.VERSION
+    async def listens(_):
+        return True
 
     monkeypatch.setattr(Transport, "retry", retry)
     monkeypatch.setattr(Transport, "scoped", lambda _, message, __: message)
-    monkeypatch.setattr(Transport, "cluster_version", latest)
     monkeypatch.setattr(Transport, "_dial", refuse)
     monkeypatch.setattr(socket.socket, "connect", refuse)
     monkeypatch.setattr(socket, "getaddrinfo", refuse)
-    monkeypatch.setattr(ask, "anyone_listens", latest)
+    monkeypatch.setattr(ask, "anyone_listens", listens)
     monkeypatch.setattr(time, "time", lambda: 1.8e9)
     monkeypatch.setattr(time, "time_ns", lambda: 18 * 10**17)
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -129,10 +139,14 @@ def recorder(monkeypatch, tmp_path):
     return found
 
 
+def reach(asked):
+    return SENT in asked, len(asked)
+
+
 def has_effect(asked, base, variants):
     """Whether a variant gets as far as `base` does and asks something else, and not by chance."""
     return any(
-        (other := asked(variant)) and other != base and len(other) >= len(base) and other == asked(variant)
+        (other := asked(variant)) != base and reach(other) >= reach(base) and other == asked(variant)
         for variant in variants
     )  # fmt: skip
 
@@ -148,7 +162,11 @@ def commands_below(command, seen):
         inspect.unwrap(command.callback).__module__.rpartition(".")[2] if command.callback else ""
     )
     connects = any(one.name == "masters" and not one.expose_value for one in command.params)
-    if connects and module not in NOT_INVOKED:
+    # A group that only borrows the options of a subcommand is checked there.
+    borrows = (
+        isinstance(command, click.Group) and not inspect.signature(command.callback).parameters
+    )
+    if connects and not borrows and module not in NOT_INVOKED:
         yield f"{module}.{command.callback.__name__}", command
     if isinstance(command, click.Group):
         ctx = click.Context(command)
@@ -199,11 +217,11 @@ def unused(asked, least, variants):
 
     def bases():
         yield least
-        reach = len(asked(least))
+        so_far = reach(asked(least))
         yield from ({k: v for k, v in least.items() if k != name} for name in least)
         for name, values in variants.items():
             more = ({**least, name: value} for value in values)
-            yield from itertools.islice((one for one in more if len(asked(one)) > reach), 1)
+            yield from itertools.islice((one for one in more if reach(asked(one)) > so_far), 1)
 
     left = list(variants)
     for base in bases():
