@@ -746,7 +746,9 @@ SIGN_IN_TRIES_NAME_MAX: Final = (
 )
 SIGN_IN_TRIES_ADDRESS_MAX: Final = 200  # from one address, behind which a whole company may be
 DAY_MS: Final = 24 * 3600 * 1000
-AUTHORITY_DAYS: Final = 3650  # longer than a cluster goes without `titan ca rotate`, one hopes
+AUTHORITY_DAYS: Final = (
+    3650  # longer than a cluster goes without `titan cluster ca rotate`, one hopes
+)
 WORKER_CERTIFICATE_DAYS: Final = 30  # workers may be off for weeks
 CERTIFICATE_SOON_DAYS: Final = 15  # before its end people are told; of short lives a sixth
 PERSON_CERTIFICATE_DAYS: Final = 365  # then people sign in again

@@ -67,7 +67,7 @@ async def test_every_failure_is_shown_and_affects_only_itself(single, tmp_path):
         await until(client.list_channels, lambda found: found[0].problem and found[1].told_ms)
         await until(client.list_backup_plans, lambda found: found[0].problem)
         assert ops.got[0]["title"] == "Trigger load.file failed"
-        assert ops.got[0]["message"].endswith("titan triggers show load.file")
+        assert ops.got[0]["message"].endswith("titan triggers get load.file")
         assert "no such folder" in await cli(single, "triggers", "list")
         assert "503" in await cli(single, "channels", "list")
         findings = json.loads(await cli(single, "doctor", "--json", code=1))

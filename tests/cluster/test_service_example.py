@@ -50,4 +50,4 @@ async def test_the_readme_is_true(shared: Cluster) -> None:
     assert run_of_second is not None
     assert "rolled back: hello" in broken
     assert run_of_second[1] in after
-    assert stopped == "STOPPED: DAG-hello\n"
+    assert stopped == "service hello is stopped\n"

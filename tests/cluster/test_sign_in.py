@@ -126,7 +126,7 @@ async def test_whom_the_provider_knows_gets_in_as_the_claims_say(signing: Signin
         assert (await browser.get(f"{signing.page}/api/v1/session")).status == 200
         await signing.titan("sign-in", "remove")
         assert (await browser.get(f"{signing.page}/api/v1/session")).status == 401
-    assert "titan sign-in set" in (await signing.arrives("ann"))["problem"]
+    assert "titan cluster sso set" in (await signing.arrives("ann"))["problem"]
 
 
 async def nobody_is_signed_in_by_a_link(signing: Signing) -> None:

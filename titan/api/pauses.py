@@ -93,5 +93,5 @@ def how_to_resume(run: str, pipeline: str, namespace: str) -> str:
 def how_to_end(pause: PauseView) -> str:
     """The command that ends this pause."""
     if pause.is_over_budget:
-        return "titan storage prune, or titan storage set"
+        return "titan cluster storage prune, or titan cluster storage set"
     return how_to_resume(pause.run, pause.pipeline, pause.namespace)

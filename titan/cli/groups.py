@@ -1,15 +1,18 @@
-"""Groups of commands that answer a wrong word with the right one, and values that begin with a minus."""
+"""Nouns and their verbs: from the typed words to a command, or to the one that was probably meant."""
 
 from __future__ import annotations
 
+import copy
 import difflib
 import re
 import sys
-from typing import Final
+from typing import Any, Final
 
 import click
 
+from titan.cli import aliases
 from titan.errors import UserError
+from titan.spec.file_names import readable
 
 _NEGATIVE: Final = re.compile(r"-\.?[0-9]")
 
@@ -20,8 +23,7 @@ _ELSEWHERE: Final = {
     "ps": ("list", "status"),
     "rm": ("delete", "remove", "revoke", "cancel"),
     "del": ("delete", "remove"),
-    "remove": ("delete",),
-    "delete": ("remove", "revoke", "cancel"),
+    "delete": ("remove", "disable", "cancel"),
     "create": ("set", "save", "publish", "deploy"),
     "new": ("set", "save"),
     "add": ("set", "save", "publish", "create"),
@@ -30,11 +32,13 @@ _ELSEWHERE: Final = {
     "cat": ("get", "logs"),
     "read": ("get",),
     "download": ("get", "artifacts"),
-    "push": ("publish", "upload"),
-    "describe": ("show", "status"),
-    "inspect": ("show", "status"),
-    "info": ("show", "status"),
-    "get": ("show", "status"),
+    "push": ("publish", "artifacts"),
+    "describe": ("get", "status"),
+    "inspect": ("get", "status"),
+    "info": ("get", "status"),
+    "get": ("status", "list"),
+    "show": ("status", "list"),
+    "view": ("get", "status"),
     "start": ("run", "resume", "up"),
     "trigger": ("run",),
     "submit": ("run", "deploy"),
@@ -48,8 +52,7 @@ _ELSEWHERE: Final = {
     "log": ("logs",),
     "tail": ("logs",),
     "explain": ("why",),
-    "server": ("node", "up"),
-    "master": ("node",),
+    "server": ("master", "up"),
     "masters": ("cluster",),
     "agent": ("worker", "agents"),
     "nodes": ("workers",),
@@ -66,7 +69,7 @@ _ELSEWHERE: Final = {
 TOPICS: Final = {
     "login": ("auth", "authenticate", "authentication", "signin"),
     "logout": ("signout",),
-    "sign-in": ("sso", "oidc", "oauth", "openid"),
+    "cluster sso": ("sso", "oidc", "oauth", "openid"),
     "users": (
         "role",
         "roles",
@@ -80,7 +83,7 @@ TOPICS: Final = {
     ),
     "users invite": ("invite",),
     "tokens": ("apikey", "api-key", "join"),
-    "ca": ("tls", "mtls", "ssl", "cert", "certs", "certificate", "certificates"),
+    "cluster ca": ("tls", "mtls", "ssl", "cert", "certs", "certificate", "certificates"),
     "channels": (
         "alert",
         "alerts",
@@ -96,9 +99,17 @@ TOPICS: Final = {
     "cluster snapshot": ("snapshot", "snapshots"),
     "cluster retention": ("retention",),
     "cluster": ("ha", "failover", "leader", "quorum", "raft"),
-    "teams": ("quota", "quotas", "share", "shares", "fairshare"),
-    "teams limits": ("limit", "limits", "rate", "rates", "ratelimit", "rate-limit", "concurrency"),
-    "namespaces": ("ns", "tenant", "tenants"),
+    "namespaces set": ("quota", "quotas", "share", "shares", "fairshare"),
+    "namespaces limits": (
+        "limit",
+        "limits",
+        "rate",
+        "rates",
+        "ratelimit",
+        "rate-limit",
+        "concurrency",
+    ),
+    "namespaces": ("ns", "team", "tenant", "tenants"),
     "pools": ("scale", "scaling", "autoscale", "autoscaler", "autoscaling"),
     "workers drain": ("drain",),
     "workers cordon": ("cordon",),
@@ -111,32 +122,163 @@ TOPICS: Final = {
     "doctor": ("troubleshoot", "troubleshooting", "diagnose", "debug", "health"),
     "validate": ("lint", "check"),
     "top": ("monitor", "watch", "queue", "queues"),
-    "storage prune": ("prune", "gc", "clean", "cleanup"),
+    "cluster storage prune": ("prune", "gc", "clean", "cleanup"),
     "graph": ("deps", "dependencies", "undo"),
     "jobs": ("task", "tasks"),
     "install": ("systemd",),
     "run --help": ("gpu", "gpus", "timeout", "retries", "cache", "caching", "env", "environment"),
-    "set --help": ("priority", "preempt", "preemption"),
+    "jobs set --help": ("priority", "preempt", "preemption"),
     "worker --help": ("docker", "podman", "container", "containers", "sandbox"),
-    "node --help": ("metrics", "prometheus", "dashboard", "ui"),
-    "--help": ("config", "configure", "configuration", "settings"),
+    "master --help": ("metrics", "prometheus", "dashboard", "ui"),
+    "help --all": ("config", "configure", "configuration", "settings"),
 }
 
 
+class _Text(click.types.StringParamType):
+    """Words of the command line that are no paths: bytes that are no UTF-8 are written as `\\xe9`."""
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        return readable(str(super().convert(value, param, ctx)))
+
+
+def mount(command: click.Command, path: str, *, root: Group) -> None:
+    """Puts a command and those below it into the tree, at the canonical `path`."""
+    if command.context_class is not click.Context:
+        return
+
+    class Context(click.Context):
+        """Usage and hints name the canonical command, whichever alias was typed."""
+
+        command_path = f"titan {path}"
+
+    command.context_class = Context
+    aliases.add_option_aliases(command, path)
+    for param in command.params:
+        if param.type is click.STRING:
+            param.type = _Text()
+    if isinstance(command, Group):
+        command.path, command.root = path, root
+        for verb, below in command.commands.items():
+            mount(below, f"{path} {verb}", root=root)
+        command.params = command.implied_params()
+
+
 class Group(click.Group):
-    """A group whose error for an unknown command names the one that was probably meant."""
+    """A noun. It has no options or behavior of its own: without a verb, it means the verb `bare`."""
+
+    def __init__(self, *args: Any, bare: str = "list", **settings: Any) -> None:
+        super().__init__(*args, **settings)
+        self.bare, self.path, self.root = bare, "", self
+
+    def canonical(self, name: str) -> click.Command | None:
+        """The command of this name, without regard to aliases."""
+        return self.commands.get(name)
+
+    def at(self, path: str) -> click.Command:
+        """The command at a canonical path below this one."""
+        first, _, rest = path.partition(" ")
+        found = self.canonical(first)
+        assert found is not None, path
+        return found.at(rest) if rest and isinstance(found, Group) else found
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """The command of a canonical name or an alias. `ctx.info_name` has the noun as it was typed."""
+        typed = (ctx.info_name or "").removeprefix("titan").strip() if self.path else ""
+        for name in dict.fromkeys((cmd_name, aliases.VERBS.get(cmd_name, cmd_name))):
+            for noun in (typed or self.path, self.path):
+                if path := aliases.COMMANDS.get(f"{noun} {name}".strip()):
+                    return self.root.at(path)
+            if found := self.canonical(name):
+                return found
+        return None
+
+    def named(self, ctx: click.Context, name: str) -> click.Command:
+        """`get_command`, which raises `UserError` with a suggestion when there is none."""
+        found = self.get_command(ctx, name)
+        if found is None:
+            hint = self._meant(ctx, name) or f"{ctx.command_path} --help"
+            raise UserError(f"No such command {name!r}", hint=hint)
+        return found
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """The command of the first word. Raises `UserError` when there is none."""
-        name = args[0]
-        is_known = self.get_command(ctx, name) is not None
-        if is_known or ctx.resilient_parsing or name.startswith("-"):
+        """The verb that the words name or imply, with its words; a noun only for help and completion."""
+        name, *rest = args
+        if name.startswith("-") or (ctx.resilient_parsing and not self.get_command(ctx, name)):
             return super().resolve_command(ctx, args)
-        raise UserError(
-            f"No such command {name!r}", hint=self._meant(ctx, name) or f"{ctx.command_path} --help"
-        )
+        found = self.named(ctx, name)
+        if isinstance(found, Group):
+            inner = found.context_class(
+                found, parent=ctx, info_name=name, resilient_parsing=ctx.resilient_parsing
+            )
+            if words := found._verb_first(inner, rest):
+                return found.resolve_command(inner, words)
+        return name, found, rest
+
+    def _verb_first(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """The words after this noun, starting with the verb; none if they ask for the noun's help."""
+        options = {flag: one for one in self.params for flag in one.opts if flag.startswith("-")}
+        at, flags = 0, {}
+        while at < len(args) and (flag := args[at].partition("=")[0]) in options:
+            flags[flag] = at
+            at += 1 if getattr(options[flag], "is_flag", False) or "=" in args[at] else 2
+        word = args[at] if at < len(args) else "-"
+        if word in ctx.help_option_names:
+            return []
+        if not word.startswith("-") and not self._is_argument(ctx, word, args):
+            verb = self.get_command(ctx, word)
+            if verb is not None and "--json" in flags and "--json" not in _flags(verb):
+                args, at = [*args[: flags["--json"]], *args[flags["--json"] + 1 :]], at - 1
+            return [word, *args[:at], *args[at + 1 :]]
+        if ctx.resilient_parsing:
+            return []
+        implied = aliases.IMPLIED_VERBS.get(self.path)
+        is_bare = not implied or flags.keys() <= _flags(self.commands[self.bare])
+        return [implied if implied and not is_bare else self.bare, *args]
+
+    def _is_argument(self, ctx: click.Context, word: str, args: list[str]) -> bool:
+        """`titan jobs RUN` works for every RUN, also a pipeline that has the name of a verb."""
+        if not any(isinstance(one, click.Argument) for one in self.params):
+            return False
+        if self.get_command(ctx, word) is None:
+            return True
+        if ctx.resilient_parsing:
+            return False
+        bare = self.commands[self.bare]
+        try:
+            _, extra, _ = bare.make_parser(click.Context(bare, parent=ctx)).parse_args([*args])
+        except click.UsageError:
+            return False
+        return not extra and not set(args) & set(ctx.help_option_names)
+
+    def implied_params(self) -> list[click.Parameter]:
+        """What the noun accepts without a verb, for its help and for completion."""
+        params = [
+            one
+            for one in self.commands[self.bare].params
+            if isinstance(one, click.Option) or one.required
+        ]
+        if implied := aliases.IMPLIED_VERBS.get(self.path):
+            known = _flags(self.commands[self.bare])
+            for one in map(copy.copy, self.commands[implied].params):
+                if isinstance(one, click.Option) and one.opts[0] not in known:
+                    one.hidden = True
+                    params.append(one)
+        return params
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        """The verb comes first."""
+        return ["[COMMAND] [ARGS]..." if self.path else "COMMAND [ARGS]..."]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """The verbs, then the options of the one that is meant without a verb."""
+        self.format_commands(ctx, formatter)
+        rows = [row for one in self.get_params(ctx) if (row := one.get_help_record(ctx))]
+        with formatter.section(f"Options of `{self.bare}`, the default command"):
+            formatter.write_dl(rows)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Lists the subcommands, wrapping long summaries that Click would truncate."""
@@ -153,10 +295,10 @@ class Group(click.Group):
             return "did you mean `titan --version`?"
         known = self.list_commands(ctx)
         folded = name.lower()
-        if folded in ("list", "ls") and "list" not in known and self.invoke_without_command:
-            return f"did you mean `{ctx.command_path}`?"
+        if folded in ("list", "ls") and self.path:
+            return f"did you mean `{ctx.command_path} {self.bare}`?"
         near = [word for word in _ELSEWHERE.get(folded, ()) if word in known][:1]
-        if not near and ctx.parent is None:
+        if not near and not self.path:
             near = [command for command, words in TOPICS.items() if folded in words]
         near = near or difflib.get_close_matches(folded, known, n=2, cutoff=0.6)
         return (
@@ -164,6 +306,10 @@ class Group(click.Group):
             if near
             else ""
         )
+
+
+def _flags(command: click.Command) -> set[str]:
+    return {flag for param in command.params for flag in param.opts}
 
 
 class ValueCommand(click.Command):

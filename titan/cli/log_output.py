@@ -35,7 +35,7 @@ class LogOutput(NamedTuple):
     level: str = "info"
     format: str = "lines"
     file: Path | None = None  # stderr without one
-    file_mb: int = 50
+    file_mb: float = 50
     files: int = 5
 
     def set_up(self) -> None:
@@ -49,7 +49,7 @@ class LogOutput(NamedTuple):
         if self.file is None:
             return _unbuffered(sys.stderr)
         try:
-            return BoundedFile(self.file, bytes_max=self.file_mb * MIB, files=self.files)
+            return BoundedFile(self.file, bytes_max=int(self.file_mb * MIB), files=self.files)
         except OSError as error:
             raise UserError(f"cannot log to {self.file}: {error.strerror}") from None
 

@@ -19,10 +19,9 @@ import click
 
 from titan import __version__
 from titan.cli import output
-from titan.cli.groups import Group
+from titan.cli.groups import Group, mount
 from titan.cli.text import Styled
 from titan.errors import TitanError
-from titan.spec.file_names import readable
 from titan.spec.problems import nearest
 
 EXIT_INTERNAL: Final = 70
@@ -47,99 +46,64 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("validate", "submit.validate", "Check pipeline files for errors."),
         Entry("run", "submit.run", "Run a pipeline, script or command and wait for it."),
         Entry("deploy", "submit.run", "Submit a pipeline, script or command without waiting."),
-        Entry("pipelines", "saved.pipelines", "Manage saved pipelines and sync them from Git."),
-        Entry("schedules", "saved.schedules", "Manage cron schedules and backfills."),
-        Entry("triggers", "saved.triggers", "Manage webhook and event triggers."),
-        Entry(
-            "services", "control.services", "List, deploy, scale and stop long-running services."
-        ),
+        Entry("wait", "monitor.runs", "Wait for a run and exit with its exit code."),
     ),
-    "Monitor": (
+    "Monitor and control": (
         Entry("status", "monitor.jobs", "Show the status of a run, a job or the cluster."),
         Entry("top", "monitor.top", "Monitor runs, queues and workers live."),
-        Entry("runs", "monitor.runs", "List runs, newest first."),
-        Entry("jobs", "monitor.jobs", "List the jobs of a run."),
+        Entry("runs", "monitor.runs", "List and search runs."),
+        Entry("jobs", "monitor.jobs", "List, add and change the jobs of a run."),
         Entry("logs", "monitor.logs", "Print or follow a job's log."),
         Entry("output", "monitor.outputs", "Print a job's output value.", "output_command"),
         Entry("why", "monitor.why", "Explain why a job or run is not progressing."),
         Entry("graph", "monitor.graph", "Show a run's DAG and edit history, or undo an edit."),
-        Entry("agents", "operate.budgets", "Show agent runs and their stages."),
-        Entry(
-            "channels",
-            "monitor.channels",
-            "Manage alerts and notifications (Slack, email, webhook).",
-        ),
-    ),
-    "Control runs": (
         Entry("cancel", "monitor.jobs", "Cancel a run, or a job and its descendants."),
         Entry("pause", "control.pauses", "Pause a run, a pipeline or all runs."),
         Entry("resume", "control.pauses", "Resume a run, a pipeline or all runs."),
-        Entry("retry", "monitor.jobs", "Retry a finished job."),
         Entry("rerun", "control.rerun", "Rerun the failed jobs of a run."),
-        Entry("dlq", "control.dlq", "Inspect and replay the dead-letter queue."),
+        Entry("retry", "monitor.jobs", "Retry a finished job."),
+        Entry("skip", "control.change", "Skip a job."),
         Entry("gates", "control.gates", "List pending approvals."),
         Entry("approve", "control.gates", "Approve a pending gate."),
         Entry("reject", "control.gates", "Reject a pending gate."),
         Entry("signal", "control.signal", "Send a signal to a run or job."),
-        Entry("note", "control.notes", "Add a note to a run, or list its notes."),
-    ),
-    "Debug": (
         Entry("exec", "debug.exec", "Run a command or open a shell in a job.", "exec_command"),
         Entry("checkout", "debug.checkout", "Reproduce a job's folder and command locally."),
+        Entry("notes", "control.notes", "Read and write notes on a run."),
+        Entry("dlq", "control.dlq", "Inspect and replay the dead-letter queue."),
+        Entry("agents", "operate.budgets", "Show agent runs and their stages."),
     ),
-    "Edit a live run": (
-        Entry("add", "control.change", "Add jobs from a pipeline file to a run."),
-        Entry(
-            "set",
-            "control.change",
-            "Change a job's priority, resources or other settings.",
-            "set_command",
-        ),
-        Entry("skip", "control.change", "Skip a job."),
-        Entry("reroute", "control.change", "Move a job to another worker."),
-    ),
-    "Data": (
-        Entry("artifacts", "data.artifacts", "List, download and publish artifacts."),
-        Entry("upload", "data.artifacts", "Upload a file or project folder."),
+    "Manage": (
+        Entry("pipelines", "saved.pipelines", "Manage saved pipelines and sync them from Git."),
+        Entry("schedules", "saved.schedules", "Manage cron schedules and backfills."),
+        Entry("triggers", "saved.triggers", "Manage webhook and event triggers."),
+        Entry("services", "control.services", "List, deploy, scale and stop long-running services."),
         Entry("secrets", "data.secrets", "Manage secrets for jobs."),
+        Entry("artifacts", "data.artifacts", "List, download and publish artifacts."),
+        Entry("volumes", "data.volumes", "List, snapshot, restore and delete volumes."),
         Entry("store", "data.store", "Read, write and watch the key-value store."),
-        Entry("lock", "data.lock", "Show distributed locks and their holders."),
+        Entry("locks", "data.lock", "Show distributed locks and their holders."),
+        Entry("budgets", "operate.budgets", "Manage budgets for runs and agents."),
+        Entry("channels", "monitor.channels", "Manage alerts and notifications (Slack, email, webhook)."),
     ),
-    "Start a cluster": (
+    "Administer": (
         Entry("up", "servers.up", "Start a local cluster."),
-        Entry("node", "servers.node", "Start a master."),
+        Entry("master", "servers.node", "Start a master.", "node"),
         Entry("worker", "servers.worker", "Start a worker."),
         Entry("install", "servers.install", "Install a master or worker as a systemd service."),
-    ),
-    "Operate a cluster": (
-        Entry("cluster", "operate.cluster", "Manage masters, failover, backup and restore."),
-        Entry("workers", "operate.workers", "List, drain, launch and shut down workers."),
-        Entry(
-            "environments",
-            "operate.environments",
-            "List and remove the environments cached on workers.",
-        ),
-        Entry("volumes", "data.volumes", "List, snapshot, restore and delete volumes."),
-        Entry("pools", "operate.pools", "Manage autoscaling worker pools."),
-        Entry("namespaces", "operate.namespaces", "Manage namespaces (multi-tenancy)."),
-        Entry("teams", "operate.teams", "Manage quotas and fair shares; show rate limits."),
-        Entry("budgets", "operate.budgets", "Manage budgets for runs and agents."),
-        Entry(
-            "storage", "operate.storage", "Show and limit storage usage, and use object storage."
-        ),
-        Entry("doctor", "checkup.doctor", "Run troubleshooting checks and suggest fixes."),
-    ),
-    "Security": (
-        Entry("login", "security.login", "Sign in to a cluster that requires authentication."),
+        Entry("login", "security.login", "Log in to a cluster that requires authentication."),
         Entry("logout", "security.login", "Delete your saved credentials for a cluster."),
         Entry("whoami", "security.login", "Show your identity and permissions."),
+        Entry("cluster", "operate.cluster", "Manage masters, backups, storage, TLS and SSO."),
+        Entry("workers", "operate.workers", "List, drain, launch and shut down workers."),
+        Entry("pools", "operate.pools", "Manage autoscaling worker pools."),
+        Entry("environments", "operate.environments",
+              "List and delete the environments cached on workers."),
+        Entry("namespaces", "operate.namespaces", "Manage namespaces, their quotas and fair shares."),
         Entry("users", "security.access", "Manage users, roles and permissions (RBAC)."),
         Entry("tokens", "security.access", "Manage join tokens and API access tokens."),
-        Entry(
-            "sign-in", "security.sign_in", "Configure single sign-on (SSO) with OIDC.", "sign_in"
-        ),
-        Entry("ca", "security.ca", "Show or rotate the TLS certificate authority (CA)."),
         Entry("audit", "security.audit", "Show the audit log."),
+        Entry("doctor", "checkup.doctor", "Run troubleshooting checks and suggest fixes."),
     ),
     "Tools": (
         Entry("mcp", "tools.mcp", "Start an MCP server for AI assistants."),
@@ -147,27 +111,17 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("completion", "tools.completion", "Print a shell completion script."),
         Entry("help", "tools.help", "Show help for a command.", "help_command"),
     ),
-}
+}  # fmt: skip
 ENTRIES: Final = {entry.name: entry for part in SECTIONS.values() for entry in part}
-
-
-class _Text(click.types.StringParamType):
-    """Words of the command line that are no paths: bytes that are no UTF-8 are written as `\\xe9`."""
-
-    def convert(
-        self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> str:
-        return readable(str(super().convert(value, param, ctx)))
-
-
-def _take_text(command: click.Command) -> None:
-    """Let a command, and those below it, have text where it asks for text."""
-    for param in command.params:
-        if param.type is click.STRING:
-            param.type = _Text()
-    if isinstance(command, click.Group):
-        for each in command.commands.values():
-            _take_text(each)
+# It is three verbs of `notes` in one, so it cannot be an alias of any.
+_HIDDEN: Final = {"note": Entry("note", "control.notes", "")}
+# What `titan --help` shows; `titan help --all` has the rest.
+EVERYDAY: Final = frozenset((
+    "init", "validate", "run", "deploy", "wait",
+    "status", "runs", "logs", "why", "cancel", "rerun", "approve",
+    "pipelines", "schedules", "triggers", "services", "secrets", "artifacts",
+    "up", "login", "cluster", "workers", "namespaces", "users", "doctor",
+))  # fmt: skip
 
 
 class LazyGroup(Group):
@@ -177,43 +131,38 @@ class LazyGroup(Group):
         """All names, in the order of the help."""
         return list(ENTRIES)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+    def canonical(self, name: str) -> click.Command | None:
         """The command, imported now."""
-        entry = ENTRIES.get(cmd_name)
+        entry = ENTRIES.get(name) or _HIDDEN.get(name)
         if entry is None:
             return None
         module = importlib.import_module(f"titan.cli.{entry.module}")
         command = getattr(module, entry.attribute or entry.name)
         assert isinstance(command, click.Command)
-        _take_text(command)
+        mount(command, name, root=self)
         return command
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The help by sections, from the names alone."""
-        width = max(map(len, ENTRIES))
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """The everyday commands by section, from the names alone."""
+        width = max(map(len, EVERYDAY))
         for title, entries in SECTIONS.items():
-            with formatter.section(title):
-                formatter.write_dl([(entry.name.ljust(width), entry.help) for entry in entries])
+            if rows := [
+                (one.name.ljust(width), one.help) for one in entries if one.name in EVERYDAY
+            ]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
 
-@click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    "titan",
+    cls=LazyGroup,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="All commands, configuration and environment variables: titan help --all",
+)
 @click.version_option(__version__, prog_name="titan")
 def cli() -> None:
-    """Titan is a highly available workflow orchestrator and job scheduler.
-
-    \b
-    Examples:
-      titan up                       # start a local cluster
-      titan run -- echo hello        # run a command
-      titan run train.py --epochs 3  # run a script
-      titan init                     # create an example pipeline.yaml
-
-    Configuration comes from options and environment variables: TITAN_MASTERS selects the cluster
-    and TITAN_NAMESPACE the namespace.
-
-    RUN is a run ID, its start or last six characters, or a pipeline's name. Refer to a job as RUN
-    JOB, RUN/JOB, or just JOB for the latest run that has it.
-    """
+    """Titan is a highly available workflow orchestrator and job scheduler. Start with `titan up`, then
+    `titan run -- echo hello`."""
 
 
 def say_error(message: str, *, hint: str = "") -> None:
@@ -255,7 +204,14 @@ def report(error: BaseException) -> int:
             return 0
         case click.ClickException():
             if isinstance(error, click.NoSuchOption) and error.possibilities:
-                near = nearest(error.option_name, error.possibilities)
+                params = error.ctx.command.get_params(error.ctx) if error.ctx else ()
+                shown = [
+                    flag
+                    for one in params
+                    if isinstance(one, click.Option) and not one.hidden
+                    for flag in (*one.opts, *one.secondary_opts)
+                ]
+                near = nearest(error.option_name, shown)
                 meant = [near] if near else None
                 error = click.NoSuchOption(error.option_name, possibilities=meant, ctx=error.ctx)
             say_error(error.format_message(), hint=_usage_hint(error))

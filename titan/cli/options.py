@@ -13,9 +13,10 @@ import click
 from titan.cli import ask, output
 from titan.cli.log_output import FORMATS, LogOutput
 from titan.cli.paths import EXISTING_FILE
+from titan.cli.units import Duration, Size
 from titan.config import split_addresses
 from titan.errors import UserError
-from titan.limits import DURATION_MS_MAX, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
+from titan.limits import DURATION_MS_MAX, MIB, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
 from titan.spec.durations import in_words, seconds_in
 from titan.spec.labels import read_pairs
 from titan.spec.namespaces import VARIABLE, checked_namespace
@@ -152,14 +153,14 @@ def seconds_option(
     about: str,
     least: float = 0,
 ) -> Decorator:
-    """A time in seconds that has a default."""
+    """A duration, converted to seconds, that has a default."""
     return click.option(
         flag,
         name,
-        type=click.FloatRange(min=least),
-        default=default,
+        type=Duration(min_s=least),
+        default=in_words(round(default * 1000)),
         show_default=True,
-        metavar="SECONDS",
+        metavar="DURATION",
         help=about,
     )
 
@@ -216,10 +217,10 @@ def log_options() -> Decorator:
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(command)
         def with_log(
-            *, log_level: str, log_format: str, log_file: Path | None, log_file_mb: int, log_files: int,
+            *, log_level: str, log_format: str, log_file: Path | None, log_file_size: int, log_files: int,
             **others: Any,
         ) -> Any:  # fmt: skip
-            log = LogOutput(log_level, log_format, log_file, log_file_mb, log_files)
+            log = LogOutput(log_level, log_format, log_file, log_file_size / MIB, log_files)
             return command(log=log, **others)
 
         found: Callable[..., Any] = with_log
@@ -229,8 +230,8 @@ def log_options() -> Decorator:
                 show_default=True, help="Number of rotated log files to keep: PATH.1, PATH.2, …",
             ),
             click.option(
-                "--log-file-mb", type=click.IntRange(1, 1_000_000), default=LogOutput().file_mb,
-                show_default=True, help="Rotate the log file at this size, in MiB.",
+                "--log-file-size", type=Size(min_bytes=MIB), default=f"{LogOutput().file_mb}MiB",
+                show_default=True, help="Rotate the log file at this size.",
             ),
             click.option(
                 "--log-file", metavar="PATH", type=click.Path(dir_okay=False, path_type=Path),

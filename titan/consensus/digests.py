@@ -91,7 +91,7 @@ class Digests:
             raise Diverged(
                 f"{found}, and no majority confirmed either",
                 hint="start all masters, so that a majority can decide; "
-                "`titan cluster inspect DIR --diff OTHER_DIR` shows the difference",
+                "`titan cluster inspect DIR --compare OTHER_DIR` shows the difference",
             )
         index, digest = next(reversed(self._ours.items()))
         silent = [peer for peer in self._members.voting_peers if index not in self._theirs[peer]]
@@ -122,7 +122,7 @@ class Digests:
         elif against and not roster.is_majority(len(roster.voters) - against):
             raise Diverged(
                 f"{found}: no majority agrees with this master",
-                hint="`titan cluster inspect DIR --diff OTHER_DIR` shows the difference; replace this "
+                hint="`titan cluster inspect DIR --compare OTHER_DIR` shows the difference; replace this "
                 f"master: `titan cluster remove {self._members.address}`, then start it with an empty "
                 "data directory and --join",
             )

@@ -89,7 +89,7 @@ class Leading:
             is_essential and self._journal.can_take(len(payload) + limits.ENTRY_BYTES_MAX)
         ):
             raise DiskFull(
-                hint="free space in the data directory; `titan storage` shows what uses it"
+                hint="free space in the data directory; `titan cluster storage` shows what uses it"
             )
         self._proposals.put(payload, waiter)
 

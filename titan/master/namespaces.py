@@ -70,7 +70,7 @@ def _kept_out(by: Principal, namespace: str) -> AccessDenied:
             f"a job can access only the namespace of its run, {by.namespace}, not {namespace}"
         )
     own = ", ".join(name for name, rights in by.namespaces.items() if rights)
-    ask = "an admin can grant access with `titan users set --in`"
+    ask = "an admin can grant access with `titan users set --in-namespace`"
     return AccessDenied(
         f"{by.name} has no permissions in the namespace {namespace}",
         hint=f"set --namespace or {VARIABLE} to one of {own}; {ask}" if own else ask,

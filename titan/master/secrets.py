@@ -85,7 +85,7 @@ class Secrets:
             try:
                 await self._keys.get(secret.key)
             except KeyringMissing as error:
-                remove = f"titan secrets remove {plain(name)}{as_option(namespace_of(name))}"
+                remove = f"titan secrets delete {plain(name)}{as_option(namespace_of(name))}"
                 raise KeyringMissing(
                     f"{error}, which the secret {spelt(name)} needs",
                     hint=f"{error.hint}; if it is permanently lost: {remove}",

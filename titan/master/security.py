@@ -395,7 +395,7 @@ class Security:
         address = self._config.listen
         return (
             "This cluster is secure: machines join with a token and users sign in. Valid for one day:",
-            f"  titan node --listen HOST:PORT --data DIR --join {address} --token {master}",
+            f"  titan master --listen HOST:PORT --data DIR --join {address} --token {master}",
             f"  titan worker --data DIR --masters {address} --token {worker}",
             f"  titan login {address} --token {admin}",
             "For more tokens: titan tokens create master|worker, titan users invite NAME",

@@ -90,7 +90,8 @@ REASONS: Final[dict[str, Reason]] = {
         "this certificate was revoked, or belongs to a removed user named {id}", _LOG_IN_AGAIN
     ),
     "signed_out": Reason(
-        "{id} was signed out or has a new password", "titan login HOST:PORT --name {id} --password"
+        "{id} was signed out or has a new password",
+        "titan login HOST:PORT --username {id} --password",
     ),
     "own_authority": Reason(
         "this cluster uses an external CA and does not issue certificates",

@@ -14,7 +14,7 @@ _COMMON = ("--masters", "--namespace", "--json")
 
 
 def render() -> Iterator[str]:
-    """Yields an index for each section of `titan --help`, followed by its commands."""
+    """Yields an index for each section of `titan help --all`, followed by its commands."""
     root = click.Context(cli, info_name="titan")
     status = _child(root, "status")
     common = [row for name, row in _options(status).items() if name in _COMMON]

@@ -106,7 +106,7 @@ def finding(item: ChannelView | TriggerView, *, namespace: str) -> Finding:
     is_recent = time.time() * 1000 - item.last_error_ms < RECENT_MS
     error = output.last_error(item.problem, error=item.last_error, at_ms=item.last_error_ms)
     if isinstance(item, TriggerView):
-        noun, healthy, remedy = "trigger", "no errors", "see its events: titan triggers show"
+        noun, healthy, remedy = "trigger", "no errors", "see its events: titan triggers get"
     else:
         healthy = "last notification delivered" if item.told_ms else "no errors"
         noun, remedy = "channel", "send a test message: titan channels test"
@@ -132,7 +132,7 @@ async def _storage(connection: Connection, namespace: str) -> list[Finding]:
             usage_text(view, resource),
             wrong=resource in nearly_full(view, percent=100),
             note=True,
-            remedy="see what uses it: titan storage",
+            remedy="see what uses it: titan cluster storage",
         )
         for view in msgspec.msgpack.decode(done.value, type=list[StorageView])
         for resource in nearly_full(view)
@@ -146,7 +146,7 @@ def _buckets(locations: Iterable[StorageLocation]) -> Iterator[Finding]:
                 f"object storage {one.location}",
                 one.trouble or f"{one.state}, {counted(one.blobs, 'blob')}",
                 wrong=bool(one.trouble),
-                remedy="titan storage locations",
+                remedy="titan cluster storage locations",
             )
 
 
@@ -167,7 +167,7 @@ def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Findin
             found,
             wrong=bool(one.problem) or late_ms > BACKUP_LATE_MS,
             note=bool(one.left_out_count),
-            remedy="titan cluster backups show"
+            remedy="titan cluster backups get"
             if not one.problem
             else (
                 "fix the cause; the backup is retried automatically, or immediately after "

@@ -16,7 +16,11 @@ from titan.config import DEFAULT_LISTEN
 
 MASTER: Final = "master"
 WORKER: Final = "worker"
-_KINDS: Final = {"node": MASTER, "worker": WORKER}  # by the command that runs them
+_KINDS: Final = {
+    "master": MASTER,
+    "node": MASTER,
+    "worker": WORKER,
+}  # by the command that runs them
 _PROGRAMS: Final = ("titan", "titan.cli.main")
 
 

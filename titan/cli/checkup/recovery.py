@@ -78,4 +78,6 @@ def _capacity(
     if was_down:
         left = output.left(retention.grace_until_ms)
         text = f"runs that expired while the cluster was down are deleted in {left}"
-        yield Finding("retention", NOTE, text, "to keep them: titan cluster retention --for TIME")
+        yield Finding(
+            "retention", NOTE, text, "to keep them: titan cluster retention set --for 30d"
+        )

@@ -1,4 +1,4 @@
-"""`titan set`, `add`, `skip` and `reroute`: changing a run while it lives."""
+"""`titan jobs set`, `add`, `skip` and `reroute`: changing a run while it lives."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from titan.cli.targets import (
     run_named,
     target_named,
 )
+from titan.cli.units import Duration
 from titan.errors import UserError
 from titan.sdk.names import Pick, Target
 from titan.spec.values import is_expression
@@ -32,7 +33,7 @@ def _change_options() -> Decorator:
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
         for option in (
             client_options(json=True),
-            click.option("--note", default="", help="A reason to record in the run's history."),
+            click.option("--reason", "note", default="", help="A reason to record in the run's history."),
             click.option("--if-revision", type=int, default=0, metavar="N",
                          help="Apply the change only if the run is still at revision N."),
         ):  # fmt: skip
@@ -43,16 +44,16 @@ def _change_options() -> Decorator:
 
 
 def _mutate(
-    target: Target, edit: Callable[[str], RunEdits], *, if_revision: int, note: str
+    target: Target, edit: Callable[[str], RunEdits], change: str, *, if_revision: int, note: str
 ) -> None:
     """Change the job that is meant: `edit` makes the change from its id."""
 
-    async def work(client: AsyncClient) -> tuple[str, int]:
+    async def work(client: AsyncClient) -> tuple[str, str, int]:
         run, job = await find(client, target)
-        return run, await client.mutate(run, edit(job), if_revision=if_revision, note=note)
+        return run, job, await client.mutate(run, edit(job), if_revision=if_revision, note=note)
 
-    run, revision = ask.run(about(target, work))
-    say_revision(run, revision)
+    run, job, revision = ask.run(about(target, work))
+    say_revision(run, revision, f"job {job} {change}")
 
 
 def _listed(text: str | None) -> list[str] | None:
@@ -71,15 +72,17 @@ def _pairs(pairs: tuple[str, ...], *, what: str) -> dict[str, str]:
 
 @click.command(name="set")
 @job_arguments()
-@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
-@click.option("--resources", metavar="NAME=N", multiple=True,
+@click.option("--worker-tags", "requirement", metavar="TAG,…", help="Required worker tags.")
+@click.option("--resource", "resources", metavar="NAME=N", multiple=True,
               help="Replace the job's resource requests; may be repeated.")  # fmt: skip
 @click.option(
     "--priority",
     type=int,
     help="Scheduling priority; higher runs first and can cause preemption of preemptible jobs.",
 )
-@click.option("--parents", metavar="JOB,…", help="Replace the job's dependencies; '' for none.")
+@click.option(
+    "--depends-on", "parents", metavar="JOB,…", help="Replace the job's dependencies; '' for none."
+)
 @click.option(
     "--affinity/--no-affinity",
     default=None,
@@ -87,7 +90,10 @@ def _pairs(pairs: tuple[str, ...], *, what: str) -> dict[str, str]:
 )
 @click.option("--retries", type=int, help="Number of retries after the first attempt.")
 @click.option(
-    "--timeout", type=float, metavar="SECONDS", help="Timeout after which an attempt is killed."
+    "--timeout",
+    type=Duration(),
+    metavar="DURATION",
+    help="Timeout after which an attempt is killed.",
 )
 @click.option("--args", help="The job's arguments, split using shell syntax.")
 @click.option("--env", metavar="NAME=VALUE", multiple=True,
@@ -111,7 +117,7 @@ def set_command(
 
     \b
     Examples:
-      titan set RUN train --priority 10 --resources gpus=2
+      titan jobs set RUN train --priority 10 --resource gpus=2
     """
     from titan.sdk import RunEdits
 
@@ -122,13 +128,16 @@ def set_command(
     if resources:
         fields["resources"] = {
             name: _number(value, what=name)
-            for name, value in _pairs(resources, what="--resources").items()
+            for name, value in _pairs(resources, what="--resource").items()
         }
     if env:
         fields["env"] = _pairs(env, what="--env")
+    keys = {"requirement": "worker_tags", "parents": "depends_on"}
+    shown = [keys.get(name, name) for name in fields]
     _mutate(
         target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().set(name, **fields),
+        f"has new settings: {', '.join(shown)}",
         if_revision=if_revision,
         note=note,
     )
@@ -140,7 +149,7 @@ def _number(text: str, *, what: str) -> float | str:
     try:
         return float(text)
     except ValueError:
-        raise UserError(f"--resources {what}: invalid number {text!r}") from None
+        raise UserError(f"--resource {what}: invalid number {text!r}") from None
 
 
 @click.command()
@@ -154,14 +163,14 @@ def add(*, run: str, file: Path, if_revision: int, note: str) -> None:
 
     \b
     Examples:
-      titan add RUN extra.yaml
+      titan jobs add RUN extra.yaml
     """
     run = run_named(run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> int:
         return await client.add_yaml(run, file, if_revision=if_revision, note=note)
 
-    say_revision(run, ask.run(work))
+    say_revision(run, ask.run(work), f"the jobs of {file} are added")
 
 
 @click.command()
@@ -181,6 +190,7 @@ def skip(*, run: str, job: str, if_revision: int, note: str) -> None:
     _mutate(
         target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().skip(name),
+        "is skipped",
         if_revision=if_revision,
         note=note,
     )
@@ -188,7 +198,7 @@ def skip(*, run: str, job: str, if_revision: int, note: str) -> None:
 
 @click.command()
 @job_arguments()
-@click.option("--requirement", metavar="TAG,…", help="Required worker capabilities.")
+@click.option("--worker-tags", "requirement", metavar="TAG,…", help="Required worker tags.")
 @click.option(
     "--affinity/--no-affinity",
     default=None,
@@ -212,18 +222,19 @@ def reroute(
 
     \b
     Examples:
-      titan reroute RUN train --requirement GPU --restart
+      titan jobs reroute RUN train --worker-tags GPU --restart
     """
     from titan.sdk import RunEdits
 
     where = _listed(requirement)
     if where is None and affinity is None and not restart:
         raise UserError(
-            "specify where to run the job", hint="--requirement, --affinity or --restart"
+            "specify where to run the job", hint="--worker-tags, --affinity or --restart"
         )
     _mutate(
         target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().reroute(name, where, affinity=affinity, restart=restart),
+        "is rerouted",
         if_revision=if_revision,
         note=note,
     )

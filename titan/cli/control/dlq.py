@@ -29,20 +29,20 @@ def dlq() -> None:
     \b
     Examples:
       titan dlq list --since 2h
-      titan dlq replay --name etl
+      titan dlq replay --pipeline etl
     """
 
 
 def _filters() -> Decorator:
     def add(command):  # type: ignore[no-untyped-def]
         for option in (
-            click.option("--reason", default="", metavar="TEXT",
+            click.option("--error", "reason", default="", metavar="TEXT",
                          help="Filter by failure reasons that contain TEXT."),
             click.option("--since", default="", metavar="WHEN",
                          help="Only failures since this time: 90s, 15m, 2h, 7d or an ISO timestamp."),
             click.option("--text", default="", metavar="TEXT",
                          help="Filter by run, pipeline or job names that contain TEXT."),
-            click.option("--name", default="", help="Filter by pipeline."),
+            click.option("--pipeline", "name", metavar="NAME", default="", help="Filter by pipeline."),
             click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run."),
         ):  # fmt: skip
             command = option(command)
@@ -88,7 +88,7 @@ def list_letters(*, in_run: str, name: str, since: str, reason: str, text: str, 
     )
 
 
-@dlq.command()
+@dlq.command("get")
 @click.argument("job", nargs=-1, required=True, metavar="[RUN] JOB", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
 @client_options(json=True)
@@ -121,7 +121,9 @@ def replay(
     """
     moment = moment_ms(since)
     if not job and not (everything or in_run or name or since or reason or text):
-        raise UserError("specify what to replay", hint="a job, --all, or a filter such as --name")
+        raise UserError(
+            "specify what to replay", hint="a job, --all, or a filter such as --pipeline"
+        )
     if job and (everything or name or since or reason or text):
         raise UserError("a job cannot be combined with --all or a filter", hint="choose one")
 

@@ -10,6 +10,7 @@ import click
 from titan.api.gates import GateView
 from titan.api.printed import as_printed
 from titan.cli import ask, output
+from titan.cli.groups import Group
 from titan.cli.options import Decorator, client_options
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import about, complete_job, run_named, target_named
@@ -21,10 +22,20 @@ if TYPE_CHECKING:
     from titan.sdk.gates import Decided
 
 
-@click.command()
+@click.group(cls=Group)
+def gates() -> None:
+    """List pending approvals.
+
+    \b
+    Examples:
+      titan gates list
+    """
+
+
+@gates.command("list")
 @click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run.")
 @client_options(json=True)
-def gates(*, in_run: str) -> None:
+def list_gates(*, in_run: str) -> None:
     """List pending approvals.
 
     Shows human-in-the-loop gates, newest runs first. Decide with `titan approve` or `titan
@@ -74,7 +85,8 @@ def gate_row(gate: GateView) -> tuple[str, ...]:
 def _who_options() -> Decorator:
     def add(command: Any) -> Any:
         for option in (
-            click.option("--role", default="", metavar="ROLE", help="The approver role to act in."),
+            click.option("--approver-role", "role", default="", metavar="ROLE",
+                         help="The approver role to act in."),
             click.option("--by", default="", metavar="NAME", help="The approver's name.  [default: you]"),
             click.option("--comment", default="", metavar="TEXT",
                          help="A comment to record with the decision."),

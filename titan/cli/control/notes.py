@@ -1,4 +1,4 @@
-"""`titan note`: what people write on a run for one another."""
+"""`titan notes`: what people write on a run for one another."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import click
 import msgspec
 
 from titan.cli import ask, output
+from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_run, run_named
 from titan.cli.text import Styled
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.command()
+@click.command(hidden=True)
 @click.argument("run", shell_complete=complete_run)
 @click.argument("text", nargs=-1)
 @click.option("--remove", type=click.IntRange(1, 10**9), metavar="N", help="Remove note N.")
@@ -29,7 +30,7 @@ def note(*, run: str, text: tuple[str, ...], remove: int | None) -> None:
 
     \b
     Examples:
-      titan note RUN 'The input arrived late'
+      titan notes create RUN 'The input arrived late'
     """
     if text and remove:
         raise UserError("TEXT and --remove are mutually exclusive")
@@ -39,7 +40,9 @@ def note(*, run: str, text: tuple[str, ...], remove: int | None) -> None:
         if text:
             await client.add_note(run, " ".join(text))
         if remove and not await client.remove_note(run, remove):
-            raise NotFound(f"run {run} has no note {remove}", hint=f"`titan note {run}` lists them")
+            raise NotFound(
+                f"run {run} has no note {remove}", hint=f"`titan notes {run}` lists them"
+            )
         return await client.list_notes(run)
 
     notes = ask.run(work if remove else about(Target(run, ""), work))
@@ -54,3 +57,42 @@ def note(*, run: str, text: tuple[str, ...], remove: int | None) -> None:
         )
         for line in one.text.splitlines():
             output.say(f"   {line}")
+
+
+@click.group(cls=Group)
+def notes() -> None:
+    """Read and write notes on a run.
+
+    \b
+    Examples:
+      titan notes create RUN 'The input arrived late'
+    """
+
+
+@notes.command("list")
+@click.argument("run", shell_complete=complete_run)
+@client_options(json=True)
+@click.pass_context
+def list_notes(ctx: click.Context, /, *, run: str) -> None:
+    """List a run's notes."""
+    ctx.invoke(note, run=run, text=(), remove=None)
+
+
+@notes.command("create")
+@click.argument("run", shell_complete=complete_run)
+@click.argument("text", nargs=-1, required=True)
+@client_options(json=True)
+@click.pass_context
+def create_notes(ctx: click.Context, /, *, run: str, text: tuple[str, ...]) -> None:
+    """Add a note to a run."""
+    ctx.invoke(note, run=run, text=text, remove=None)
+
+
+@notes.command("delete")
+@click.argument("run", shell_complete=complete_run)
+@click.argument("number", type=click.IntRange(1, 10**9))
+@client_options(json=True)
+@click.pass_context
+def delete_notes(ctx: click.Context, /, *, run: str, number: int) -> None:
+    """Delete a note."""
+    ctx.invoke(note, run=run, text=(), remove=number)

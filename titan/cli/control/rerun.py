@@ -19,10 +19,12 @@ from titan.ids import RunId
 from titan.sdk.names import Pick, Target
 
 if TYPE_CHECKING:
+    from titan.api.jobs import JobView
     from titan.sdk import AsyncClient
 
 _COMPARE_S: Final = 5.0
 _NAMES_SHOWN: Final = 3
+_JOBS_SHOWN: Final = 10
 
 
 @click.command()
@@ -54,6 +56,8 @@ def rerun(*, run: str, job: str, code: Path | None, follow: bool) -> int:
     run = run_named(run, pick=Pick.ONLY)
 
     async def work(client: AsyncClient) -> int:
+        says_jobs = not (follow or output.wants_json())
+        before = await client.list_jobs(run) if says_jobs else []
         revision = await (
             client.rerun_from(run, job, code=code) if job else client.rerun(run, code=code)
         )
@@ -66,7 +70,8 @@ def rerun(*, run: str, job: str, code: Path | None, follow: bool) -> int:
             return await follow_to_the_end(
                 client, RunId(run), as_json=output.wants_json(), outlives_us=True
             )
-        say_revision(run, revision)
+        after = await client.list_jobs(run) if says_jobs else []
+        say_revision(run, revision, _what_runs_again(before, after))
         return 0
 
     return ask.run(about(Target(run, job), work))
@@ -104,3 +109,10 @@ async def _hint_at_parent(client: AsyncClient, run: str) -> None:
                 f" completed, continue with: titan rerun {job.run}{start}{output.here()}",
                 err=True,
             )
+
+
+def _what_runs_again(before: list[JobView], after: list[JobView]) -> str:
+    ended = {job.id: job.ended_ms for job in before if job.ended_ms}
+    names = [job.id for job in after if ended.get(job.id, job.ended_ms) != job.ended_ms]
+    more = f" and {len(names) - _JOBS_SHOWN} more" if names[_JOBS_SHOWN:] else ""
+    return f"rerunning {', '.join(names[:_JOBS_SHOWN])}{more}" if names else "rerun requested"

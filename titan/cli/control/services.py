@@ -14,6 +14,7 @@ from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import about, complete_job, read_target, run_named
+from titan.cli.units import Duration
 from titan.sdk.names import Pick, Target
 from titan.spec.version_gates import Since
 
@@ -23,10 +24,8 @@ if TYPE_CHECKING:
 DEPLOY_TIMEOUT_S = 60.0
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def services(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def services() -> None:
     """List, deploy, scale and stop long-running services.
 
     \b
@@ -35,8 +34,6 @@ def services(ctx: click.Context) -> None:
       titan services scale api 3
       titan services stop api
     """
-    if ctx.invoked_subcommand is None:
-        show("")
 
 
 @services.command("list")
@@ -89,8 +86,8 @@ def show(name: str) -> None:
 
 
 _timeout_option = click.option(
-    "--timeout", type=click.FloatRange(min=0.001), default=DEPLOY_TIMEOUT_S, show_default=True,
-    metavar="SECONDS", help="Roll back if a new replica is not healthy within this time.",
+    "--timeout", type=Duration(min_s=0.001), default=DEPLOY_TIMEOUT_S, show_default=True,
+    metavar="DURATION", help="Roll back if a new replica is not healthy within this time.",
 )  # fmt: skip
 
 
@@ -226,7 +223,7 @@ def restart(*, name: str, timeout: float) -> None:
 
 @services.command()
 @click.argument("name")
-@click.option("--to", "revision", type=click.IntRange(min=1), metavar="REVISION",
+@click.option("--revision", "revision", type=click.IntRange(min=1), metavar="N",
               help="A revision from `titan services history`. Default: the previous one.")  # fmt: skip
 @_timeout_option
 @client_options(json=True)
@@ -282,4 +279,5 @@ def stop(name: tuple[str, ...], in_run: str) -> None:
     async def work(client: AsyncClient) -> str:
         return await client.stop_service(job, target.run or None)
 
-    output.say(ask.run(about(target, work)))
+    ask.run(about(target, work))
+    output.say(f"service {job} is stopped")

@@ -1,4 +1,4 @@
-"""`titan upload` and `titan artifacts`: files that are kept in the cluster."""
+"""`titan artifacts upload` and `titan artifacts`: files that are kept in the cluster."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def upload(*, path: Path, key: str) -> None:
 
     \b
     Examples:
-      titan upload data.csv --key datasets/latest
+      titan artifacts upload data.csv --key datasets/latest
     """
 
     async def work(client: AsyncClient) -> str:
@@ -155,3 +155,6 @@ def delete(*, key: str) -> None:
     """
     if not ask.run(lambda client: client.delete_artifact(key)):
         raise NotFound(f"no artifact {key!r}")
+
+
+artifacts.add_command(upload)

@@ -1,4 +1,4 @@
-"""`titan lock`: who holds what."""
+"""`titan locks`: who holds what."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
 
 
 @click.group(cls=Group)
-def lock() -> None:
+def locks() -> None:
     """Show distributed locks and their holders.
 
     Programs acquire locks through the SDK.
 
     \b
     Examples:
-      titan lock list etl/
+      titan locks list etl/
     """
 
 
-@lock.command("list")
+@locks.command("list")
 @click.argument("prefix", default="")
 @client_options(json=True)
 def list_locks(*, prefix: str) -> None:

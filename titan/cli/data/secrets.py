@@ -39,7 +39,7 @@ def secrets() -> None:
 @click.argument("name")
 @click.option("--from-file", "file", type=click.Path(dir_okay=False, path_type=Path),
               help="Read the value from a text file, including a final newline.")  # fmt: skip
-@click.option("--for", "patterns", multiple=True, metavar="PATTERN",
+@click.option("--pipeline", "patterns", multiple=True, metavar="PATTERN",
               help="Restrict the secret to pipelines that match a pattern, such as 'etl-*'; "
               "may be repeated.")  # fmt: skip
 @client_options()
@@ -50,7 +50,7 @@ def set_secret(*, name: str, file: Path | None, patterns: tuple[str, ...]) -> No
 
     \b
     Examples:
-      titan secrets set API_KEY --from-file key.txt --for 'etl-*'
+      titan secrets set API_KEY --from-file key.txt --pipeline 'etl-*'
     """
     if problem := why_not_name(name):
         raise UserError(problem)
@@ -106,7 +106,7 @@ def list_secrets() -> None:
     )
 
 
-@secrets.command()
+@secrets.command("delete")
 @click.argument("name")
 @client_options()
 def remove(*, name: str) -> None:
@@ -115,7 +115,7 @@ def remove(*, name: str) -> None:
     Jobs that request it fail before they start.
     """
     ask.run(lambda client: client.delete_secret(name))
-    output.say(f"{name} is removed")
+    output.say(f"secret {name} is deleted")
 
 
 @secrets.command()

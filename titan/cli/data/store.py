@@ -16,6 +16,7 @@ from titan.cli.groups import Group, ValueCommand
 from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.readers import while_somebody_reads
+from titan.cli.units import Duration
 from titan.errors import Conflict, NotFound, UserError
 
 if TYPE_CHECKING:
@@ -69,15 +70,15 @@ def get(*, key: str) -> None:
 @store.command("set", cls=ValueCommand)
 @click.argument("key")
 @click.argument("value", required=False)
-@click.option("--file", "path", type=EXISTING_FILE,
+@click.option("--from-file", "path", type=EXISTING_FILE,
               help="Read the value from a file.")  # fmt: skip
-@click.option("--ttl", type=click.FloatRange(min=0.001), default=None, metavar="SECONDS",
+@click.option("--ttl", type=Duration(min_s=0.001), default=None, metavar="DURATION",
               help="Expire the key after this time.")  # fmt: skip
 @client_options()
 def set_key(*, key: str, value: str | None, path: Path | None, ttl: float | None) -> None:
     """Set KEY to VALUE or to the contents of a file."""
     if (value is None) == (path is None):
-        raise UserError("specify either VALUE or --file")
+        raise UserError("specify either VALUE or --from-file")
     content = path.read_bytes() if path is not None else os.fsencode(str(value))
     ask.run(lambda client: client.store_put(key, text_if_text(content), ttl_s=ttl))
 

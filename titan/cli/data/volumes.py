@@ -19,10 +19,8 @@ _stop = click.option(
 _yes = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def volumes(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def volumes() -> None:
     """List, snapshot, restore and delete volumes.
 
     \b
@@ -30,8 +28,6 @@ def volumes(ctx: click.Context) -> None:
       titan volumes snapshot pgdata --stop
       titan volumes restore pgdata --snapshot 3
     """
-    if ctx.invoked_subcommand is None:
-        _show()
 
 
 @volumes.command("list")

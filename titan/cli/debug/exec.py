@@ -41,7 +41,7 @@ class _ExecCommand(click.Command):
 @click.option("-t", "--tty", is_flag=True, help="Give the command a terminal.")
 @click.option("--env", multiple=True, metavar="NAME=VALUE",
               help="Set a variable; NAME alone copies your value. May be repeated.")  # fmt: skip
-@click.option("--timeout", default="", metavar="TIME", help="Kill the command after this time.")
+@click.option("--timeout", default="", metavar="DURATION", help="Kill the command after this time.")
 @click.option("--rank", type=click.IntRange(min=0), default=0, metavar="N",
               help="The node of a multi-node job.  [default: 0]")  # fmt: skip
 @client_options()

@@ -55,7 +55,7 @@ def print_folded(jobs: Sequence[JobView], names: Mapping[str, str]) -> None:
                 f"\n{row.id}: {len(failed)} of {output.counted(len(row.items), 'item')} failed"
             )
             print_jobs(failed[:FAILED_ITEMS_SHOWN_MAX], names, empty="")
-            command = f"titan jobs {failed[0].run} --group {row.id.removesuffix('()')}"
+            command = f"titan jobs {failed[0].run} --items-of {row.id.removesuffix('()')}"
             output.say(f"all items: {command}{output.here()}")
 
 

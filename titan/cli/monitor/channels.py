@@ -37,7 +37,8 @@ def channels() -> None:
               help=f"Cluster-wide events to notify about: {', '.join(KINDS)}, or none. Add a "
               "delay with late=30m.  [default: all]")  # fmt: skip
 @click.option(
-    "--quiet",
+    "--quiet-hours",
+    "quiet",
     metavar="22:00-07:00",
     help="Quiet hours, such as 22:00-07:00, or none. Notifications are held until they end.",
 )
@@ -48,10 +49,11 @@ def channels() -> None:
     "batching.",
 )
 @click.option(
-    "--timezone", help="Time zone for --quiet and --digest, such as Europe/Berlin.  [default: UTC]"
+    "--timezone",
+    help="Time zone for --quiet-hours and --digest, such as Europe/Berlin.  [default: UTC]",
 )
 @click.option(
-    "--urgent", metavar="KIND,…", help="Events that bypass --quiet and --digest, or none."
+    "--urgent", metavar="KIND,…", help="Events that bypass --quiet-hours and --digest, or none."
 )
 @client_options()
 def set_channel(
@@ -70,7 +72,7 @@ def set_channel(
 
     \b
     Examples:
-      titan channels set ops https://alerts.example.org --quiet 22:00-07:00
+      titan channels set ops https://alerts.example.org --quiet-hours 22:00-07:00
     """
     try:
         on = None if rules is None else read_rules(rules)
@@ -169,13 +171,13 @@ def _delivery(notice: NoticeView) -> str:
     return f"retrying: {notice.problem}" if notice.problem else "pending"
 
 
-@channels.command()
+@channels.command("delete")
 @click.argument("name")
 @client_options()
 def remove(*, name: str) -> None:
     """Delete a channel and its pending notifications."""
     ask.run(lambda client: client.delete_channel(name))
-    output.say(f"{name} is removed")
+    output.say(f"channel {name} is deleted")
 
 
 @channels.command("test")

@@ -25,7 +25,9 @@ _PARENTS_SHOWN: Final = 6
 
 @click.command()
 @click.argument("run")
-@click.option("--at", type=int, default=0, metavar="N", help="Show the graph at revision N.")
+@click.option(
+    "--revision", "at", type=int, default=0, metavar="N", help="Show the graph at revision N."
+)
 @click.option("--diff", type=int, nargs=2, default=None, metavar="A B",
               help="Show the changes from revision A to B; 0 is the current revision.")  # fmt: skip
 @click.option("--history", is_flag=True, help="Show the history of edits.")
@@ -43,7 +45,7 @@ def graph(*, run: str, at: int, diff: tuple[int, int] | None, history: bool, und
       titan graph RUN --history
     """
     if sum(map(bool, (at, diff, history, undo))) > 1:
-        raise UserError("--at, --diff, --history and --undo are mutually exclusive")
+        raise UserError("--revision, --diff, --history and --undo are mutually exclusive")
     run = run_named(run, pick=Pick.ACTIVE if undo else Pick.NEWEST)
     if diff is not None:
         _diff(run, diff)
@@ -215,7 +217,7 @@ def _undo(run: str, revision: int) -> None:
         output.say(
             f"undid revision {undone.revision} by {undone.by or 'nobody'}: {about}", err=True
         )
-    say_revision(run, now)
+    say_revision(run, now, "the edit is undone")
 
 
 def own_newest(known: Sequence[RevisionView], *, who: str) -> RevisionView | None:
@@ -232,9 +234,9 @@ def own_newest(known: Sequence[RevisionView], *, who: str) -> RevisionView | Non
     return mine
 
 
-def say_revision(run: str, revision: int) -> None:
+def say_revision(run: str, revision: int, change: str) -> None:
     """What every change of a run prints."""
     if output.wants_json():
         output.print_json({"run": run, "revision": revision})
     else:
-        output.say(f"run {run} is at revision {revision}")
+        output.say(f"run {run}: {change} (now at revision {revision})")

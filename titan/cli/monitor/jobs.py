@@ -18,9 +18,11 @@ from titan.api.runs import RunView
 from titan.api.states import AttemptRecord
 from titan.api.steps import StepView
 from titan.cli import ask, output
+from titan.cli.control import change
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.ranks import print_ranks
+from titan.cli.groups import Group
 from titan.cli.monitor.runs import labels_words
 from titan.cli.options import client_options
 from titan.cli.targets import (
@@ -45,22 +47,32 @@ if TYPE_CHECKING:
     from titan.wire.messages import ClusterInfo
 
 
-@click.command()
+@click.group(cls=Group)
+def jobs() -> None:
+    """List, add and change the jobs of a run.
+
+    \b
+    Examples:
+      titan jobs list RUN
+    """
+
+
+@jobs.command("list")
 @click.argument("run", shell_complete=complete_run)
 @click.option("--state", default="", metavar="STATE", help="Only jobs in this state.")
-@click.option("--group", default="", metavar="NAME",
+@click.option("--items-of", "group", default="", metavar="NAME",
               help="Only the items of this foreach job or mapped function.")  # fmt: skip
 @click.option("--item", default="", metavar="TEXT", help="Only items whose name contains this.")
 @client_options(json=True)
-def jobs(*, run: str, state: str, group: str, item: str) -> None:
+def list_jobs(*, run: str, state: str, group: str, item: str) -> None:
     """List the jobs of a run.
 
-    Jobs appear in submission order. With --group or --item, failures come first.
+    Jobs appear in submission order. With --items-of or --item, failures come first.
 
     \b
     Examples:
       titan jobs RUN --state RUNNING
-      titan jobs RUN --group resize --item img_09
+      titan jobs RUN --items-of resize --item img_09
     """
     run = run_named(run)
 
@@ -189,7 +201,7 @@ def _one_run(run: RunId) -> None:
     if view.labels:
         output.say(f"labels: {labels_words(view.labels)}")
     if view.notes:
-        output.say(f"notes: {view.notes}; read them: titan note {view.id}{output.here()}")
+        output.say(f"notes: {view.notes}; read them: titan notes {view.id}{output.here()}")
     print_folded(rows, names)
 
 
@@ -215,7 +227,7 @@ def show_job(target: Target) -> None:
         _show_decisions(view)
         return
     if f"{view.id}.0" in view.parents and not view.attempts:
-        output.say(f"its items: titan jobs {view.run} --group {view.id}{output.here()}")
+        output.say(f"its items: titan jobs {view.run} --items-of {view.id}{output.here()}")
         return
     if view.subrun:
         output.say(f"sub-run: {view.subrun}")
@@ -371,3 +383,7 @@ def as_tree(steps: Sequence[StepView]) -> Iterator[tuple[int, StepView]]:
         depth, step = waiting.pop()
         yield depth, step
         waiting += [(depth + 1, one) for one in reversed(inside.get(step.key, []))]
+
+
+for _command in (change.set_command, change.add, change.reroute):
+    jobs.add_command(_command)

@@ -11,20 +11,37 @@ from titan.api.origins import parameter_words
 from titan.api.printed import as_printed
 from titan.api.runs import ORIGINS, RunView
 from titan.cli import ask, output
+from titan.cli.groups import Group
 from titan.cli.options import client_options
+from titan.cli.targets import about, complete_run, run_named
+from titan.ids import RunId
 from titan.limits import PIPELINE_VERSION_MAX
+from titan.sdk.names import Target
 
 if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
     from titan.sdk.reading import ReadingClient
 
 RUN_STATES = ["PENDING", "RUNNING", "WAITING", "COMPLETED", "FAILED", "CANCELLED"]
 _PARAMETERS_CHARS_MAX = 80
 
 
-@click.command()
+@click.group(cls=Group)
+def runs() -> None:
+    """List and search runs.
+
+    To act on one, use `titan status`, `wait`, `cancel` or `rerun`.
+
+    \b
+    Examples:
+      titan runs list --state FAILED
+    """
+
+
+@runs.command("list")
 @click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
               help="Maximum number of runs to list.")  # fmt: skip
-@click.option("--name", default="", help="Only runs of this pipeline.")
+@click.option("--pipeline", "name", metavar="NAME", default="", help="Only runs of this pipeline.")
 @click.option("--state", default="", type=click.Choice(["", *RUN_STATES], case_sensitive=False),
               metavar="STATE", help="Only runs in this state.")  # fmt: skip
 @click.option("--label", "labels", multiple=True, metavar="KEY[=VALUE]",
@@ -37,7 +54,7 @@ _PARAMETERS_CHARS_MAX = 80
 @click.option("--version", type=click.IntRange(min=1, max=PIPELINE_VERSION_MAX), default=None,
               metavar="N", help="Only runs of this version of a saved pipeline.")  # fmt: skip
 @client_options(json=True)
-def runs(
+def list_runs(
     *,
     limit: int,
     name: str,
@@ -52,7 +69,7 @@ def runs(
 
     \b
     Examples:
-      titan runs --name etl --state FAILED
+      titan runs --pipeline etl --state FAILED
       titan runs --param region=apac --origin schedule:nightly
     """
 
@@ -109,3 +126,33 @@ def _parameters(run: RunView) -> str:
 def labels_words(labels: Mapping[str, str]) -> str:
     """A run's labels on one line."""
     return ", ".join(f"{key}={value}" for key, value in sorted(labels.items()))
+
+
+@click.command()
+@click.argument("run", shell_complete=complete_run)
+@client_options(json=True)
+def wait(*, run: str) -> int:
+    """Wait for a run and exit with its exit code.
+
+    Shows the run's progress, and exits with 0 only if it is COMPLETED. A run of a single job
+    exits with that job's code, as `titan run` does for a script or command.
+
+    \b
+    Examples:
+      titan wait RUN
+    """
+    from titan.cli.submit.attached import tell_end
+    from titan.cli.submit.follow import follow_to_the_end
+    from titan.cli.submit.interrupts import EXIT_LEFT
+
+    run, as_json = run_named(run), output.wants_json()
+
+    async def work(client: AsyncClient) -> int:
+        await client.get_run(run)
+        code = await follow_to_the_end(client, RunId(run), as_json=as_json, outlives_us=True)
+        if code in (0, EXIT_LEFT) or as_json:
+            return code
+        jobs = await client.list_jobs(run)
+        return (tell_end(jobs[0]) or code) if len(jobs) == 1 else code
+
+    return ask.run(about(Target(run, ""), work))

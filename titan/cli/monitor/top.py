@@ -16,6 +16,7 @@ from titan.cli import ask, output
 from titan.cli.monitor.top_pages import Choice, page
 from titan.cli.options import client_options
 from titan.cli.text import has_colours, is_screen, painted
+from titan.cli.units import Duration
 from titan.errors import TitanError
 
 if TYPE_CHECKING:
@@ -28,8 +29,8 @@ QUIET_S: Final = 3.0  # without an answer for so long, the picture says so
 
 
 @click.command()
-@click.option("--every", "every_s", type=click.FloatRange(min=0.2), default=1.0, show_default=True,
-              metavar="SECONDS", help="Refresh interval.")  # fmt: skip
+@click.option("--every", "every_s", type=Duration(min_s=0.2), default=1.0, show_default=True,
+              metavar="DURATION", help="Refresh interval.")  # fmt: skip
 @client_options(json=True)
 def top(*, every_s: float) -> None:
     """Monitor runs, queues and workers live.

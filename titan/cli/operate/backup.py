@@ -18,6 +18,7 @@ from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import ConnectionLost, NotFound, TitanError, UserError
 from titan.files import text_files
 from titan.limits import MIB
+from titan.spec.byte_sizes import format_size
 from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
 if TYPE_CHECKING:
@@ -33,17 +34,15 @@ AT_ONCE: Final = 8  # files on their way
 @click.command()
 @click.option("--output", "target", type=click.Path(dir_okay=False, path_type=Path),
               help="Save only the state to a local file, without bundles, artifacts or logs.")  # fmt: skip
-@click.option("--to", "place", default="", metavar="DIR|URL",
-              help="Back up state and files to a folder or a URL, such as s3://bucket/titan.")  # fmt: skip
-@click.option("--keep", type=click.IntRange(min=1), metavar="N",
-              help="With --to, delete all but the latest N backups.")  # fmt: skip
+@click.option("--to", "place", default="", hidden=True)  # fmt: skip
+@click.option("--keep", type=click.IntRange(min=1), hidden=True)  # fmt: skip
 @client_options()
 def snapshot(*, target: Path | None, place: str, keep: int | None) -> None:
-    """Take a snapshot or a one-off backup.
+    """Take a snapshot of the cluster's state.
 
     \b
     Examples:
-      titan cluster snapshot --to /mnt/backups --keep 14
+      titan cluster snapshot --output state.snap
     """
     if target is not None and place:
         raise UserError("--output and --to are mutually exclusive", hint="choose one")
@@ -56,7 +55,7 @@ def snapshot(*, target: Path | None, place: str, keep: int | None) -> None:
         return
     taken = asyncio.run(_take() if target is None else _download(target))
     where = f" to {target}" if target is not None else " on the leader"
-    output.say(f"{taken.name}: {taken.size} bytes{where}")
+    output.say(f"{taken.name}: {format_size(taken.size)}{where}")
 
 
 @click.command()
@@ -70,14 +69,20 @@ def snapshots(*, place: str) -> None:
     if output.wants_json():
         output.print_json([{"name": one.name, "size": one.size} for one in found])
         return
-    rows = [(one.name, output.ago(int(one.at.timestamp() * 1000)), str(one.size)) for one in found]
-    output.print_table(("backup", "written", "#bytes"), rows, empty="no backups")
+    rows = [
+        (one.name, output.ago(int(one.at.timestamp() * 1000)), format_size(one.size))
+        for one in found
+    ]
+    output.print_table(("backup", "written", "#size"), rows, empty="no backups")
 
 
 @click.command()
 @click.argument("backup")
 @click.option(
-    "--name", default="", help="The backup to restore from the folder.  [default: the latest]"
+    "--backup",
+    "name",
+    default="",
+    help="The backup to restore from the folder.  [default: the latest]",
 )
 @click.option("--data", required=True, metavar="DIR", help="The data directory to create.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
@@ -115,7 +120,7 @@ def restore(
     \b
     Examples:
       titan cluster restore /mnt/backups --data DIR --recovery-key FILE
-      titan node --data DIR
+      titan master --data DIR
     """
     from titan.master.runtime import wall_clock_ms
     from titan.master.state.backup_place import BackupPlace, is_place
@@ -144,7 +149,7 @@ def restore(
         made = make(Path(backup), data=data, address=listen, now_ms=wall_clock_ms(), keys=keys)
     else:
         raise UserError(
-            f"backup {backup} not found", hint="titan cluster snapshots DIR lists backups"
+            f"backup {backup} not found", hint="titan cluster backups list DIR lists backups"
         )
     output.say(
         f"{data} holds the state as of entry {made.index}, written {output.ago(made.now_ms)} ago: "
@@ -164,10 +169,10 @@ def restore(
     if made.buckets:
         output.say(
             f"{made.objects} files are still read from {', '.join(made.buckets)}; new files go to "
-            "the masters until you run `titan storage use`"
+            "the masters until you run `titan cluster storage use`"
         )
     _report_keys(made, data)
-    output.say(f"start it: titan node --listen {listen} --data {shlex.quote(str(data))}")
+    output.say(f"start it: titan master --listen {listen} --data {shlex.quote(str(data))}")
 
 
 def _report_keys(made: Restored, data: Path) -> None:
@@ -268,3 +273,17 @@ async def _download(target: Path) -> SnapshotTaken:
     finally:
         await transport.close()
     return taken
+
+
+@click.command()
+@click.option("--to", "place", required=True, metavar="DIR|URL",
+              help="A folder or a URL, such as s3://bucket/titan.")  # fmt: skip
+@click.option("--keep", type=click.IntRange(min=1), metavar="N",
+              help="Delete all but the latest N backups.")  # fmt: skip
+@client_options()
+@click.pass_context
+def create(ctx: click.Context, /, *, place: str, keep: int | None) -> None:
+    """Back up the state and files once."""
+    if not place:
+        raise UserError("--to needs a folder or a URL")
+    ctx.invoke(snapshot, target=None, place=place, keep=keep)

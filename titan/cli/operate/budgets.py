@@ -11,6 +11,7 @@ from titan.api.budgets import BudgetView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import client_options
+from titan.cli.units import Duration
 from titan.errors import UserError
 from titan.sdk.names import Pick, resolve_run
 
@@ -39,7 +40,7 @@ def list_budgets() -> None:
     _print_budgets(ask.run(lambda client: client.list_budgets()))
 
 
-@budgets.command()
+@budgets.command("get")
 @click.argument("budget")
 @client_options(json=True)
 def show(*, budget: str) -> None:
@@ -69,10 +70,10 @@ def show(*, budget: str) -> None:
 @click.option(
     "--depth", type=click.IntRange(min=-1), help="Maximum nesting depth of sub-runs; 0 allows none."
 )
-@click.option("--wall", "wall_s", type=click.FloatRange(min=-1), metavar="SECONDS",
+@click.option("--wall-time", "wall_s", type=Duration(min_s=-1), metavar="DURATION",
               help="Wall-clock limit from the start of the budget, after which its runs are "
               "cancelled.")  # fmt: skip
-@click.option("--cpu", "cpu_s", type=click.FloatRange(min=-1), metavar="SECONDS",
+@click.option("--cpu-time", "cpu_s", type=Duration(min_s=-1), metavar="DURATION",
               help="Limit on the total CPU time of finished attempts.")  # fmt: skip
 @click.option("--unit", "pairs", multiple=True, metavar="NAME=N",
               help="Limit on a custom unit that tasks spend, such as tokens=50000; may be "
@@ -172,7 +173,7 @@ def agents() -> None:
 
     \b
     Examples:
-      titan agents show nightly
+      titan agents get nightly
     """
 
 
@@ -211,7 +212,7 @@ def list_agents(*, limit: int) -> None:
     )
 
 
-@agents.command("show")
+@agents.command("get")
 @click.argument("agent_run_id")
 @client_options(json=True)
 def show_agent(*, agent_run_id: str) -> None:

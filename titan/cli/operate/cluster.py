@@ -17,8 +17,9 @@ from titan.api.retention import PipelineRetention
 from titan.api.workers import WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.operate import backup, recovery_key, scheduled_backups
+from titan.cli.operate import backup, recovery_key, scheduled_backups, storage
 from titan.cli.options import client_options, json_option
+from titan.cli.security import ca, sign_in
 from titan.config import split_address
 from titan.errors import UserError
 from titan.limits import BLOB_LEASE_MS_MIN
@@ -43,11 +44,11 @@ if TYPE_CHECKING:
 SNAPSHOT_TIMEOUT_S: Final = 150.0
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, bare="status")
 def cluster() -> None:
-    """Manage masters, failover, backup and restore.
+    """Manage masters, backups, storage, TLS and SSO.
 
-    The masters replicate the cluster's state for high availability. Use backups for disaster
+    The masters replicate the cluster's state for high availability and failover. Use backups for disaster
     recovery.
 
     \b
@@ -155,7 +156,7 @@ def remove(*, address: str) -> None:
     \b
     Examples:
       titan cluster remove 10.0.0.3:9090
-      titan node --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
+      titan master --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
     """
     split_address(address)
     tell(RemoveMaster(address=address, who=caller.who("cli")))
@@ -187,32 +188,47 @@ def _seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> f
     return found
 
 
-@click.command()
+@click.group(cls=Group, bare="get")
+def retention() -> None:
+    """Show or set retention for finished runs and files."""
+
+
+@retention.command("get")
+@click.option("--pipeline", metavar="NAME", help="Show only this pipeline's own limits.")
+@client_options(json=True)
+@click.pass_context
+def get_retention(ctx: click.Context, /, *, pipeline: str | None) -> None:
+    """Show how long finished runs and files are kept."""
+    unset = dict.fromkeys(("runs", "jobs", "keep_s", "size", "files_s"))
+    ctx.invoke(set_retention, pipeline=pipeline, **unset)
+
+
+@retention.command("set")
 @click.option("--runs", type=click.IntRange(min=0), help="Maximum number of finished runs to keep.")
 @click.option(
     "--jobs", type=click.IntRange(min=0), help="Maximum total number of jobs in retained runs."
 )
-@click.option("--for", "keep_s", metavar="TIME", callback=_seconds,
+@click.option("--for", "keep_s", metavar="DURATION", callback=_seconds,
               help="How long to keep a run after it finishes.")  # fmt: skip
 @click.option("--size", metavar="SIZE",
               help="Maximum total size of the files of finished runs; 0 for no limit.")  # fmt: skip
-@click.option("--files-for", "files_s", metavar="TIME", callback=_seconds,
+@click.option("--files-for", "files_s", metavar="DURATION", callback=_seconds,
               help="How long to keep unreferenced files after upload.")  # fmt: skip
 @click.option("--pipeline", metavar="NAME",
               help="Set --runs, --for and --size for one pipeline; 0 removes a limit.")  # fmt: skip
 @client_options(json=True)
-def retention(
+def set_retention(
     *, runs: int | None, jobs: int | None, keep_s: float | None, size: str | None,
     files_s: float | None, pipeline: str | None,
 ) -> None:  # fmt: skip
-    """Show or set retention for finished runs and files.
+    """Set retention for finished runs and files.
 
     Omitted settings are unchanged.
 
     \b
     Examples:
-      titan cluster retention --runs 1000 --jobs 100000 --for 7d
-      titan cluster retention --pipeline train --runs 20 --size 500GB
+      titan cluster retention set --runs 1000 --jobs 100000 --for 7d
+      titan cluster retention set --pipeline train --runs 20 --size 500GB
     """
     if pipeline is not None and {jobs, files_s} != {None}:
         raise UserError("--jobs and --files-for apply to the cluster, not to one pipeline")
@@ -262,17 +278,21 @@ def _print(policy: Retention, pipelines: list[PipelineRetention]) -> None:
 
 for _command in (
     backup.snapshot,
-    backup.snapshots,
+    ca.ca,
+    sign_in.sign_in,
+    storage.storage,
     backup.restore,
     scheduled_backups.backups,
     retention,
 ):
     cluster.add_command(_command)
+scheduled_backups.backups.add_command(backup.snapshots, "list")
+scheduled_backups.backups.add_command(backup.create)
 
 
 @click.command()
 @click.argument("path", metavar="DIR", type=click.Path(path_type=Path))
-@click.option("--diff", "other", metavar="DIR", type=click.Path(path_type=Path),
+@click.option("--compare", "other", metavar="DIR", type=click.Path(path_type=Path),
               help="Compare with another master and name the tables that differ.")  # fmt: skip
 @json_option()
 def inspect(*, path: Path, other: Path | None) -> None:
@@ -282,7 +302,7 @@ def inspect(*, path: Path, other: Path | None) -> None:
     damaged or the states differ.
 
     \b
-    titan cluster inspect master-1 --diff master-2
+    titan cluster inspect master-1 --compare master-2
     """
     from titan.master.state import inspection
 

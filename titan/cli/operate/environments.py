@@ -19,19 +19,15 @@ if TYPE_CHECKING:
 _worker = click.option("--worker", default="", metavar="WORKER", help="Only on this worker.")
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def environments(ctx: click.Context) -> None:
-    """List and remove the environments cached on workers.
+@click.group(cls=Group)
+def environments() -> None:
+    """List and delete the environments cached on workers.
 
     \b
     Examples:
       titan environments list
-      titan environments remove 3f2a9c
+      titan environments delete 3f2a9c
     """
-    if ctx.invoked_subcommand is None:
-        _show(worker="")
 
 
 @environments.command("list")
@@ -42,7 +38,7 @@ def list_environments(worker: str) -> None:
     _show(worker=worker)
 
 
-@environments.command()
+@environments.command("delete")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--all", "is_all", is_flag=True, help="Remove every environment.")
 @_worker

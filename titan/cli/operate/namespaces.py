@@ -8,6 +8,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.groups import Group
+from titan.cli.operate import teams
 from titan.cli.options import client_options
 
 if TYPE_CHECKING:
@@ -15,21 +16,18 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def namespaces(ctx: click.Context) -> None:
-    """Manage namespaces (multi-tenancy).
+@click.group(cls=Group)
+def namespaces() -> None:
+    """Manage namespaces, their quotas and fair shares.
 
-    Namespaces isolate the runs, names and secrets of teams. A namespace is created on first use.
+    Namespaces isolate the runs, names and secrets of tenants, and have their own
+    rate limits. A namespace is created on first use.
 
     \b
     Examples:
       titan run --namespace research train.py
       titan namespaces list
     """
-    if ctx.invoked_subcommand is None:
-        ctx.invoke(list_namespaces)
 
 
 @namespaces.command("list")
@@ -59,10 +57,14 @@ def _holds(one: NamespaceView) -> str:
     return ", ".join(words) or "-"
 
 
-@namespaces.command()
+@namespaces.command("delete")
 @click.argument("name")
 @client_options()
 def remove(*, name: str) -> None:
     """Delete an empty namespace and its audit log."""
     ask.run(lambda client: client.remove_namespace(name))
-    output.say(f"{name} is removed")
+    output.say(f"namespace {name} is deleted")
+
+
+for _command in (teams.set_team, teams.remove, teams.list_teams, teams.limits):
+    namespaces.add_command(_command)

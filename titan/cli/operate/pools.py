@@ -20,18 +20,14 @@ if TYPE_CHECKING:
 SECRET_VARIABLE = "TITAN_WEBHOOK_SECRET"  # noqa: S105
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def pools(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def pools() -> None:
     """Manage autoscaling worker pools.
 
     \b
     Examples:
       titan pools set local --slots 2 --max 4
     """
-    if ctx.invoked_subcommand is None:
-        show()
 
 
 @pools.command("list")
@@ -93,11 +89,11 @@ def show() -> None:
     help="An option whose value is the text of a file, such as a Pod template.",
 )
 @click.option(
-    "--capability",
+    "--tag",
     "capabilities",
     multiple=True,
     metavar="TAG",
-    help="A worker capability in addition to GENERAL; may be repeated.",
+    help="A worker tag in addition to GENERAL; may be repeated.",
 )
 @click.option(
     "--slots",
@@ -131,7 +127,10 @@ def show() -> None:
     help="Maximum number of workers.",
 )
 @seconds_option(
-    "--idle", "idle_s", default=300, about="Shut down a worker after it has been idle this long."
+    "--idle-timeout",
+    "idle_s",
+    default=300,
+    about="Shut down a worker after it has been idle this long.",
 )
 @seconds_option("--cooldown", "cooldown_s", default=5, about="Minimum time between launches.")
 @seconds_option(
@@ -151,7 +150,8 @@ def show() -> None:
 )
 @click.option("--url", default="", help="URL of the webhook provider.")
 @click.option(
-    "--secret",
+    "--secret-value",
+    "secret",
     default="",
     envvar=SECRET_VARIABLE,
     metavar="TEXT",
@@ -208,7 +208,7 @@ def set_pool(
       titan pools set local --slots 2 --max 4
       titan pools set lab --provider ssh --option hosts=ada,grace --max 2
       titan pools set hpc --provider slurm --option partition=batch --time-limit 4h
-      titan pools set gpu --capability GPU --resource gpus=1 --max 8 \\
+      titan pools set gpu --tag GPU --resource gpus=1 --max 8 \\
           --provider webhook --url https://fleet.example --secret-name FLEET
     """
     if workers_min > workers_max:
@@ -262,13 +262,13 @@ def _read(path: str) -> str:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
 
 
-@pools.command()
+@pools.command("delete")
 @click.argument("name")
 @client_options()
 def remove(*, name: str) -> None:
-    """Remove a pool.
+    """Delete a pool.
 
     Its workers finish their jobs and shut down.
     """
     ask.run(lambda client: client.remove_pool(name))
-    output.say(f"pool {name} is removed; its workers shut down when their jobs finish")
+    output.say(f"pool {name} is deleted; its workers shut down when their jobs finish")

@@ -17,7 +17,7 @@ from titan.errors import AccessDenied, Conflict, TitanError, UserError
 CREATE = "titan cluster recovery-key create --output FILE"
 
 
-@click.group("recovery-key", cls=Group)
+@click.group("recovery-key", cls=Group, bare="get")
 def recovery_key() -> None:
     """Manage the key that protects the key ring in backups.
 
@@ -62,7 +62,7 @@ def _save(target: Path, text: str) -> None:
         raise UserError(f"cannot create {target}: {error.strerror}") from None
 
 
-@recovery_key.command()
+@recovery_key.command("get")
 @client_options(namespace=False, json=True)
 def show() -> None:
     """Show whether backups include the key ring, and for which key."""
@@ -78,7 +78,7 @@ def show() -> None:
         output.say(f"no recovery key; create one: {CREATE}")
 
 
-@recovery_key.command()
+@recovery_key.command("delete")
 @client_options(namespace=False)
 def remove() -> None:
     """Stop including the key ring in backups."""

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, bare="get")
 def backups() -> None:
     """Manage scheduled backups.
 
-    The current leader runs them. For a one-off backup, use `titan cluster snapshot`.
+    The current leader runs them. For a one-off backup, use `titan cluster backups create`.
 
     \b
     Examples:
@@ -37,7 +37,7 @@ def backups() -> None:
 @backups.command("set")
 @click.option("--to", "place", required=True, metavar="DIR|URL",
               help="A folder available on all masters, or a URL such as s3://bucket/titan.")  # fmt: skip
-@click.option("--every", metavar="6h", help="Interval between backups, such as 6h.")
+@click.option("--every", metavar="DURATION", help="Interval between backups, such as 6h.")
 @click.option(
     "--cron",
     default="",
@@ -82,11 +82,11 @@ def set_backups(
         )
 
     ask.run(work)
-    output.say("the first backup starts now; check its status: titan cluster backups show")
+    output.say("the first backup starts now; check its status: titan cluster backups get")
     recovery_key.warn()
 
 
-@backups.command()
+@backups.command("get")
 @client_options(json=True)
 def show() -> None:
     """Show backup destinations, schedules and recent results."""
@@ -115,7 +115,7 @@ def show() -> None:
     )
 
 
-@backups.command()
+@backups.command("disable")
 @click.argument("place", metavar="[DIR|URL]", default="")
 @client_options()
 def off(*, place: str) -> None:

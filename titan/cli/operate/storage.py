@@ -1,4 +1,4 @@
-"""`titan storage`: the masters' memory and disk usage, its budgets, and object storage."""
+"""`titan cluster storage`: the masters' memory and disk usage, its budgets, and object storage."""
 
 from __future__ import annotations
 
@@ -23,20 +23,23 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def storage(ctx: click.Context) -> None:
+@click.group(cls=Group, bare="get")
+def storage() -> None:
     """Show and limit storage usage, and use object storage.
 
     Usage is tracked per namespace.
 
     \b
     Examples:
-      titan storage set research --memory 512MiB
+      titan cluster storage set research --memory 512MiB
     """
-    if ctx.invoked_subcommand is None:
-        _print(ask.run(lambda client: client.storage_usage()))
+
+
+@storage.command("get")
+@client_options(json=True)
+def get_storage() -> None:
+    """Show the storage usage and budgets of each namespace."""
+    _print(ask.run(lambda client: client.storage_usage()))
 
 
 @storage.command("set")
@@ -55,8 +58,8 @@ def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
 
     \b
     Examples:
-      titan storage set --memory 4GiB --disk 500GB
-      titan storage set research --memory 512MiB
+      titan cluster storage set --memory 4GiB --disk 500GB
+      titan cluster storage set research --memory 512MiB
     """
     if memory is None and disk is None:
         raise UserError("no budget given", hint="--memory 512MiB, --disk 100GB")
@@ -69,7 +72,7 @@ def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
 
 
 @storage.command()
-@click.option("--older-than", "age", required=True, metavar="TIME",
+@click.option("--older-than", "age", required=True, metavar="DURATION",
               help="Time since the run finished; 0s deletes all finished runs.")  # fmt: skip
 @client_options(json=True)
 def prune(*, age: str) -> None:
@@ -77,7 +80,7 @@ def prune(*, age: str) -> None:
 
     \b
     Examples:
-      titan storage prune --older-than 7d --namespace research
+      titan cluster storage prune --older-than 7d --namespace research
     """
     try:
         age_s = read_after(age) / 1000
@@ -96,7 +99,7 @@ def prune(*, age: str) -> None:
 @click.option("--region", default="", metavar="NAME", help="Region.  [default: us-east-1]")
 @click.option("--access-key", default="", metavar="ID",
               help="Access key ID.  [default: the masters' AWS credential chain]")  # fmt: skip
-@click.option("--secret", default="", metavar="NAME",
+@click.option("--secret-name", "secret", default="", metavar="NAME",
               help="Name of the Titan secret that holds the secret access key.")  # fmt: skip
 @click.option("--ca-file", type=click.File("rb"), metavar="FILE",
               help="PEM certificates to trust for the endpoint.")  # fmt: skip
@@ -113,8 +116,8 @@ def use(*, location: str, ca_file: BinaryIO | None, **options: Any) -> None:
 
     \b
     Examples:
-      titan storage use s3://acme/titan --access-key ID --secret S3_KEY
-      titan storage use masters --migrate
+      titan cluster storage use s3://acme/titan --access-key ID --secret-name S3_KEY
+      titan cluster storage use masters --migrate
     """
     ca = text_files.decode(ca_file.read(), name="the CA file") if ca_file else ""
 

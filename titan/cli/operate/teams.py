@@ -1,4 +1,4 @@
-"""`titan teams`: shares and quotas of namespaces, and who waits for what."""
+"""Shares and quotas of namespaces, and who waits for what: verbs of `titan namespaces`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import msgspec
 
 from titan.api.teams import Claimant, TeamView
 from titan.cli import ask, output
-from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.errors import UserError
 from titan.spec.sharing import rate_words
@@ -19,23 +18,10 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.group(cls=Group)
-def teams() -> None:
-    """Manage quotas and fair shares; show rate limits.
-
-    Each team is a namespace.
-
-    \b
-    Examples:
-      titan teams set research --share 2 --quota gpus=8
-      titan teams limits
-    """
-
-
-@teams.command("list")
+@click.command("usage")
 @client_options(json=True)
 def list_teams() -> None:
-    """List teams with their usage and queued jobs."""
+    """List namespaces with their usage and queued jobs."""
     found = ask.run(lambda client: client.list_teams())
     if output.wants_json():
         output.print_json(msgspec.to_builtins(found))
@@ -43,10 +29,12 @@ def list_teams() -> None:
         _print_teams(found)
 
 
-@teams.command("set")
+@click.command("set")
 @click.argument("name")
 @click.option(
-    "--share", type=int, help="Fair-share weight when several teams have queued jobs; initially 1."
+    "--share",
+    type=int,
+    help="Fair-share weight when several namespaces have queued jobs; initially 1.",
 )
 @click.option("--quota", "quotas", multiple=True, metavar="NAME=N,…",
               help="Limits on concurrent resource use, or none. Replaces all existing quotas.")  # fmt: skip
@@ -56,8 +44,8 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
 
     \b
     Examples:
-      titan teams set research --share 2 --quota gpus=8,slots=64
-      titan teams set research --quota none
+      titan namespaces set research --share 2 --quota gpus=8,slots=64
+      titan namespaces set research --quota none
     """
     if share is None and not quotas:
         raise UserError("specify what to set", hint="--share 2, --quota gpus=8,slots=64")
@@ -78,7 +66,7 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
         )
 
 
-@teams.command()
+@click.command("reset")
 @click.argument("name")
 @client_options()
 def remove(*, name: str) -> None:
@@ -92,7 +80,7 @@ def remove(*, name: str) -> None:
     )
 
 
-@teams.command()
+@click.command()
 @client_options(json=True)
 def limits() -> None:
     """List the namespace's active concurrency keys and rate limits."""
@@ -129,7 +117,7 @@ def _first(named: Sequence[Claimant]) -> str:
 
 def _print_teams(found: Sequence[TeamView]) -> None:
     rows = [(one.name, str(one.share), _use(one) or "-", _waiting(one) or "-") for one in found]
-    output.print_table(("team", "#share", "uses", "waiting"), rows, empty="no teams")
+    output.print_table(("namespace", "#share", "uses", "waiting"), rows, empty="no namespaces")
 
 
 def _use(team: TeamView) -> str:

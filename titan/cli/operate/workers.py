@@ -15,6 +15,7 @@ from titan.cli.groups import Group
 from titan.cli.options import client_options, seconds_option
 from titan.cli.targets import like, meant
 from titan.cli.text import Styled
+from titan.cli.units import Duration
 from titan.errors import NotFound, TitanError, UserError
 from titan.limits import LAUNCHES_PER_COMMAND_MAX
 from titan.spec.durations import in_words
@@ -27,10 +28,8 @@ if TYPE_CHECKING:
 SHUTDOWN_TIMEOUT_S: Final = 60.0
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.pass_context
-def workers(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def workers() -> None:
     """List, drain, launch and shut down workers.
 
     You can use a worker's name in place of its ID.
@@ -40,8 +39,6 @@ def workers(ctx: click.Context) -> None:
       titan workers list
       titan workers drain gpu-1 --timeout 600
     """
-    if ctx.invoked_subcommand is None:
-        show()
 
 
 @workers.command("list")
@@ -175,7 +172,7 @@ def _set_mode(wanted: str, mode: str, *, timeout_s: float | None = None) -> Work
 
 @workers.command()
 @click.argument("worker", metavar="ID")
-@click.option("--timeout", "timeout_s", type=click.FloatRange(min=0), metavar="SECONDS",
+@click.option("--timeout", "timeout_s", type=Duration(), metavar="DURATION",
               help="Kill and reschedule jobs that are still running after this time.  "
               "[default: no limit]")  # fmt: skip
 @client_options()
@@ -251,18 +248,12 @@ def unbar(*, worker: str) -> None:
     output.say(f"restored access for worker {found}")
 
 
-@workers.command("open")
+@workers.command("uncordon")
 @click.argument("worker", metavar="ID")
 @client_options()
 def open_worker(*, worker: str) -> None:
-    """Resume assigning jobs to a worker.
-
-    `open` and `uncordon` are aliases.
-    """
+    """Resume assigning jobs to a worker."""
     output.say(f"worker {_set_mode(worker, 'open').id} is accepting jobs")
-
-
-workers.add_command(open_worker, name="uncordon")
 
 
 @workers.command()
@@ -272,7 +263,7 @@ workers.add_command(open_worker, name="uncordon")
     metavar="POOL",
     help="The pool to launch workers in.  [default: the only pool]",
 )
-@click.option("-n", "count", type=click.IntRange(1, LAUNCHES_PER_COMMAND_MAX), default=1,
+@click.option("-n", "--count", type=click.IntRange(1, LAUNCHES_PER_COMMAND_MAX), default=1,
               show_default=True, help="Number of workers to launch.")  # fmt: skip
 @client_options(json=True)
 def launch(*, pool: str, count: int) -> None:

@@ -54,8 +54,8 @@ class _Import(NamedTuple):
               help="Time zone where CRON_TZ is not set.  [default: this machine's]")  # fmt: skip
 @click.option("--prefix", default="", metavar="NAME",
               help="The start of each schedule's name.  [default: the file's name]")  # fmt: skip
-@click.option("--requirement", default="GENERAL", metavar="TAG,…", show_default=True,
-              help="Capabilities of the workers that have these commands.")  # fmt: skip
+@click.option("--worker-tags", "requirement", default="GENERAL", metavar="TAG,…", show_default=True,
+              help="Tags of the workers that have these commands.")  # fmt: skip
 @click.option("--paused", is_flag=True, help="Create the schedules paused.")
 @click.option("--prune", is_flag=True,
               help="Delete schedules of this prefix whose command is no longer in the file.")  # fmt: skip
@@ -80,7 +80,7 @@ def import_crontab(
     \b
     Examples:
       crontab -l | titan schedules import - --dry-run
-      titan schedules import /etc/cron.d/reports --requirement REPORTS
+      titan schedules import /etc/cron.d/reports --worker-tags REPORTS
     """
     path = Path(str(file.name).strip("<>").replace("stdin", "crontab")).absolute()
     if has_users is None:

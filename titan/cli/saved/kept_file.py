@@ -98,7 +98,7 @@ def keep_file(
 
 def print_kept(spec: PipelineSpec, version: int) -> None:
     """Print when a pipeline that was just saved will start."""
-    from titan.cli.saved.schedules import explained, upcoming
+    from titan.cli.saved.schedules import explained, say_if_paused, upcoming
 
     when = spec.schedule
     now_ms = time.time_ns() // 1_000_000
@@ -113,6 +113,8 @@ def print_kept(spec: PipelineSpec, version: int) -> None:
         return
     if when is not None:
         output.say(f"{spec.name} version {version} is scheduled: {explained(when)}")
+        if say_if_paused(spec.name):
+            following = []
     else:
         output.say(f"{spec.name} version {version} is saved and waits for events")
     for at in following:

@@ -110,7 +110,7 @@ def _input_words(named: tuple[str, Input]) -> str:
     return f"{name}={'' if one.default is None else one.default}"
 
 
-@pipelines.command()
+@pipelines.command("get")
 @click.argument("name")
 @_version
 @client_options(json=True)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
-from datetime import datetime
+from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any
+from zoneinfo import ZoneInfo
 
 import click
 
@@ -14,11 +15,13 @@ from titan.api.schedules import ScheduleView
 from titan.api.upcoming import fires_after_ms, scheduled
 from titan.cli import ask, output
 from titan.cli.groups import Group
+from titan.cli.moments import moment
 from titan.cli.options import client_options
 from titan.cli.saved.crontab import import_crontab
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
-from titan.errors import UserError
+from titan.cli.units import Duration
+from titan.errors import TitanError, UserError
 from titan.spec.cron import Calendar
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
 
@@ -26,7 +29,6 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 _UPCOMING = 10
-_when = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M", "%Y-%m-%dT%H:%M:%S"])
 
 
 async def _all(client: AsyncClient) -> list[ScheduleView]:
@@ -42,7 +44,7 @@ def schedules() -> None:
     \b
     Examples:
       titan schedules set etl --cron '0 6 * * *'
-      titan schedules show etl
+      titan schedules get etl
     """
 
 
@@ -102,7 +104,7 @@ def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
     return [calendar.local(at_ms) for at_ms in islice(calendar.firings(after_ms), count)]
 
 
-@schedules.command()
+@schedules.command("get")
 @click.argument("name")
 @client_options(json=True)
 def show(*, name: str) -> None:
@@ -218,9 +220,9 @@ def explain(*, cron: str, timezone: str, count: int) -> None:
 )
 @click.option(
     "--jitter",
-    type=click.FloatRange(min=0),
+    type=Duration(),
     default=0,
-    metavar="SECONDS",
+    metavar="DURATION",
     help="Delay each run by up to this long.",
 )
 @click.option("--paused", is_flag=True, help="Create the schedule paused.")
@@ -254,6 +256,8 @@ def set_schedule(
 
     ask.run(work)
     output.say(f"{name}: {explained(spec)}")
+    if say_if_paused(name):
+        return
     for at in upcoming(spec, after_ms=_now_ms(), count=1):
         output.say(f"next  {at}")
 
@@ -310,30 +314,44 @@ def run_now(*, name: str) -> None:
 @schedules.command()
 @click.argument("name")
 @click.option(
-    "--from", "start", type=_when, required=True, help="Start of the range (inclusive), in UTC."
+    "--since",
+    metavar="WHEN",
+    default="",
+    help="Start of the range (inclusive), in the schedule's zone.",
 )
 @click.option(
-    "--to", "end", type=_when, required=True, help="End of the range (exclusive), in UTC."
+    "--until",
+    metavar="WHEN",
+    default="",
+    help="End of the range (exclusive), in the schedule's zone.",
 )
 @client_options()
-def backfill(*, name: str, start: datetime, end: datetime) -> None:
+def backfill(*, name: str, since: str, until: str) -> None:
     """Run a schedule for a past time range.
 
     Starts a few runs at a time, oldest first.
 
     \b
     Examples:
-      titan schedules backfill etl --from 2026-01-01 --to 2026-02-01
+      titan schedules backfill etl --since 2026-01-01 --until 2026-02-01
     """
-    if end <= start:
-        raise UserError("--to must be later than --from")
 
-    async def work(client: AsyncClient) -> None:
+    if not (since and until):
+        raise click.UsageError("specify both --since and --until")
+
+    async def work(client: AsyncClient) -> tuple[str, str]:
+        spec = (await client.get_schedule(name)).spec
+        start = _in_zone(since, spec.timezone, option="since")
+        end = _in_zone(until, spec.timezone, option="until")
+        if end <= start:
+            raise UserError("--until must be later than --since")
         await client.backfill_schedule(name, start, end)
+        local = _calendar(spec).local
+        return local(int(start.timestamp() * 1000)), local(int(end.timestamp() * 1000))
 
-    ask.run(among(name, _all, work))
+    start, end = ask.run(among(name, _all, work))
     output.say(
-        f"backfilling {name} from {start} to {end}; check progress: titan schedules show "
+        f"backfilling {name} from {start} until before {end}; check progress: titan schedules get "
         f"{name}{output.here()}"
     )
 
@@ -354,3 +372,22 @@ def delete(*, name: str) -> None:
 
 
 schedules.add_command(import_crontab)
+
+
+def _in_zone(text: str, zone: str, *, option: str) -> datetime:
+    try:
+        given = datetime.fromisoformat(text)
+    except ValueError:
+        return datetime.fromtimestamp(moment(text.strip() or "?", option=option) or 0, UTC)
+    return given if given.tzinfo else given.replace(tzinfo=ZoneInfo(zone))
+
+
+def say_if_paused(name: str) -> bool:
+    """Says so if a schedule that was just set is paused. Never fails the command."""
+    try:
+        is_paused = ask.run(lambda client: client.get_schedule(name)).is_paused
+    except TitanError:
+        return False
+    if is_paused:
+        output.say(f"it is paused; to resume: titan schedules resume {name}{output.here()}")
+    return is_paused

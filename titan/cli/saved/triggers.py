@@ -85,7 +85,7 @@ def _led_to(event: EventView) -> str:
     return event.run or f"{event.outcome}: {event.why}"
 
 
-@triggers.command()
+@triggers.command("get")
 @click.argument("name")
 @client_options(json=True)
 def show(*, name: str) -> None:
@@ -134,7 +134,10 @@ def show(*, name: str) -> None:
 @click.option("--event", "file", type=click.File("rb"), required=True, metavar="FILE",
               help="A JSON file with the event; - for stdin.")  # fmt: skip
 @click.option(
-    "--kind", default="", help="The sender's event type, such as push or payment_intent.succeeded."
+    "--event-type",
+    "kind",
+    default="",
+    help="The sender's event type, such as push or payment_intent.succeeded.",
 )
 @client_options(json=True)
 def try_trigger(*, name: str, file: BinaryIO, kind: str) -> None:

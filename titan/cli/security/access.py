@@ -13,12 +13,11 @@ import msgspec
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import Decorator, client_options
+from titan.cli.units import Duration
 from titan.errors import Conflict, NotFound, UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
 from titan.sdk.transport.discovery import first_masters
-from titan.spec import scalars
-from titan.spec.durations import seconds_in
 
 if TYPE_CHECKING:
     from titan.api.security import OwnedView, TrustView
@@ -31,43 +30,36 @@ _DAY_S = 86_400
 _RECOVERY_S = 3600
 
 
-def _days(_ctx: click.Context, _param: click.Parameter, text: str | None) -> float | None:
-    """The seconds of a length of time, where a bare number is days."""
-    if text is None:
-        return None
-    number = scalars.wanted_number(text)
-    seconds = seconds_in(text) if number is None else float(number) * _DAY_S
-    if seconds is None or seconds <= 0:
-        raise click.BadParameter(f"invalid duration {text!r}: use 90d, 12h or a number of days")
-    return seconds
-
-
 def _may_option(about: str) -> Decorator:
     return click.option("--may", multiple=True, metavar="RIGHT", help=about)
 
 
 def _in_option(about: str) -> Decorator:
-    return click.option("--in", "namespaces", multiple=True, metavar="NAMESPACE[=ROLE]", help=about)
+    return click.option(
+        "--in-namespace", "namespaces", multiple=True, metavar="NAMESPACE[=ROLE]", help=about
+    )
 
 
 async def _trust(client: AsyncClient) -> TrustView:
     return await client.trust()
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(namespace=False, json=True)
-@click.pass_context
-def users(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def users() -> None:
     """Manage users, roles and permissions (RBAC).
 
     Without a subcommand, lists the users.
 
     \b
     Examples:
-      titan users invite ann --role submitter --in research
+      titan users invite ann --role submitter --in-namespace research
     """
-    if ctx.invoked_subcommand is not None:
-        return
+
+
+@users.command("list")
+@client_options(namespace=False, json=True)
+def list_users() -> None:
+    """List the users."""
     found = ask.run(_trust).users
     if output.wants_json():
         output.print_json(found)
@@ -99,7 +91,7 @@ def users(ctx: click.Context) -> None:
 @click.option(
     "--role", type=click.Choice(ROLES), help="The user's role, which determines their permissions."
 )
-@click.option("--decides-as", "groups", multiple=True, metavar="ROLE",
+@click.option("--approver-role", "groups", multiple=True, metavar="ROLE",
               help="An approver role that gates can require, such as lead; may be repeated.")  # fmt: skip
 @_may_option(
     "Restrict a submitter to a scope, such as submit:etl-* or submit:team=data; may be "
@@ -153,10 +145,10 @@ def set_user(
         )
 
     ask.run(work)
-    output.say(f"{name} is set")
+    output.say(f"user {name} is set; see their access: titan users")
 
 
-@users.command("sign-out")
+@users.command("logout")
 @click.argument("name")
 @client_options(namespace=False)
 def sign_out(*, name: str) -> None:
@@ -175,7 +167,8 @@ def sign_out(*, name: str) -> None:
 @_in_option(
     "Where the role applies; may be repeated.  [default: unchanged; default for a new user]"
 )
-@click.option("--for", "valid_s", callback=_days, default="7d", show_default=True, metavar="TIME",
+@click.option("--ttl", "valid_s", type=Duration(min_s=0.001), default="7d", show_default=True,
+              metavar="DURATION",
               help="How long the invitation is valid.")  # fmt: skip
 @client_options(namespace=False)
 def invite(*, name: str, role: str | None, namespaces: tuple[str, ...], valid_s: float) -> None:
@@ -183,7 +176,7 @@ def invite(*, name: str, role: str | None, namespaces: tuple[str, ...], valid_s:
 
     \b
     Examples:
-      titan users invite ann --role submitter --in research
+      titan users invite ann --role submitter --in-namespace research
     """
 
     async def work(client: AsyncClient) -> str:
@@ -196,7 +189,7 @@ def invite(*, name: str, role: str | None, namespaces: tuple[str, ...], valid_s:
 
 def _show_invitation(token: str, *, name: str, masters: tuple[str, ...]) -> None:
     output.say(token)
-    login = f"titan login {','.join(masters)} --name {shlex.quote(name)}"
+    login = f"titan login {','.join(masters)} --username {shlex.quote(name)}"
     output.say(f"{name} runs `{login}` and pastes this token", err=True)
 
 
@@ -267,7 +260,11 @@ def revoke_logins(*, name: str) -> None:
 
 
 _to_option = click.option(
-    "--to", default="", metavar="USER", help="The new owner of schedules, triggers and live runs."
+    "--new-owner",
+    "to",
+    default="",
+    metavar="USER",
+    help="The new owner of schedules, triggers and live runs.",
 )
 _pause_option = click.option("--pause", is_flag=True, help="Pause the schedules and triggers.")
 
@@ -292,7 +289,7 @@ def owned(*, name: str) -> None:
 def hand_over(*, name: str, to: str, pause: bool) -> None:
     """Transfer or pause the work of a current or removed user."""
     if not to and not pause:
-        raise click.UsageError("specify --to USER, --pause or both")
+        raise click.UsageError("specify --new-owner USER, --pause or both")
     work = _work(ask.run(lambda client: client.list_owned(name)))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
@@ -300,7 +297,7 @@ def hand_over(*, name: str, to: str, pause: bool) -> None:
     _report(work, to=to, pause=pause)
 
 
-@click.command()
+@click.command("delete")
 @click.argument("name")
 @_to_option
 @_pause_option
@@ -308,7 +305,7 @@ def hand_over(*, name: str, to: str, pause: bool) -> None:
               help="Keep a token that they issued for another user; may be repeated.")  # fmt: skip
 @client_options(namespace=False)
 def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
-    """Remove a user, and revoke their logins and all tokens that they hold or issued.
+    """Delete a user, and revoke their logins and all tokens that they hold or issued.
 
     Their schedules and triggers keep firing unless you pause them.
     """
@@ -320,7 +317,7 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
             "before cluster version 7, revoke the tokens they issued: titan tokens", err=True
         )
     ask.run(lambda client: client.remove_user(name, to=to, pause=pause, keep_tokens=kept))
-    output.say(f"{name} is removed")
+    output.say(f"user {name} is deleted")
     for one in found:
         if one.kind == "token":
             output.say(f"{'kept' if one.name in kept else 'revoked'} {one.name}: {one.detail}")
@@ -328,7 +325,8 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
     if _work(found) and not to:
         command = f"titan users hand-over {shlex.quote(name)}"
         output.say(
-            f"warning: their jobs cannot submit runs until you run: {command} --to USER", err=True
+            f"warning: their jobs cannot submit runs until you run: {command} --new-owner USER",
+            err=True,
         )
         if not pause:
             output.say(
@@ -354,13 +352,11 @@ def _report(work: list[OwnedView], *, to: str, pause: bool) -> None:
 
 users.add_command(owned)
 users.add_command(hand_over)
-users.add_command(remove)
+users.add_command(remove, "delete")
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(namespace=False, json=True)
-@click.pass_context
-def tokens(ctx: click.Context) -> None:
+@click.group(cls=Group)
+def tokens() -> None:
     """Manage join tokens and API access tokens.
 
     A token is shown only once, when you create it. Without a subcommand, lists the active
@@ -370,8 +366,12 @@ def tokens(ctx: click.Context) -> None:
     Examples:
       titan tokens create worker
     """
-    if ctx.invoked_subcommand is not None:
-        return
+
+
+@tokens.command("list")
+@client_options(namespace=False, json=True)
+def list_tokens() -> None:
+    """List the tokens."""
     found = ask.run(_trust)
     if output.wants_json():
         output.print_json({"join": found.tokens, "access": found.access})
@@ -411,17 +411,21 @@ def tokens(ctx: click.Context) -> None:
 @click.option("--uses", type=click.IntRange(min=0), default=1, show_default=True,
               help="Number of machines that can join with the token; 0 for unlimited.")  # fmt: skip
 @click.option(
-    "--for",
+    "--ttl",
     "valid_s",
-    callback=_days,
-    metavar="TIME",
-    help="Token lifetime: 90d, 12h or a number of days.  [default: 1d for join tokens, "
-    "otherwise 90d]",
+    type=Duration(min_s=0.001),
+    metavar="DURATION",
+    help="Token lifetime, such as 90d or 12h.  [default: 1d for join tokens, otherwise 90d]",
 )
 @click.option(
     "--role", type=click.Choice(ROLES), help="Give the token a lower role than its user has."
 )
-@click.option("--about", default="", help="A description, such as the program that uses the token.")
+@click.option(
+    "--description",
+    "about",
+    default="",
+    help="A description, such as the program that uses the token.",
+)
 @_may_option(
     "Restrict the token to a scope, such as submit:etl-*, submit:team=data or "
     "keys:etl/*; may be repeated."
@@ -443,13 +447,13 @@ def create(
 ) -> None:
     """Create and print a join token or access token.
 
-    Machines use join tokens; a user's programs use access tokens. With --may or --in, USER is
+    Machines use join tokens; a user's programs use access tokens. With --may or --in-namespace, USER is
     created if it does not exist.
 
     \b
     Examples:
       titan tokens create worker --uses 10
-      titan tokens create ci --may 'submit:etl-*' --for 30d
+      titan tokens create ci --may 'submit:etl-*' --ttl 30d
     """
 
     async def work(client: AsyncClient) -> str:
@@ -457,7 +461,7 @@ def create(
             raise click.UsageError("--require-isolation is for worker tokens")
         if what in ("master", "worker", "admin"):
             if may or (namespaces and what != "worker"):
-                flag = "--may" if may else "--in"
+                flag = "--may" if may else "--in-namespace"
                 raise click.UsageError(f"{flag} is for access tokens, not join tokens")
             return await client.create_join_token(
                 what,
@@ -481,7 +485,7 @@ def create(
     output.say(ask.run(work))
 
 
-@tokens.command("revoke")
+@tokens.command("delete")
 @click.argument("token_id", metavar="ID")
 @client_options(namespace=False)
 def revoke(*, token_id: str) -> None:

@@ -1,4 +1,4 @@
-"""`titan ca`: the cluster's own authority, and its rotation."""
+"""`titan cluster ca`: the cluster's own authority, and its rotation."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
 from titan.cli.options import client_options
+from titan.cli.units import Duration
 
 if TYPE_CHECKING:
     from titan.api.authorities import AuthorityView
@@ -20,28 +21,31 @@ async def _authorities(client: AsyncClient) -> list[AuthorityView]:
     return await client.list_authorities()
 
 
-@click.group(cls=Group, invoke_without_command=True)
-@client_options(json=True)
-@click.option(
-    "--pem", is_flag=True, help="Print the CA certificates in PEM format, for HTTPS clients."
-)
-@click.option(
-    "--digest",
-    is_flag=True,
-    help="Print the CA fingerprint that `titan login` asks you to confirm.",
-)
-@click.pass_context
-def ca(ctx: click.Context, *, pem: bool, digest: bool) -> None:
+@click.group(cls=Group, bare="get")
+def ca() -> None:
     """Show or rotate the TLS certificate authority (CA).
 
     Lists each CA and the number of its certificates in use.
 
     \b
     Examples:
-      titan ca --pem
+      titan cluster ca --pem
     """
-    if ctx.invoked_subcommand is not None:
-        return
+
+
+@ca.command("get")
+@client_options(json=True)
+@click.option(
+    "--pem", is_flag=True, help="Print the CA certificates in PEM format, for HTTPS clients."
+)
+@click.option(
+    "--fingerprint",
+    "digest",
+    is_flag=True,
+    help="Print the CA fingerprint that `titan login` asks you to confirm.",
+)
+def get_ca(*, pem: bool, digest: bool) -> None:
+    """Show each CA and the number of its certificates in use."""
     found = ask.run(_authorities)
     if output.wants_json():
         output.print_json(found)
@@ -69,7 +73,7 @@ def _show(found: list[AuthorityView]) -> None:
     output.print_table(
         titles,
         rows,
-        empty="TLS is not enabled, so this cluster has no certificate authority; see `titan node "
+        empty="TLS is not enabled, so this cluster has no certificate authority; see `titan master "
         "--tls`",
     )
     for one in found:
@@ -80,14 +84,14 @@ def _show(found: list[AuthorityView]) -> None:
 
 
 @ca.command("rotate")
-@click.option("--keep-old", "keep_h", type=click.FloatRange(min=0), default=24, metavar="HOURS",
+@click.option("--keep-old-for", "keep_s", type=Duration(), default="1d",
               show_default=True,
               help="How long to keep the old CA for clients that trust it through a file.")  # fmt: skip
 @click.option("--drop-old", is_flag=True,
               help="Drop the old CA without waiting for offline machines or users. Also "
               "applies to a rotation in progress.")  # fmt: skip
 @client_options()
-def rotate(*, keep_h: float, drop_old: bool) -> None:
+def rotate(*, keep_s: float, drop_old: bool) -> None:
     """Rotate the certificate authority.
 
     Running processes get new certificates automatically. The old CA is removed once it is no
@@ -95,7 +99,7 @@ def rotate(*, keep_h: float, drop_old: bool) -> None:
     """
 
     async def work(client: AsyncClient) -> list[AuthorityView]:
-        await client.rotate_authority(keep_s=keep_h * 3600, drop_old=drop_old)
+        await client.rotate_authority(keep_s=keep_s, drop_old=drop_old)
         return await client.list_authorities()
 
     _show(ask.run(work))

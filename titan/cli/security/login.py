@@ -30,15 +30,18 @@ if TYPE_CHECKING:
     "--token",
     help="An invitation or an admin token. Prompted for if no method is given.",
 )
-@click.option("--name", default="", help="Your user name.  [default for admin tokens: USER@HOST]")
+@click.option(
+    "--username", "name", default="", help="Your user name.  [default for admin tokens: USER@HOST]"
+)
 @click.option(
     "--sso", is_flag=True, help="Sign in through the cluster's SSO (OIDC) provider in a browser."
 )
 @click.option("--password", "wants_password", is_flag=True, help="Prompt for your password.")
 @click.option("--password-file", type=click.File("rb"), metavar="FILE",
               help="Read your password from a file; - for stdin.")  # fmt: skip
-@click.option("--authority", default="", metavar="DIGEST",
-              help="The CA to expect, from `titan ca --digest`; otherwise you confirm it.")  # fmt: skip
+@click.option("--ca-fingerprint", "authority", default="", metavar="DIGEST",
+              help="The CA to expect, from `titan cluster ca --fingerprint` "
+              "(otherwise you confirm it).")  # fmt: skip
 @own_files_options()
 @json_option()
 def login(
@@ -54,14 +57,14 @@ def login(
     tls_key: Path | None,
     tls_ca: Path | None,
 ) -> None:
-    """Sign in to a cluster that requires authentication.
+    """Log in to a cluster that requires authentication.
 
     Saves credentials on this machine for later commands.
 
     \b
     Examples:
       titan login 10.0.0.1:9090 --sso
-      titan login 10.0.0.1:9090 --name ann --password
+      titan login 10.0.0.1:9090 --username ann --password
       titan login 10.0.0.1:9090 --token titan-join-user-…
     """
     from titan.security import own_files
@@ -143,7 +146,9 @@ def _trusted_root(addresses: tuple[str, ...], *, authority: str) -> tuple[bytes,
             err=True,
         )
         click.confirm(
-            "Does it match your admin's output of `titan ca --digest`?", abort=True, err=True
+            "Does it match your admin's output of `titan cluster ca --fingerprint`?",
+            abort=True,
+            err=True,
         )
     return roots[digest], folder_for(digest)
 

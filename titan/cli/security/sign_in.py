@@ -1,4 +1,4 @@
-"""`titan sign-in`: the provider of OpenID Connect by which people sign in."""
+"""`titan cluster sso`: the provider of OpenID Connect by which people sign in."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _grants(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...
     return found
 
 
-@click.group("sign-in", cls=Group)
+@click.group("sso", cls=Group, bare="get")
 def sign_in() -> None:
     """Configure single sign-on (SSO) with OIDC.
 
@@ -45,7 +45,7 @@ def sign_in() -> None:
 
     \b
     Examples:
-      titan sign-in set --issuer https://id.example.org --client-id titan
+      titan cluster sso set --issuer https://id.example.org --client-id titan
     """
 
 
@@ -84,7 +84,7 @@ def set_provider(
 
     \b
     Examples:
-      titan sign-in set --issuer https://id.example.org/realms/eng \\
+      titan cluster sso set --issuer https://id.example.org/realms/eng \\
           --client-id titan --client-secret secret.txt \\
           --grant admin:groups=platform --grant submitter
     """
@@ -114,7 +114,7 @@ def set_provider(
         )
 
 
-@sign_in.command()
+@sign_in.command("get")
 @client_options(json=True)
 def show() -> None:
     """Show the provider, role grants and login command."""
@@ -127,12 +127,12 @@ def show() -> None:
         output.print_json(view)
         return
     if view.provider is None:
-        output.say("SSO is not configured: titan sign-in set --issuer URL --client-id ID")
+        output.say("SSO is not configured: titan cluster sso set --issuer URL --client-id ID")
         return
     _print(view.provider)
     authority = next((root.digest for root in trust.roots if root.issues), "")
     address = info.masters[0].address if info.masters else "HOST:PORT"
-    output.say(f"from a terminal: titan login {address} --sso --authority {authority}")
+    output.say(f"from a terminal: titan login {address} --sso --ca-fingerprint {authority}")
 
 
 def _print(provider: Provider) -> None:
@@ -144,7 +144,7 @@ def _print(provider: Provider) -> None:
         output.say(f"{grant.role:<11} {whom}")
 
 
-@sign_in.command()
+@sign_in.command("delete")
 @client_options()
 def remove() -> None:
     """Disable SSO and sign its users out of the dashboard."""

@@ -46,14 +46,15 @@ class Place(NamedTuple):
               help="Move an existing service to the users of a new install: titan for a master, "
               "root for a worker, titan-job for its jobs.")  # fmt: skip
 @click.option(
-    "--service",
+    "--name",
+    "service",
     default="",
     metavar="NAME",
     help="Name of the systemd service.  [default: titan-node or titan-worker]",
 )
-@click.option("--show", is_flag=True, help="Print the unit file without installing it.")
+@click.option("--dry-run", "show", is_flag=True, help="Print the unit file without installing it.")
 @click.option("--no-start", is_flag=True, help="Do not start the service or enable it at boot.")
-@click.argument("kind", type=click.Choice([NODE, WORKER]))
+@click.argument("kind", type=click.Choice(["master", WORKER, NODE]), metavar="master|worker")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
 def install(
     *,
@@ -68,14 +69,16 @@ def install(
 ) -> None:
     """Install a master or worker as a systemd service.
 
-    Accepts the options of `titan node` or `titan worker`, and starts the service.
+    Accepts the options of `titan master` or `titan worker`, and starts the service.
 
     \b
     Examples:
-      sudo titan install node --listen 10.0.0.1:9090 --http 10.0.0.1:9080
+      sudo titan install master --listen 10.0.0.1:9090 --http 10.0.0.1:9080
       sudo titan install worker --masters 10.0.0.1:9090 --token titan-join-worker-…
       titan install --user worker --masters 10.0.0.1:9090
     """
+    # The unit keeps the name that every release knows, so that it starts after a rollback too.
+    kind = NODE if kind == "master" else kind
     name = service or f"titan-{kind}"
     place = _place(name, is_own=is_own)
     if not any(each.partition("=")[0] == "--data" for each in options):
@@ -163,7 +166,7 @@ def _checked(kind: str, typed: Sequence[str]) -> tuple[list[str], str, float]:
             source = context.get_parameter_source(name)
             if source is ParameterSource.ENVIRONMENT:
                 value = param.value_from_envvar(context)
-            elif source is ParameterSource.COMMANDLINE:
+            elif source is ParameterSource.COMMANDLINE and name in given:
                 value = given[name]
             else:
                 continue
@@ -176,10 +179,9 @@ def _checked(kind: str, typed: Sequence[str]) -> tuple[list[str], str, float]:
 
 
 def _command(kind: str) -> click.Command:
-    from titan.cli.servers.node import node
-    from titan.cli.servers.worker import worker
+    from titan.cli.main import cli
 
-    return node if kind == NODE else worker
+    return cli.at("master" if kind == NODE else kind)
 
 
 def _written(option: click.Option, value: Any) -> list[str]:
@@ -196,7 +198,7 @@ def _check_machine(user: str, *, is_own: bool) -> None:
     if shutil.which("systemctl") is None or not _BOOTED.exists():
         raise UserError(
             "systemd is not running on this machine",
-            hint="use --show to print the command and its settings",
+            hint="use --dry-run to print the command and its settings",
         )
     if is_own:
         return

@@ -1,4 +1,4 @@
-"""`titan node`: one master in this process."""
+"""`titan master`: one master in this process."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import click
 
 from titan.cli import output
 from titan.cli.log_output import LogOutput
-from titan.cli.options import lifeline_option, log_options, own_files_options
+from titan.cli.options import duration_ms, lifeline_option, log_options, own_files_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import process, systemd_notify
 from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
 
 
-@click.command()
+@click.command("master")
 @click.option("--listen", default=DEFAULT_LISTEN, show_default=True, metavar="H:P",
               help="Listen address for masters, workers and clients.")  # fmt: skip
 @click.option("--http", default=DEFAULT_HTTP, show_default=True, metavar="H:P",
@@ -62,10 +62,11 @@ from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
               help="Private key for --http-cert.")  # fmt: skip
 @click.option("--hold-version", is_flag=True,
               help="Keep the current cluster version during an upgrade to allow a rollback.")  # fmt: skip
-@click.option("--rtt-budget-ms", type=click.IntRange(1, 5000), metavar="MS", envvar="TITAN_RTT_BUDGET_MS",
+@click.option("--rtt-budget", "rtt_budget_ms", metavar="DURATION",
+              callback=duration_ms(min_ms=1, max_ms=5000),
               help="Network round-trip budget. Failover starts when the leader is silent for "
               "10 to 20 times this long. Use the same value on every master, and raise it "
-              "for large clusters.  [default: $TITAN_RTT_BUDGET_MS, or 15]")  # fmt: skip
+              "for large clusters.  [default: $TITAN_RTT_BUDGET_MS, or 15ms]")  # fmt: skip
 @log_options()
 @lifeline_option()
 def node(
@@ -100,11 +101,11 @@ def node(
 
     \b
     Examples:
-      titan node --listen 10.0.0.1:9090 --data /var/lib/titan
-      titan node --listen 10.0.0.2:9090 --data /var/lib/titan \\
+      titan master --listen 10.0.0.1:9090 --data /var/lib/titan
+      titan master --listen 10.0.0.2:9090 --data /var/lib/titan \\
           --join 10.0.0.1:9090 --token TOKEN
     """
-    process.require_linux("titan node")
+    process.require_linux("titan master")
     from titan.master.config import MasterConfig
     from titan.security.own_files import given
 

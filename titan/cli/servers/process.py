@@ -1,6 +1,6 @@
 """How a long-lived Titan process starts and ends: signals, uvloop, its supervisor's death.
 
-`serve` is what `titan node`, `titan worker` and `titan up` run in.
+`serve` is what `titan master`, `titan worker` and `titan up` run in.
 """
 
 from __future__ import annotations

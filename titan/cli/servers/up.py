@@ -48,9 +48,9 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 
 
 @click.command()
-@click.option("--masters", type=click.IntRange(1, 9), default=None,
+@click.option("--num-masters", "masters", type=click.IntRange(1, 9), default=None,
               help="Number of masters; must be odd.  [default: as in --data, or 3]")  # fmt: skip
-@click.option("--workers", type=click.IntRange(0, 64), default=2, show_default=True,
+@click.option("--num-workers", "workers", type=click.IntRange(0, 64), default=2, show_default=True,
               help="Number of workers.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, 4096), default=max(2, (os.cpu_count() or 2) // 2),
               show_default=True, help="Number of concurrent jobs per worker.")  # fmt: skip
@@ -85,7 +85,7 @@ def up(
     \b
     Examples:
       titan up
-      titan up --masters 1 --workers 4 --data ./cluster
+      titan up --num-masters 1 --num-workers 4 --data ./cluster
     """
     process.require_linux("titan up")
     if masters and masters % 2 == 0:

@@ -26,6 +26,7 @@ from titan.cli.options import (
     service_ports_option,
 )
 from titan.cli.servers import process, systemd_notify
+from titan.cli.units import Duration, Size
 from titan.config import DEFAULT_LISTEN, PORT_MAX
 from titan.errors import UserError
 from titan.limits import (
@@ -33,7 +34,6 @@ from titan.limits import (
     ENVIRONMENTS_MAX,
     KIB,
     LOGS_KEPT,
-    MIB,
     RESTART_TIMEOUT_S,
     RESTART_TIMEOUT_S_MAX,
     SLOTS_PER_WORKER_MAX,
@@ -68,12 +68,12 @@ _ISOLATION: Final[tuple[Decorator, ...]] = (
                  help="When to pull container images.", type=click.Choice(["missing", "always", "never"])),
     click.option("--container-pull-timeout", "container_pull_timeout_s", default=300.0,
                  help="Timeout for pulling a container image.",
-                 show_default=True, metavar="SECONDS", type=click.FloatRange(min=0.1)),
-    click.option("--environments", "environments_max", default=ENVIRONMENTS_MAX, show_default=True,
+                 show_default=True, metavar="DURATION", type=Duration(min_s=0.1)),
+    click.option("--keep-environments", "environments_max", default=ENVIRONMENTS_MAX, show_default=True,
                  help="Number of virtual environments to cache.", type=click.IntRange(min=1)),
     click.option("--build-timeout", "build_timeout_s", default=900.0, show_default=True,
-                 metavar="SECONDS", help="Timeout for building a virtual environment.",
-                 type=click.FloatRange(min=0.1)),
+                 metavar="DURATION", help="Timeout for building a virtual environment.",
+                 type=Duration(min_s=0.1)),
 )  # fmt: skip
 
 
@@ -95,9 +95,9 @@ _KEEPING: Final = (
         LOGS_KEPT,
         "Number of finished attempts whose logs are kept locally. Masters also store them.",
     ),
-    ("--keep-logs-mb", "logs_mb", 16_384, "Size limit for those local logs, in MiB."),
-    ("--keep-files-mb", "files_mb", 16_384, "Cache size for artifacts and checkpoints, in MiB."),
-    ("--keep-bundles-mb", "bundles_mb", 8_192, "Cache size for unpacked bundles, in MiB."),
+    ("--keep-logs-size", "logs_bytes", "16GiB", "Size limit for those local logs."),
+    ("--keep-files-size", "files_bytes", "16GiB", "Cache size for artifacts and checkpoints."),
+    ("--keep-bundles-size", "bundles_bytes", "8GiB", "Cache size for unpacked bundles."),
 )
 
 
@@ -105,7 +105,12 @@ def keeping_options() -> Decorator:
     """How many logs, and how much of each kind of files. What is in use is never removed for it."""
     made = [
         click.option(
-            option, name, type=click.IntRange(min=0), default=default, show_default=True, help=text
+            option,
+            name,
+            type=Size() if isinstance(default, str) else click.IntRange(min=0),
+            default=default,
+            show_default=True,
+            help=text,
         )
         for option, name, default, text in _KEEPING
     ]
@@ -145,8 +150,8 @@ def restart_options() -> Decorator:
 
 @click.command()
 @masters_option()
-@click.option("--capability", "capabilities", multiple=True, metavar="TAG",
-              help=f"A capability in addition to {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
+@click.option("--tag", "capabilities", multiple=True, metavar="TAG",
+              help=f"A tag in addition to {DEFAULT_CAPABILITY}; may be repeated.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
               help="Number of concurrent jobs.  [default: one per available CPU]")  # fmt: skip
 @click.option("--resource", "resources", multiple=True, metavar="NAME=N", callback=amounts,
@@ -182,7 +187,7 @@ def restart_options() -> Decorator:
 @click.option("--check", is_flag=True,
               help="Report which job features this machine supports, and exit.")  # fmt: skip
 @click.option("--ephemeral", is_flag=True, help="Shut down after being idle for --idle-timeout.")
-@click.option("--idle-timeout", "idle_s", type=click.FloatRange(min=0), default=0, metavar="SECONDS",
+@click.option("--idle-timeout", "idle_s", type=Duration(), default=0, metavar="DURATION",
               help="Idle time before an --ephemeral worker shuts down.  [default: the pool's "
               "setting, or 300]")  # fmt: skip
 @seconds_option("--drain-timeout", "drain_s", default=20.0,
@@ -234,9 +239,9 @@ def worker(
     log: LogOutput,
     die_with_parent: int,
     logs_max: int,
-    logs_mb: int,
-    files_mb: int,
-    bundles_mb: int,
+    logs_bytes: int,
+    files_bytes: int,
+    bundles_bytes: int,
     **isolation: Any,
 ) -> None:
     """Start a worker.
@@ -253,7 +258,7 @@ def worker(
 
     \b
     Examples:
-      titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --capability GPU \\
+      titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --tag GPU \\
           --slots 4 --data /var/lib/titan-worker
     """
     process.require_linux("titan worker")
@@ -292,9 +297,9 @@ def worker(
         own_files=given(tls_cert, tls_key, tls_ca),
         kill_grace_ms=int(stop_s * 1000),
         logs_max=logs_max,
-        logs_bytes_max=logs_mb * MIB,
-        files_bytes_max=files_mb * MIB,
-        bundles_bytes_max=bundles_mb * MIB,
+        logs_bytes_max=logs_bytes,
+        files_bytes_max=files_bytes,
+        bundles_bytes_max=bundles_bytes,
         **isolation,
     )
     if check:

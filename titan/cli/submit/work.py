@@ -105,6 +105,7 @@ class Asked:
         for name, value in vars(self).items():
             if value != getattr(Asked, name):
                 option = self.selection[0][0] if name == "selection" else name
+                option = "worker_tags" if name == "requirement" else option
                 return f"--{option.rstrip('_').replace('_', '-')}"
         return ""
 
@@ -125,7 +126,7 @@ def _memory(_ctx: click.Context, _param: click.Parameter, text: str | None) -> i
     found = _MEMORY.fullmatch(text.strip())
     mib = float(found[1]) * _MIB_BY_UNIT[found[2].upper()] if found else 0
     if mib < 1:
-        raise UserError(f"--memory: invalid size {text!r}", hint="e.g. 4G or 500M")
+        raise UserError(f"--memory: invalid size {text!r}", hint="e.g. 4GiB or 500MiB")
     return round(mib)
 
 
@@ -136,20 +137,20 @@ def work_options() -> Decorator:
         click.option("--gpus", type=count, metavar="N", help="Number of GPUs to reserve."),
         click.option("--cpus", type=count, metavar="N", help="Number of CPUs to reserve."),
         click.option("--memory", metavar="SIZE", callback=_memory,
-                     help="Memory reservation and limit, such as 4G or 500M."),
+                     help="Memory reservation and limit, such as 4GiB or 500MiB."),
         click.option("--nodes", type=click.IntRange(1, NODES_MAX), default=1, metavar="N",
                      help="Run on N workers at once, with the resources above on each. "
                      "Shows the output of rank 0.  [default: 1]"),
-        click.option("--requirement", default="", metavar="TAG,…",
-                     help="Required worker capabilities.  [default: GENERAL]"),
+        click.option("--worker-tags", "requirement", default="", metavar="TAG,…",
+                     help="Required worker tags.  [default: GENERAL]"),
         click.option("--env", multiple=True, metavar="NAME=VALUE",
                      help="Set an environment variable; NAME alone copies your value. May be repeated."),
         *work_environment.OPTIONS,
         click.option("--retries", type=click.IntRange(0, 1000), default=0, metavar="N",
                      help="Number of retries after a failure.  [default: 0]"),
-        click.option("--timeout", default="", metavar="TIME",
+        click.option("--timeout", default="", metavar="DURATION",
                      help="Timeout per attempt, such as 10m or 2h.  [default: 1d]"),
-        click.option("--lost-after", default="", metavar="TIME",
+        click.option("--lost-after", default="", metavar="DURATION",
                      help="How long to wait for a disconnected worker before rerunning the "
                      "job.  [default: based on run time]"),
         click.option("--name", default="", metavar="NAME",

@@ -10,6 +10,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.options import client_options
+from titan.cli.units import Duration
 from titan.config import split_address
 from titan.errors import UserError
 from titan.extras import install_hint
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 @click.command()
 @click.option("--http", default="", metavar="H:P",
               help="Serve streamable HTTP at /mcp on this address, instead of stdio.")  # fmt: skip
-@click.option("--key", default="", envvar="TITAN_MCP_KEY", metavar="TEXT",
+@click.option("--bearer-token", "key", default="", envvar="TITAN_MCP_KEY", metavar="TEXT",
               help="Bearer token that HTTP clients must send.  [default: $TITAN_MCP_KEY or a "
               "generated token]")  # fmt: skip
 @click.option(
@@ -38,9 +39,10 @@ if TYPE_CHECKING:
     "--jobs", type=click.IntRange(1), help="Maximum total number of jobs in the assistant's runs."
 )
 @click.option(
-    "--cpu",
-    type=click.IntRange(1),
-    metavar="SECONDS",
+    "--cpu-time",
+    "cpu",
+    type=Duration(min_s=1),
+    metavar="DURATION",
     help="Maximum total CPU time of the assistant's runs.",
 )
 @client_options()
@@ -52,7 +54,7 @@ def mcp(
     no_approvals: bool,
     agent: str,
     jobs: int | None,
-    cpu: int | None,
+    cpu: float | None,
 ) -> None:
     """Start an MCP server for AI assistants.
 

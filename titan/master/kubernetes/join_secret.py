@@ -1,4 +1,4 @@
-"""`titan node --join-secret`: masters in a StatefulSet form a secure cluster through one Secret.
+"""`titan master --join-secret`: masters in a StatefulSet form a secure cluster through one Secret.
 
 The leader keeps a valid master token and worker token in the Secret. A master with an empty data
 directory joins with that token. Only the first of `--peers` creates a cluster, and only while the Secret

@@ -99,7 +99,7 @@ class Members:
             raise Conflict(
                 f"cannot reach a master at {address}: {error}",
                 reason="nobody_there",
-                hint=f"start it first: titan node --listen {address} --data DIR --join {self._address}",
+                hint=f"start it first: titan master --listen {address} --data DIR --join {self._address}",
             ) from None
 
     def _check_newcomer(self, welcome: Welcome, address: str) -> None:

@@ -58,7 +58,7 @@ def compose(notice: NoticeView, *, pages: str = "") -> Message:
     link = "" if not pages else f"{pages}runs/{notice.run}" if notice.run else pages
     if notice.is_trigger and not notice.over:
         title = f"Trigger {notice.name} failed"
-        command = f"titan triggers show {shlex.quote(notice.name)}{as_option(notice.namespace)}"
+        command = f"titan triggers get {shlex.quote(notice.name)}{as_option(notice.namespace)}"
         link = pages and f"{pages}triggers/{quote(notice.name, safe='')}"
     link = link and in_address(link, notice.namespace)
     about = f"run {notice.run}" if notice.run else ""
@@ -150,7 +150,7 @@ _ENDS: Final[dict[str, _Words]] = {
 }
 _COMMANDS: Final[dict[str, _Words]] = {
     kinds.FAILED: lambda one: (
-        f"titan logs {one.run} {one.job}" if one.run else f"titan schedules show {one.name}"
+        f"titan logs {one.run} {one.job}" if one.run else f"titan schedules get {one.name}"
     ),
     kinds.LATE: lambda one: f"titan status {one.run}",
     kinds.WAITING: lambda one: f"titan approve {one.run} {one.job}",
@@ -159,7 +159,7 @@ _COMMANDS: Final[dict[str, _Words]] = {
         (kinds.MASTER_DOWN, kinds.DISK_FULL, kinds.CERTIFICATE), lambda _: "titan doctor"
     ),
     kinds.DEADLOCK: lambda one: f"titan status {one.run}",
-    kinds.STORAGE: lambda _: "titan storage",
-    kinds.BACKUP: lambda _: "titan cluster backups show",
+    kinds.STORAGE: lambda _: "titan cluster storage",
+    kinds.BACKUP: lambda _: "titan cluster backups get",
     kinds.TEST: lambda _: "titan channels list",
 }

@@ -108,7 +108,7 @@ class ProviderClient:
         if found.issuer != issuer:
             raise Unavailable(
                 f"the provider's issuer is {found.issuer!r}, not {issuer!r}",
-                hint="pass the provider's exact issuer to titan sign-in set --issuer",
+                hint="pass the provider's exact issuer to titan cluster sso set --issuer",
             )
         for url in (
             found.authorization_endpoint,
@@ -290,7 +290,7 @@ def _refused(status: int, body: bytes, *, url: str) -> Exception:
         case "invalid_client" | "unauthorized_client":
             return Unavailable(
                 "the provider rejected the client id or secret",
-                hint="titan sign-in set, with the client id and secret that the provider shows",
+                hint="titan cluster sso set, with the client id and secret that the provider shows",
             )
     what = problem.error_description or problem.error or f"status {status}"
     return Unavailable(f"{urlsplit(url).netloc} refuses: {what[:200]}")

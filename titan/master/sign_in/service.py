@@ -212,7 +212,7 @@ class SignIns:
         if provider is None:
             raise Conflict(
                 "SSO is not configured for this cluster",
-                hint="an admin can configure it: titan sign-in set --issuer URL --client-id ID",
+                hint="an admin can configure it: titan cluster sso set --issuer URL --client-id ID",
             )
         if self._asking >= PROVIDER_QUESTIONS_MAX:
             raise Unavailable("too many sign-ins in progress", hint="try again")
@@ -254,12 +254,12 @@ def person_of(claims: dict[str, Any], provider: Provider) -> AdmitPerson:
     if not isinstance(name, str) or not name:
         raise AccessDenied(
             f"the identity provider did not return the {provider.name_claim} claim",
-            hint="enable that claim for this client, or use titan sign-in set --name-claim",
+            hint="enable that claim for this client, or use titan cluster sso set --name-claim",
         )
     if provider.name_claim == "email" and _text(claims.get("email_verified")) != "true":
         raise AccessDenied(
             f"the provider has not verified the address {name}",
-            hint="verify it there, or identify users by another claim: titan sign-in set --name-claim",
+            hint="verify it there, or identify users by another claim: titan cluster sso set --name-claim",
         )
     subject = f"{provider.issuer} {claims['sub']}"
     return AdmitPerson(subject=subject, name=name, role=_role(claims, provider.grants))

@@ -226,7 +226,7 @@ class BackupPlace:
         if not found:
             raise NotFound(
                 f"{self.where} has no backup {name}".rstrip(),
-                hint=f"titan cluster snapshots {self.where}",
+                hint=f"titan cluster backups list {self.where}",
             )
         return found[-1]
 

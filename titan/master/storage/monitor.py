@@ -37,8 +37,8 @@ _PERIOD_S: Final = 5.0  # between measurements while every budget has room …
 _IDLE_RATIO: Final = 200  # … or this many times as long as one takes
 _PATIENCE_S: Final = 2.0  # of a request for a new measurement; clients retry after 5 s
 _HINT: Final = (
-    "delete keys, artifacts or finished runs (`titan storage prune`), "
-    "or raise the budget (`titan storage set`)"
+    "delete keys, artifacts or finished runs (`titan cluster storage prune`), "
+    "or raise the budget (`titan cluster storage set`)"
 )
 
 

@@ -209,4 +209,4 @@ class Sharing:
 
 
 def _larger_quota(team: str) -> str:
-    return f"a larger quota (titan teams set {team} --quota …)"
+    return f"a larger quota (titan namespaces set {team} --quota …)"
