@@ -75,7 +75,7 @@ def test_options_before_a_script_are_titans(
         ("plot.R", "titan run -- Rscript plot.R"),
         ("--gpus 1 p.yaml", "--gpus is for a script"),
         ("--param a=1 train.py", "--param is for pipelines"),
-        ("--requirment x train.py", "'--requirement'"),
+        ("--worker-tag x train.py", "'--worker-tags'"),
         ("--memory lots train.py", "e.g. 4G"),
         ("--env HOMME train.py", "did you mean HOME"),
         ("--array 5-x -- true", "1-100"),
@@ -152,7 +152,7 @@ async def test_copies_do_not_overwrite_each_others_files(digests, together, caps
 
 def test_servers_say_that_they_need_linux(here, monkeypatch, capsys) -> None:
     monkeypatch.setattr(process, "sys", SimpleNamespace(platform="darwin"))
-    for command in ("up", "node", "worker"):
+    for command in ("up", "master", "worker"):
         assert cli_main.run([command, "--data", "data"]) == 2
         assert f"titan {command} needs Linux" in capsys.readouterr().err
     with pytest.raises(UserError, match="embedded cluster needs Linux"), embedded():
