@@ -250,7 +250,7 @@ class Provisioner:
                         return await self._renew(target, command, digest, keys, earlier=trace)
             await self._restore(found, target)
         target.workspace.provide(found.contents.paths)
-        clear = f"titan environments remove {found.short_id}"
+        clear = f"titan environments delete {found.short_id}"
         target.log.say(f"setup is restored from the cache; to run it again: {clear}")
         return SetupUse(trace)
 
