@@ -33,7 +33,7 @@ from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import is_ready
 from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk.graph.pipeline import Pipeline
-from titan.spec.fields import JOB_FIELDS
+from titan.spec.fields import JOB_FIELD
 from titan.spec.model import ScheduleSpec
 from titan.spec.operations import ExpressionError
 
@@ -44,7 +44,7 @@ with suppress(
     from titan.api.mutations import UseCode
     from titan.api.transient import DropResults
 
-UNSUPPORTED = {*NEUTRAL, "transient"} - {one.name for one in JOB_FIELDS} | {
+UNSUPPORTED = {*NEUTRAL, "transient"} - set(JOB_FIELD) | {
     "cache.files" if VERSION < 7 else ""
 }
 RERUNS_BEFORE_CANCELLED = 10

@@ -47,7 +47,7 @@ def test_the_generator_knows_every_job_field():
     generator = Generator(random.Random(0))
     used = {name for _ in range(500) for job in generator.pipeline() for name in job}
     for field in JOB_FIELDS:
-        assert field.name in used, (
+        assert {field.name, *field.aliases} & used, (
             f'add the line `"{field.name}": [A_VALID_VALUE],` to NEUTRAL in'
             " tests/reference/generator.py. If the field can change a result, add it to RUNTIMES"
             " there and to PLAIN_INPUTS in interpreter.py instead."

@@ -66,7 +66,7 @@ def test_the_schema_lists_exactly_what_the_loader_reads() -> None:
         "DEPLOY_PAYLOAD",
     ]
     assert job["isolation"]["enum"] == ["process", "sandbox", "container"]
-    assert (job["timeout"]["default"], job["retry_backoff_ms"]["default"]) == (86400, 1000)
+    assert (job["timeout"]["default"], job["retry_backoff"]["default"]) == ("1d", "1s")
     assert job["script"]["deprecated"] is True
 
 

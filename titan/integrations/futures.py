@@ -16,6 +16,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 from titan.errors import LimitExceeded
 from titan.integrations.initializer import Initializer, call_initialized
 from titan.sdk import OpenRun, Task, TitanClient
+from titan.spec.durations import Duration, seconds_of
 
 _DEPTH_MAX = 6  # of containers that are searched; they may also contain themselves
 _SCALARS = (int, float, str, bytes)
@@ -93,11 +94,12 @@ class TitanExecutor(Executor):
         self,
         fn: Callable[..., T],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         chunksize: int = 1,
         **options: Any,
     ) -> Iterator[T]:
         """As `Executor.map`. Each job makes `chunksize` calls."""
+        timeout = seconds_of(timeout)
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         if chunksize == 1 or _is_task(fn):
@@ -171,7 +173,7 @@ def _is_task(fn: object) -> bool:
 
 
 def _named(call: Task[..., Any], name: str) -> Task[..., Any]:
-    return call.options(job_id=re.sub(r"[^A-Za-z0-9._-]", "", name)[:100] or "call")
+    return call.options(id=re.sub(r"[^A-Za-z0-9._-]", "", name)[:100] or "call")
 
 
 def _name_of(fn: object) -> str:

@@ -10,6 +10,7 @@ from titan.pipeline_file.tree import Node
 from titan.spec import cron, foreign_words, unavailable, values
 from titan.spec.fields import JOB_FIELD, ROOT_FIELD, Field
 from titan.spec.problems import Place, Problems
+from titan.spec.spellings import also_set
 
 _WRITTEN: Final[Mapping[str, Callable[[Node], Any]]] = {  # fields that want more than plain values
     "foreach": node_values.as_json,
@@ -40,19 +41,18 @@ class FieldsReader:
 
     def known(
         self, node: Node, table: Mapping[str, Field], *, label: str, root: bool = False
-    ) -> Iterator[tuple[str, Node]]:
-        """The entries under their proper names; reports unknown, repeated and unavailable ones."""
+    ) -> Iterator[tuple[Field, Node]]:
+        """The entries with their fields; reports unknown, repeated and unavailable ones."""
         seen: dict[str, str] = {}
         for spelt, value in node.entries.items():
             place = node.keys[spelt]
             where = f"{label}.{spelt}" if label else spelt
             field = table.get(spelt)
             if field is not None and field.name in seen:
-                why = f"is an alias of {seen[field.name]!r}, which is also set"
-                self._problems.add(why, field=where, place=place)
+                self._problems.add(also_set(seen[field.name]), field=where, place=place)
             elif field is not None:
                 seen[field.name] = spelt
-                yield field.name, value
+                yield field, value
             elif spelt in (unavailable.ROOT_FIELDS if root else unavailable.FIELDS):
                 refused = unavailable.field_refusal(spelt, value.plain(), root=root)
                 if refused is not None:
@@ -86,11 +86,13 @@ class FieldsReader:
             for doubt in cron.doubts(read.cron):
                 self._problems.note(doubt, field=label, place=node.place)
         if field.name == "resources":
-            self._note_own_resources(node, label=label)
+            self._note_own_resources(node, read, label=label)
         return read
 
-    def _note_own_resources(self, node: Node, *, label: str) -> None:
+    def _note_own_resources(self, node: Node, read: Mapping[str, Any], *, label: str) -> None:
         for name, place in node.keys.items():
+            if name == "memory" and not isinstance(read.get(name), int):
+                continue
             if message := foreign_words.own_resource(name):
                 self._problems.note(message, field=label, place=place)
 
@@ -104,8 +106,8 @@ class FieldsReader:
         attrs: dict[str, Any] = {}
         places: dict[str, Place] = {}
         empty: list[str] = []
-        for name, value in self.known(node, table, label=label):
-            field = table[name]
+        for field, value in self.known(node, table, label=label):
+            name = field.name
             read = self.value(field, value, label=f"{label}.{name}")
             places[name] = value.place
             if value.kind == "scalar" and value.value is None:
@@ -125,5 +127,5 @@ def _hint(spelt: str, table: Mapping[str, Field], *, root: bool) -> str:
     if spelt not in JOB_FIELD:
         return foreign_words.hint(spelt, names, known=foreign_words.ROOT_WORDS)
     if JOB_FIELD[spelt].per_job:
-        return f"; it is a job field: to set it for all jobs write defaults: {{{spelt}: …}}"
+        return f"; it is a job field: to set it for all jobs write defaults: {{{JOB_FIELD[spelt].name}: …}}"
     return "; it is a job field"

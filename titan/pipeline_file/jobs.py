@@ -16,6 +16,7 @@ from titan.spec import conditions, gates, isolation, job_texts, secrets
 from titan.spec.fields import JOB_FIELD
 from titan.spec.model import UNATTENDED, JobSpec
 from titan.spec.problems import Place, Problems
+from titan.spec.spellings import OLDER
 
 WORK: Final = ("file", "argv", "shell")
 _MERGED_WITH_DEFAULTS: Final = ("env", "limits", "resources", "secrets")
@@ -143,7 +144,7 @@ def _merge(defaults: Mapping[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     }
     for name in _MERGED_WITH_DEFAULTS:
         if name in merged and name in own:
-            own = {**own, name: {**merged[name], **own[name]}}
+            own = {**own, name: {**_not_replaced(name, merged[name], own[name]), **own[name]}}
     if own.get("type", merged.get("type", "run")) != "run":
         merged.pop("concurrency", None)  # limits for all jobs mean those that do work and end
         merged.pop("rates", None)
@@ -152,6 +153,15 @@ def _merge(defaults: Mapping[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     if merged.get("type") in UNATTENDED and not any(work in own for work in WORK):
         for name in WORK:
             merged.pop(name, None)
+    if merged.get("image"):
+        merged.setdefault("isolation", "container")
     if "id" in merged:
         merged["id"] = JobId(merged["id"])
     return merged
+
+
+def _not_replaced(field: str, default: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+    """A size that is an expression is kept under its canonical key, and any other under the older one."""
+    key = {"resources": "memory", "limits": "output"}.get(field)
+    is_replaced = key is not None and OLDER[key] in own and isinstance(default.get(key), str)
+    return {name: one for name, one in default.items() if not (is_replaced and name == key)}

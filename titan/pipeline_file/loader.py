@@ -168,7 +168,8 @@ class _Reader:
 
     def pipeline(self, tree: Node, *, notes_edition: bool) -> LoadedPipeline:
         edition = edition_of(tree, self._problems)
-        root = dict(self._fields.known(tree, ROOT_FIELD, label="", root=True))
+        known = self._fields.known(tree, ROOT_FIELD, label="", root=True)
+        root = {field.name: node for field, node in known}
         plain = {
             name: self._fields.value(ROOT_FIELD[name], node, label=name)
             for name, node in root.items()

@@ -70,7 +70,7 @@ def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for tag in attrs.get("requirement", ()):
         if tag != DEFAULT_CAPABILITY and tag.upper() == DEFAULT_CAPABILITY:
             about = f"it needs a worker that offers {tag!r}"
-            yield "requirement", f"{tag!r} is not {DEFAULT_CAPABILITY!r}: {about}"
+            yield "worker_tags", f"{tag!r} is not {DEFAULT_CAPABILITY!r}: {about}"
 
 
 def _variables_in(env: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

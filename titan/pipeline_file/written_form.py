@@ -16,15 +16,24 @@ from titan.errors import UserError
 from titan.ids import Digest, JobId
 from titan.spec import editions, environments, job_texts, more_memory, secrets, sharing, volumes
 from titan.spec.budgets import BudgetSpec
-from titan.spec.fields import JOB_FIELDS
-from titan.spec.gpu_shares import GPUS, MILLI, WHOLE
+from titan.spec.byte_sizes import written_mib
+from titan.spec.fields import JOB_FIELD, JOB_FIELDS
+from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE
 from titan.spec.model import Concurrency, JobSpec
 from titan.spec.notify import Rules, written_notify
 from titan.spec.replicas import written_replicas
 from titan.spec.service import HealthSpec, RestartSpec
+from titan.spec.spellings import OLDER
 from titan.spec.typed_values import plain_data, typed_json
 
 _PLAIN: Final = JobSpec(id=JobId("x"))
+# The HTTP API returns forms as JSON, whose keys do not change. `canonical_form` is for people.
+_RELEASED_NAMES: Final = {
+    **OLDER,
+    "trigger_rule": "trigger",
+    "approval_timeout": "max_wait_seconds",
+}
+_CANONICAL: Final = {older: key for key, older in OLDER.items()}
 
 
 def job_form(spec: JobSpec) -> dict[str, Any]:
@@ -37,7 +46,8 @@ def job_form(spec: JobSpec) -> dict[str, Any]:
         elif field.attr in JobSpec.__struct_fields__:
             value = getattr(spec, field.attr)
             if field.name == "id" or value != getattr(_PLAIN, field.attr):
-                form[field.name] = _written(field.name, field.attr, value)
+                name = _RELEASED_NAMES.get(field.name, field.name)
+                form[name] = _written(name, field.attr, value)
     _numbers(form, spec)
     return form
 
@@ -77,6 +87,43 @@ def pipeline_form(
             if "type" not in job:
                 job.setdefault("retries", _PLAIN.retries)
     return form
+
+
+def canonical_form(form: Mapping[str, Any]) -> dict[str, Any]:
+    """A `pipeline_form` with canonical keys, and with units in its values."""
+    found = {**form, "jobs": [_canonical_job(job) for job in form["jobs"]]}
+    if "budget" in form:
+        found["budget"] = {_CANONICAL.get(key, key): one for key, one in form["budget"].items()}
+    return found
+
+
+def _canonical_job(form: Mapping[str, Any]) -> dict[str, Any]:
+    found = {}
+    for name, value in form.items():
+        field = JOB_FIELD[name]
+        if field.attr.endswith("_ms") and not isinstance(value, str):
+            found[field.name] = f"{_seconds(field.read(value))}s"
+        elif name in ("resources", "limits", "on_oom") and isinstance(value, Mapping):
+            found[name] = _with_sizes(value, is_on_oom=name == "on_oom")
+        else:
+            found[field.name] = value
+    return found
+
+
+def _with_sizes(form: Mapping[str, Any], *, is_on_oom: bool) -> dict[str, Any]:
+    if is_on_oom:
+        return {"memory": form["memory_mb"], "max": written_mib(form["max"])}
+    found: dict[str, Any] = {}
+    for key, value in form.items():
+        name = key.removesuffix("_mb")
+        is_size = isinstance(value, int) and value > 0
+        if is_size and key == MEMORY and GPUS not in form:
+            found[GPUS] = {"memory": written_mib(value)}
+        elif is_size and key in ("memory_mb", "output_mb") and name not in form:
+            found[name] = written_mib(value)
+        else:
+            found[key] = value
+    return found
 
 
 def _as_declared(job: JobSpec, gate: JobSpec | None, put: Mapping[JobId, JobSpec]) -> JobSpec:

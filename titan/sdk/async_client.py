@@ -52,8 +52,8 @@ class AsyncClient(
 ):
     """An asyncio client for a Titan cluster, bound to one event loop.
 
-    `masters`, `namespace` and `deadline_s` work as in `TitanClient`. Each call is retried across
-    failovers for `deadline_s` seconds and takes effect once. Close the client when you are done, or use
+    `masters`, `namespace` and `deadline` work as in `TitanClient`. Each call is retried across
+    failovers until the `deadline` and takes effect once. Close the client when you are done, or use
     it in an `async with` block.
     """
 

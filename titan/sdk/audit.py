@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from titan.api.cluster import ListOrders, OrderView
+from titan.errors import UserError
 from titan.limits import LIST_PAGE_MAX
+from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.transport.session import ClientCore
+from titan.spec.spellings import also_set
 
 
 class AuditApi(ClientCore):
@@ -18,6 +21,8 @@ class AuditApi(ClientCore):
         about: str = "",
         kind: str = "",
         action: str = "",
+        since: Moment | None = None,
+        until: Moment | None = None,
         since_ms: int = 0,
         until_ms: int = 0,
     ) -> list[OrderView]:
@@ -27,6 +32,11 @@ class AuditApi(ClientCore):
         `worker`, …) and `action` (`run.cancel`, `worker.mode`, …) match exactly. The log keeps the
         newest 2,000 entries of each kind.
         """
+        for name, given, older in (("since", since, since_ms), ("until", until, until_ms)):
+            if given is not None and older:
+                raise UserError(f"{name}_ms {also_set(name)}")
+        since_ms = since_ms or timestamp_ms_of(since, "since")
+        until_ms = until_ms or timestamp_ms_of(until, "until")
         found: list[OrderView] = []
         while len(found) < limit:
             size = min(LIST_PAGE_MAX, limit - len(found))

@@ -51,6 +51,7 @@ from titan.sdk.streams import items_of
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.values import ValuesApi
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.wire.messages import Read, ReadDone
@@ -75,7 +76,7 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
         super().__init__(client, run_id)
         self.node = node
 
-    async def result(self, node: Any = None, timeout: float | None = None) -> Any:
+    async def result(self, node: Any = None, timeout: Duration | None = None) -> Any:
         """Waits for the call and returns its result.
 
         Raises `CallFailed` if the call finishes without a result, and `TimedOut` after `timeout`
@@ -88,8 +89,9 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
         is_child = attempt_id(os.environ) and identity().run == self.id
         await (self._client.cancel(self.node.id, self.id) if is_child else super().cancel())
 
-    def stream(self, timeout: float | None = None) -> AsyncIterator[Any]:
+    def stream(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
         """Yields the items of a generator task as it produces them. See `AsyncClient.stream`."""
+        timeout = seconds_of(timeout)
         return self._client.stream(self.id, self.node, timeout)
 
     async def done(self) -> bool:
@@ -126,7 +128,7 @@ class CallsApi(RunsApi, ValuesApi):
         self,
         task: Task[..., R],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         return_exceptions: bool = False,
         progress: bool = True,
         idempotency_key: str | None = None,
@@ -140,6 +142,7 @@ class CallsApi(RunsApi, ValuesApi):
         missing result. `progress` shows a bar if standard error is a terminal. `idempotency_key` is
         as in `submit_dag`.
         """
+        timeout = seconds_of(timeout)
         known, first, named = opened(task, (), {})
         graph = Pipeline(known.job_name)
         rows = zip(*iterables, strict=False)
@@ -171,13 +174,14 @@ class CallsApi(RunsApi, ValuesApi):
                 bar.update(finished, failed=finished - counts.get("COMPLETED", 0))
 
     async def as_completed(
-        self, calls: Iterable[H], timeout: float | None = None
+        self, calls: Iterable[H], timeout: Duration | None = None
     ) -> AsyncIterator[H]:
         """Yields the handles from `submit` as their calls finish, successfully or not.
 
         Watches the first 1,000 unfinished calls at a time. Raises `TimedOut` if calls are unfinished
         `timeout` seconds after the iteration began; they continue.
         """
+        timeout = seconds_of(timeout)
         handles: list[Any] = list({id(one): one for one in calls}.values())
         finished: asyncio.Queue[Any] = asyncio.Queue()  # holds each handle at most once
         unwatched = iter(handles)
@@ -213,7 +217,7 @@ class CallsApi(RunsApi, ValuesApi):
             await asyncio.gather(*watchers, return_exceptions=True)
 
     async def stream(
-        self, run: object, node: Any, timeout: float | None = None
+        self, run: object, node: Any, timeout: Duration | None = None
     ) -> AsyncIterator[Any]:
         """Yields the items of a generator task's node as it produces them, each once and in order.
 
@@ -223,6 +227,7 @@ class CallsApi(RunsApi, ValuesApi):
         otherwise this raises `Conflict` (`stream_changed`). Raises `CallFailed` after the items that
         came before a failure, and `TimedOut` after `timeout` seconds without an item.
         """
+        timeout = seconds_of(timeout)
         async with aclosing(items_of(self, str(run), node, timeout=timeout)) as items:
             async for item in items:
                 yield item
@@ -349,13 +354,14 @@ class CallsApi(RunsApi, ValuesApi):
     # --- results --------------------------------------------------------------------------------
 
     async def wait_job(
-        self, job_id: object, run: object | None = None, timeout: float | None = None
+        self, job_id: object, run: object | None = None, timeout: Duration | None = None
     ) -> str:
         """Waits for a job or gate to finish and returns its state.
 
         `run` defaults to the current task's run, or outside a task to the newest run that has the
         job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
         """
+        timeout = seconds_of(timeout)
         if run is None and self._attempt:
             run = identity().run
         found = await self.get_job(_job_id(job_id), run)
@@ -379,13 +385,14 @@ class CallsApi(RunsApi, ValuesApi):
                     return view.state
         raise TimedOut(f"run {run} has finished, but its job {job} has not")
 
-    async def get_result(self, run: object, job: Any, timeout: float | None = None) -> Any:
+    async def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
 
         A node's result has its task's return type. For a job id, the result is the job's output.
         Raises `NotFound`, `TransientResult`, `CallFailed` if the job finishes without a result, and
         `TimedOut` after `timeout` seconds.
         """
+        timeout = seconds_of(timeout)
         found = await self._results(str(run), [job], timeout=timeout)
         return next(iter(found.values()))
 
@@ -393,7 +400,7 @@ class CallsApi(RunsApi, ValuesApi):
         self,
         run: object,
         nodes: Sequence[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         *,
         skip_transient: bool = False,
     ) -> dict[str, Any]:
@@ -401,6 +408,7 @@ class CallsApi(RunsApi, ValuesApi):
 
         `skip_transient` leaves out transient results instead of raising `TransientResult`.
         """
+        timeout = seconds_of(timeout)
         return await self._results(str(run), nodes, timeout=timeout, skips_transient=skip_transient)
 
     async def _results(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from typing import Final
 
 from titan.api.channels import (
@@ -19,6 +20,7 @@ from titan.errors import NotFound, TimedOut, UserError
 from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.channels import why_not_address
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.pace import why_not_timezone
 
 _LOOK_PERIOD_S: Final = 0.2
@@ -36,16 +38,16 @@ class ChannelsApi(ClientCore):
         name: str,
         address: str = "",
         *,
-        on: Mapping[str, int] | None = None,
+        on: Mapping[str, Duration] | None = None,
         quiet: str | None = None,
-        digest: str | None = None,
+        digest: str | timedelta | None = None,
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
-        - `on`: the cluster-wide events to report, each with a delay in milliseconds, such as
-          `{"failed": 0, "late": 1_800_000}`. None keeps the current setting, or subscribes a new
+        - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
+          A number is in milliseconds. None keeps the current setting, or subscribes a new
           channel to all events.
         - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
           they end. `""` disables them.
@@ -60,9 +62,9 @@ class ChannelsApi(ClientCore):
         command = SetChannel(
             name=name,
             address=address,
-            on=None if on is None else dict(on),
+            on=None if on is None else {kind: _delay_ms(one) for kind, one in on.items()},
             quiet=quiet,
-            digest=digest,
+            digest=f"{digest.total_seconds():g}s" if isinstance(digest, timedelta) else digest,
             timezone=timezone,
             urgent=None if urgent is None else tuple(urgent),
         )
@@ -95,3 +97,7 @@ class ChannelsApi(ClientCore):
     async def list_notices(self, channel: str = "", *, limit: int = 100) -> list[NoticeView]:
         """Returns sent and pending notifications, newest first."""
         return await self._read(ListNotices(channel=channel, limit=limit), list[NoticeView])
+
+
+def _delay_ms(given: Duration) -> int:
+    return round(given if isinstance(given, int | float) else seconds_of(given, "on") * 1000)

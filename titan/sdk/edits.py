@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from titan.sdk.jobs.job import TitanJob
 
 CHANGEABLE: Final = (
-    "requirement",
+    "worker_tags",
     "resources",
     "priority",
-    "parents",
+    "depends_on",
     "affinity",
     "retries",
     "timeout",
@@ -44,8 +44,8 @@ class RunEdits:
     def set(self, job: str, **fields: Any) -> RunEdits:
         """Updates a job that has not started.
 
-        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
-        (seconds), `args` and `env`.
+        Accepts `worker_tags`, `resources`, `priority`, `depends_on`, `affinity`, `retries`,
+        `timeout`, `args` and `env`.
         """
         from titan.api.mutations import ChangeEdit
 
@@ -70,13 +70,14 @@ class RunEdits:
         job: str,
         requirement: str | Iterable[str] | None = None,
         *,
+        worker_tags: str | Iterable[str] | None = None,
         affinity: bool | None = None,
         restart: bool = False,
     ) -> RunEdits:
         """Moves a job to another worker. A running job requires `restart`."""
         from titan.api.mutations import Reroute
 
-        given = {"requirement": requirement, "affinity": affinity}
+        given = {"worker_tags": worker_tags, "requirement": requirement, "affinity": affinity}
         fields = read_fields(job, {name: v for name, v in given.items() if v is not None})
         where = {"requirement": fields.requirement, "affinity": fields.affinity}
         return self._take(Reroute, job, restart=restart, **where)
@@ -100,19 +101,23 @@ def read_fields(job: str, given: Mapping[str, Any]) -> Fields:
     from titan.spec import conditions, job_texts
     from titan.spec.fields import JOB_FIELD
     from titan.spec.problems import Problems, did_you_mean
+    from titan.spec.spellings import also_set
 
     problems = Problems(f"job {job!r}")
     read: dict[str, Any] = {}
     for name, value in given.items():
-        if name not in CHANGEABLE:
+        field = JOB_FIELD.get(name)
+        if field is None or field.name not in CHANGEABLE:
             hint = did_you_mean(name, CHANGEABLE)
             problems.add(f"cannot be changed{hint}", field=name)
             continue
-        field = JOB_FIELD[name]
+        if name != field.name and field.name in given:
+            problems.add(also_set(field.name), field=name)
+            continue
         try:
             read[field.attr] = field.read(value)
         except (ValueError, TypeError) as why:
-            problems.add(str(why), field=name)
+            problems.add(str(why), field=field.name)
     for fault in job_texts.faults({**read, "foreach": "-"}, problem_of=conditions.problem_of):
         problems.add(fault.message, field=fault.field)
     problems.raise_if_any()

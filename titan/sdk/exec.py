@@ -17,6 +17,7 @@ from titan.limits import EXEC_OUTPUT_BYTES_MAX, MIB
 from titan.sdk.caller import owner
 from titan.sdk.exec_session import ExecSession, OnOutput
 from titan.sdk.views import ViewsApi
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.version_gates import Since
 from titan.wire.exec_stream import Exit, Kind
 from titan.wire.messages.exec import Exec
@@ -60,7 +61,7 @@ class ExecApi(ViewsApi):
         *,
         stdin: str | bytes = b"",
         env: Mapping[str, str] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         rank: int = 0,
         reconstruct: bool = False,
     ) -> ExecResult:
@@ -77,6 +78,7 @@ class ExecApi(ViewsApi):
         Files and background processes stay until the job ends. The command runs at most once and
         continues through a failover. Raises `LimitExceeded` if it prints more than 64 MiB.
         """
+        timeout = seconds_of(timeout)
         if not command:
             raise UserError("the command is empty")
         try:

@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from titan.ids import RunId
+from titan.spec.durations import Duration
 
 if TYPE_CHECKING:
     from typing import Self
@@ -50,7 +51,7 @@ class AsyncRunHandle(str):
     def __repr__(self) -> str:
         return f"<run {self.id}>"
 
-    async def wait(self, timeout: float | None = None) -> str:
+    async def wait(self, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
 
         Raises `TimedOut` after `timeout` seconds; the run continues.
@@ -112,12 +113,12 @@ class AsyncRunHandle(str):
         return await self._client.pending_gates(self.id)
 
     @overload
-    async def result(self, node: Node[T], timeout: float | None = None) -> T: ...
+    async def result(self, node: Node[T], timeout: Duration | None = None) -> T: ...
 
     @overload
-    async def result(self, node: T, timeout: float | None = None) -> T: ...
+    async def result(self, node: T, timeout: Duration | None = None) -> T: ...
 
-    async def result(self, node: Any, timeout: float | None = None) -> Any:
+    async def result(self, node: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node and returns its result. For a job id, returns the job's output.
 
         Raises `CallFailed` if the job finishes without a result, and `TimedOut` after `timeout`
@@ -125,7 +126,7 @@ class AsyncRunHandle(str):
         """
         return await self._client.get_result(self.id, node, timeout)
 
-    async def results(self, timeout: float | None = None) -> dict[str, Any]:
+    async def results(self, timeout: Duration | None = None) -> dict[str, Any]:
         """Waits for all nodes of the submitted pipeline and returns their results by job id.
 
         Transient results that stayed on the workers are left out.

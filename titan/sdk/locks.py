@@ -28,6 +28,7 @@ from titan.ids import new_claim_id
 from titan.limits import LIST_PAGE_MAX, LOCK_WAIT_MS
 from titan.sdk.store import ttl_ms_of
 from titan.sdk.transport.session import ClientCore
+from titan.spec.durations import Duration, seconds_of
 
 _PARTS: Final = 3  # a hold and a place in a queue are renewed when a third of their time is over
 _RELEASE_TIMEOUT_S: Final = 5.0  # whoever gives up does not wait long; time does the rest
@@ -41,7 +42,7 @@ class LocksApi(ClientCore):
         name: str,
         *,
         ttl_s: float = 30.0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         slots: int = 1,
         data: str = "",
     ) -> AsyncLock:
@@ -53,6 +54,7 @@ class LocksApi(ClientCore):
 
         `slots` makes it a semaphore with that many holders. `data` is shown by `list_locks`.
         """
+        timeout = seconds_of(timeout)
         return AsyncLock(self, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
 
     async def list_locks(self, prefix: str = "") -> list[LockView]:
@@ -112,11 +114,12 @@ class AsyncLock:
         """Whether the lock is held right now. It can expire at any time: guard writes with `if_lock`."""
         return self.token > 0 and time.monotonic() < self._until_s
 
-    async def acquire(self, *, wait: bool = True, timeout: float | None = None) -> bool:
+    async def acquire(self, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Acquires the lock and returns whether it succeeded. Blocks unless `wait` is false.
 
         The lock expires after `ttl_s` seconds unless you call `renew`.
         """
+        timeout = seconds_of(timeout)
         if self._claim:
             raise Conflict(f"lock {self.name!r} is already acquired", reason="lock_held")
         self._claim = new_claim_id()

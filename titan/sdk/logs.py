@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import codecs
 from collections.abc import AsyncIterator
-from datetime import datetime
 from typing import Final, NamedTuple
 
 from titan.api.jobs import JobView
 from titan.errors import NotFound
 from titan.ids import AttemptId, is_run_id
+from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.views import ViewsApi
 from titan.wire.log_streams import Splitter
 from titan.wire.messages import Message, ReadLog
 
-Moment = float | datetime  # seconds since 1970, or a date and time
 _SEARCHED_AT_ONCE: Final = 16
 
 
@@ -61,7 +60,9 @@ class LogsApi(ViewsApi):
         a worker that does not reconnect in time.
         """
         job = await self.get_job(str(job_id), run)
-        wanted = _Wanted(grep or "", _ms(since), _ms(until))
+        wanted = _Wanted(
+            grep or "", timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until")
+        )
         return await self._whole_log(
             job, _of_rank(job, numbered_attempt(job, attempt), rank), wanted
         )
@@ -87,7 +88,9 @@ class LogsApi(ViewsApi):
             async for _, piece in self._followed(job, rank=rank):
                 yield piece
             return
-        wanted = _Wanted(grep or "", _ms(since), _ms(until))
+        wanted = _Wanted(
+            grep or "", timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until")
+        )
         if chosen := _of_rank(job, numbered_attempt(job, attempt), rank):
             async for piece in self._attempt_log(job, chosen, follow=False, wanted=wanted):
                 yield piece
@@ -136,7 +139,7 @@ class LogsApi(ViewsApi):
         """
         name = str(target)
         jobs = await self.list_jobs(name) if is_run_id(name) else [await self.get_job(name)]
-        wanted = _Wanted(text, _ms(since), _ms(until))
+        wanted = _Wanted(text, timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until"))
         found: list[LogLine] = []
         for at in range(0, len(jobs), _SEARCHED_AT_ONCE):
             part = jobs[at : at + _SEARCHED_AT_ONCE]
@@ -274,10 +277,3 @@ def lines_of(text: str) -> list[str]:
     carriage returns of progress bars, are part of it."""
     lines = text.split("\n")
     return [line.removesuffix("\r") for line in (lines if lines[-1] else lines[:-1])]
-
-
-def _ms(moment: Moment | None) -> int:
-    if moment is None:
-        return 0
-    seconds = moment.timestamp() if isinstance(moment, datetime) else moment
-    return max(1, int(seconds * 1000))

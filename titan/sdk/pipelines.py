@@ -29,6 +29,7 @@ from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import pack
 from titan.sdk.runs import RunsApi, checked, digest_of
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.inputs import declared, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec, Scalar
 from titan.spec.version_gates import Since
@@ -123,7 +124,7 @@ class PipelinesApi(RunsApi):
         version: int | None = None,
         parameters: Mapping[str, Scalar] | None = None,
         wait: bool = False,
-        timeout: float = 300,
+        timeout: Duration = 300,
         *,
         agent_run_id: str | None = None,
         budget: Budget | None = None,
@@ -139,6 +140,7 @@ class PipelinesApi(RunsApi):
         Raises `NotFound`, `InvalidSpec` for invalid parameters, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
         """
+        timeout = seconds_of(timeout)
         main_guard.refuse_while_importing()
         run = new_run_id()
         if no_cache:  # older masters would ignore it

@@ -39,6 +39,7 @@ from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
 from titan.sdk.signals import SignalsApi
 from titan.spec import ancestry, conditions, graph, job_texts
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.file_names import to_text
 from titan.spec.gates import gates_among, with_gates
 from titan.spec.globs import needs_of
@@ -188,7 +189,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         agent_run_id: str | None = None,
         wait: bool = False,
         poll_interval: float = 2,
-        timeout: float = 300,
+        timeout: Duration = 300,
         *,
         parameters: Mapping[str, Parameter] | None = None,
         budget: Budget | None = None,
@@ -205,6 +206,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
         """
+        timeout = seconds_of(timeout)
         from titan.pipeline_file.loader import load_pipeline
 
         limit, tags = budget_of(budget), labels_of(labels)

@@ -33,6 +33,7 @@ from titan.polling import Poll
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import Parameter, RunsApi
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
 from titan.spec.version_gates import Since
@@ -107,17 +108,19 @@ class ServicesApi(RunsApi):
         await self._write(ScaleService(run=status.run, job=status.name, replicas=scale))
         return await self.service_status(name)
 
-    async def restart_service(self, name: str, timeout: float = 60.0) -> AsyncRunHandle:
+    async def restart_service(self, name: str, timeout: Duration = 60.0) -> AsyncRunHandle:
         """Replaces every replica with a new one of the same version. Raises as `deploy_services`."""
+        timeout = seconds_of(timeout)
         return await self._redeploy(name, action="restart", revision=0, timeout=timeout)
 
     async def rollback_service(
-        self, name: str, revision: int | None = None, timeout: float = 60.0
+        self, name: str, revision: int | None = None, timeout: Duration = 60.0
     ) -> AsyncRunHandle:
         """Deploys an earlier revision, by default the last good one that differs from the current.
 
         Raises `NotFound` if its run is no longer retained, and otherwise as `deploy_services`.
         """
+        timeout = seconds_of(timeout)
         return await self._redeploy(
             name, action="rollback", revision=revision or 0, timeout=timeout
         )
@@ -156,7 +159,7 @@ class ServicesApi(RunsApi):
     async def deploy_services(
         self,
         path: str | os.PathLike[str],
-        timeout: float = 60.0,
+        timeout: Duration = 60.0,
         *,
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
@@ -169,6 +172,7 @@ class ServicesApi(RunsApi):
         If a replica is not healthy within `timeout` seconds, all services are rolled back and
         `DeployFailed` is raised.
         """
+        timeout = seconds_of(timeout)
         loaded, plan = await _load(path), None
         if only or await self._has_version(Since.REPLICAS):
             await self._need_version(Since.REPLICAS, what="deploying only some services")

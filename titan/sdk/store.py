@@ -24,6 +24,7 @@ from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
 from titan.sdk.task.waiting import Waiting
 from titan.sdk.transport.key_watch import KeyChange, KeysTold
 from titan.sdk.transport.session import ClientCore
+from titan.spec.durations import Duration, seconds_of
 from titan.wire.messages import decode
 
 Value = str | bytes
@@ -141,7 +142,7 @@ class StoreApi(ClientCore):
         self,
         key: str,
         expected: Value | float | Callable[[Value | None], bool] | AnyValue | None = ANY,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Value | None:
         """Waits until a key matches `expected` and returns its value.
 
@@ -149,6 +150,7 @@ class StoreApi(ClientCore):
         the key is absent. The master pushes changes, but a short-lived value may be missed. Raises
         `TimedOut` after `timeout` seconds.
         """
+        timeout = seconds_of(timeout)
         is_it = _condition(expected)
         try:
             waiting = await self._waits.begin(Wait(key=key), timeout)
@@ -214,5 +216,5 @@ def ttl_ms_of(ttl_s: float | None) -> int:
     if ttl_s is None:
         return 0
     if ttl_s <= 0:
-        raise ValueError("ttl_s must be greater than 0, or None for no expiry")
+        raise ValueError("ttl must be greater than 0, or None for no expiry")
     return max(1, round(ttl_s * 1000))

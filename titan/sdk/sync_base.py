@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
-from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk.task.context import Identity, TaskFacts
 from titan.sdk.task.step_keys import split_key
 
@@ -27,6 +26,7 @@ if TYPE_CHECKING:
     from titan.sdk.task.async_context import AsyncTaskContext
     from titan.sdk.task.steps import Doing
     from titan.sdk.transport.thread_loop import ThreadLoop
+    from titan.spec.durations import Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -38,7 +38,7 @@ class ClientBase:
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
       `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
-    - `deadline_s`: how long each call is retried across failovers, by default 30 seconds. A retried
+    - `deadline`: how long each call is retried across failovers, by default 30 seconds. A retried
       call takes effect once.
     - `who`: the client's name in the audit log. Defaults to the program, user and host.
 
@@ -51,14 +51,16 @@ class ClientBase:
         self,
         masters: str | Iterable[str] | None = None,
         *,
-        deadline_s: float = CLIENT_DEADLINE_S,
+        deadline: Duration | None = None,
         who: str | None = None,
         namespace: str | None = None,
+        deadline_s: float | None = None,
     ) -> None:
         from titan.sdk.transport.discovery import first_masters
+        from titan.sdk.transport.session import deadline_of
 
         self._masters = first_masters(masters)
-        self._deadline_s = deadline_s
+        self._deadline_s = deadline_of(deadline, deadline_s)
         self._who = who
         self._namespace = namespace
         self._open()
@@ -203,7 +205,7 @@ class CallHandle(Generic[T]):
     def __repr__(self) -> str:
         return f"<call {self.node.id} in run {self.id}>"
 
-    def result(self, timeout: float | None = None) -> T:
+    def result(self, timeout: Duration | None = None) -> T:
         """Waits for the call and returns its result.
 
         Raises `CallFailed` if the call finishes without a result, and `TimedOut` after `timeout`
@@ -211,7 +213,7 @@ class CallHandle(Generic[T]):
         """
         return self.run.result(self.node, timeout)
 
-    def stream(self, timeout: float | None = None) -> Iterator[Any]:
+    def stream(self, timeout: Duration | None = None) -> Iterator[Any]:
         """Yields the items of a generator task as it produces them. See `TitanClient.stream`."""
         return self.run._client.stream(self.id, self.node, timeout)
 
@@ -225,12 +227,14 @@ class CallHandle(Generic[T]):
 
         return self.status() in _ENDED
 
-    def wait(self, timeout: float | None = None) -> str:
+    def wait(self, timeout: Duration | None = None) -> str:
         """Waits for the call to finish and returns its state. Raises `TimedOut` after `timeout`
         seconds.
         """
+        from titan.spec.durations import seconds_of
+
         client = self.run._client
-        return client._call(client._there()._wait_call(self.id, self.node.id, timeout))
+        return client._call(client._there()._wait_call(self.id, self.node.id, seconds_of(timeout)))
 
     def cancel(self) -> None:
         """Cancels the call."""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from contextlib import AbstractContextManager
-    from datetime import datetime
+    from datetime import datetime, timedelta
     from pathlib import Path
     from types import TracebackType
     from typing import Any, Self
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from titan.api.triggers import TrialView, TriggerView
     from titan.api.volumes import VolumeSnapshot, VolumeView
     from titan.api.workers import PoolView, WorkerView
+    from titan.moments import Moment
     from titan.sched.explain_types import Why
     from titan.sdk.artifacts import JobFile
     from titan.sdk.budgets import Budget
@@ -65,7 +66,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.task import Task
     from titan.sdk.graph.values import ValueRef
     from titan.sdk.jobs.job import TitanJob
-    from titan.sdk.logs import LogLine, Moment
+    from titan.sdk.logs import LogLine
     from titan.sdk.mutations import Graph
     from titan.sdk.runs import Parameter
     from titan.sdk.signals import Signal
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
     from titan.sdk.task.commit import Commit
     from titan.sdk.transport.key_watch import KeyChange
     from titan.sdk.views import RunChange
+    from titan.spec.durations import Duration
     from titan.spec.model import GitSource, Scalar
     from titan.wire.messages import ClusterInfo, KeyringStatus
 
@@ -101,7 +103,7 @@ class RunHandle(str):
     def __repr__(self) -> str:
         return f"<run {self.id}>"
 
-    def wait(self, timeout: float | None = None) -> str:
+    def wait(self, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
 
         Raises `TimedOut` after `timeout` seconds; the run continues.
@@ -161,12 +163,12 @@ class RunHandle(str):
         return self._client.pending_gates(self.id)
 
     @overload
-    def result(self, node: Node[T], timeout: float | None = None) -> T: ...
+    def result(self, node: Node[T], timeout: Duration | None = None) -> T: ...
 
     @overload
-    def result(self, node: T, timeout: float | None = None) -> T: ...
+    def result(self, node: T, timeout: Duration | None = None) -> T: ...
 
-    def result(self, node: Any, timeout: float | None = None) -> Any:
+    def result(self, node: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node and returns its result. For a job id, returns the job's output.
 
         Raises `CallFailed` if the job finishes without a result, and `TimedOut` after `timeout`
@@ -174,7 +176,7 @@ class RunHandle(str):
         """
         return self._client.get_result(self.id, node, timeout)
 
-    def results(self, timeout: float | None = None) -> dict[str, Any]:
+    def results(self, timeout: Duration | None = None) -> dict[str, Any]:
         """Waits for all nodes of the submitted pipeline and returns their results by job id.
 
         Transient results that stayed on the workers are left out.
@@ -207,7 +209,7 @@ class Lock(LockBase):
         """Whether the lock is held right now. It can expire at any time: guard writes with `if_lock`."""
         return self._there().is_held
 
-    def acquire(self, *, wait: bool = True, timeout: float | None = None) -> bool:
+    def acquire(self, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Acquires the lock and returns whether it succeeded. Blocks unless `wait` is false.
 
         The lock expires after `ttl_s` seconds unless you call `renew`.
@@ -311,7 +313,9 @@ class TaskContext(TaskBase):
         made = self._call(self._there().submit_saved_dag(name, **how))
         return RunHandle(self.client, made.id, made._nodes)
 
-    def wait_signal(self, name: str, timeout: float | None = None, *, ack: bool = True) -> Signal:
+    def wait_signal(
+        self, name: str, timeout: Duration | None = None, *, ack: bool = True
+    ) -> Signal:
         """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
         The signal is consumed. With `ack=False`, it stays queued until `ack(signal)`, or
@@ -320,7 +324,7 @@ class TaskContext(TaskBase):
         """
         return self._call(self._there().wait_signal(name, timeout, ack=ack))
 
-    def sleep(self, seconds: float) -> None:
+    def sleep(self, seconds: Duration) -> None:
         """Sleeps for `seconds` without occupying a worker slot."""
         self._call(self._there().sleep(seconds))
 
@@ -335,7 +339,7 @@ class TitanClient(ClientBase):
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
       `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
-    - `deadline_s`: how long each call is retried across failovers, by default 30 seconds. A retried
+    - `deadline`: how long each call is retried across failovers, by default 30 seconds. A retried
       call takes effect once.
     - `who`: the client's name in the audit log. Defaults to the program, user and host.
 
@@ -359,7 +363,7 @@ class TitanClient(ClientBase):
         self,
         task: Task[..., R],
         *iterables: Iterable[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         return_exceptions: bool = False,
         progress: bool = True,
         idempotency_key: str | None = None,
@@ -384,7 +388,7 @@ class TitanClient(ClientBase):
             )
         )
 
-    def as_completed(self, calls: Iterable[H], timeout: float | None = None) -> Iterator[H]:
+    def as_completed(self, calls: Iterable[H], timeout: Duration | None = None) -> Iterator[H]:
         """Yields the handles from `submit` as their calls finish, successfully or not.
 
         Watches the first 1,000 unfinished calls at a time. Raises `TimedOut` if calls are unfinished
@@ -392,7 +396,7 @@ class TitanClient(ClientBase):
         """
         return self._iterate(self._there().as_completed(calls, timeout))
 
-    def stream(self, run: object, node: Any, timeout: float | None = None) -> Iterator[Any]:
+    def stream(self, run: object, node: Any, timeout: Duration | None = None) -> Iterator[Any]:
         """Yields the items of a generator task's node as it produces them, each once and in order.
 
         With a job id in place of the node, items are plain data.
@@ -429,7 +433,7 @@ class TitanClient(ClientBase):
         return RunHandle(self, made.id, made._nodes)
 
     def wait_job(
-        self, job_id: object, run: object | None = None, timeout: float | None = None
+        self, job_id: object, run: object | None = None, timeout: Duration | None = None
     ) -> str:
         """Waits for a job or gate to finish and returns its state.
 
@@ -438,7 +442,7 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().wait_job(job_id, run, timeout))
 
-    def get_result(self, run: object, job: Any, timeout: float | None = None) -> Any:
+    def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
 
         A node's result has its task's return type. For a job id, the result is the job's output.
@@ -451,7 +455,7 @@ class TitanClient(ClientBase):
         self,
         run: object,
         nodes: Sequence[Any],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         *,
         skip_transient: bool = False,
     ) -> dict[str, Any]:
@@ -473,7 +477,7 @@ class TitanClient(ClientBase):
         *,
         stdin: str | bytes = b"",
         env: Mapping[str, str] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         rank: int = 0,
         reconstruct: bool = False,
     ) -> ExecResult:
@@ -653,7 +657,7 @@ class TitanClient(ClientBase):
         version: int | None = None,
         parameters: Mapping[str, Scalar] | None = None,
         wait: bool = False,
-        timeout: float = 300,
+        timeout: Duration = 300,
         *,
         agent_run_id: str | None = None,
         budget: Budget | None = None,
@@ -734,13 +738,13 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().scale_service(name, replicas))
 
-    def restart_service(self, name: str, timeout: float = 60.0) -> RunHandle:
+    def restart_service(self, name: str, timeout: Duration = 60.0) -> RunHandle:
         """Replaces every replica with a new one of the same version. Raises as `deploy_services`."""
         made = self._call(self._there().restart_service(name, timeout))
         return RunHandle(self, made.id, made._nodes)
 
     def rollback_service(
-        self, name: str, revision: int | None = None, timeout: float = 60.0
+        self, name: str, revision: int | None = None, timeout: Duration = 60.0
     ) -> RunHandle:
         """Deploys an earlier revision, by default the last good one that differs from the current.
 
@@ -765,7 +769,7 @@ class TitanClient(ClientBase):
     def deploy_services(
         self,
         path: str | os.PathLike[str],
-        timeout: float = 60.0,
+        timeout: Duration = 60.0,
         *,
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
@@ -1053,7 +1057,7 @@ class TitanClient(ClientBase):
         agent_run_id: str | None = None,
         wait: bool = False,
         poll_interval: float = 2,
-        timeout: float = 300,
+        timeout: Duration = 300,
         *,
         parameters: Mapping[str, Parameter] | None = None,
         budget: Budget | None = None,
@@ -1194,7 +1198,7 @@ class TitanClient(ClientBase):
         self,
         key: str,
         expected: Value | float | Callable[[Value | None], bool] | AnyValue | None = ANY,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Value | None:
         """Waits until a key matches `expected` and returns its value.
 
@@ -1211,7 +1215,7 @@ class TitanClient(ClientBase):
         name: str,
         *,
         ttl_s: float = 30.0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         slots: int = 1,
         data: str = "",
     ) -> Lock:
@@ -1502,7 +1506,7 @@ class TitanClient(ClientBase):
         """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._iterate(self._there().watch_run(run, jobs=jobs))
 
-    def wait(self, run: object, timeout: float | None = None) -> str:
+    def wait(self, run: object, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
 
         Raises `TimedOut` after `timeout` seconds; the run continues.
@@ -1791,6 +1795,8 @@ class TitanClient(ClientBase):
         about: str = "",
         kind: str = "",
         action: str = "",
+        since: Moment | None = None,
+        until: Moment | None = None,
         since_ms: int = 0,
         until_ms: int = 0,
     ) -> list[OrderView]:
@@ -1807,6 +1813,8 @@ class TitanClient(ClientBase):
                 about=about,
                 kind=kind,
                 action=action,
+                since=since,
+                until=until,
                 since_ms=since_ms,
                 until_ms=until_ms,
             )
@@ -2038,16 +2046,16 @@ class TitanClient(ClientBase):
         name: str,
         address: str = "",
         *,
-        on: Mapping[str, int] | None = None,
+        on: Mapping[str, Duration] | None = None,
         quiet: str | None = None,
-        digest: str | None = None,
+        digest: str | timedelta | None = None,
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
-        - `on`: the cluster-wide events to report, each with a delay in milliseconds, such as
-          `{"failed": 0, "late": 1_800_000}`. None keeps the current setting, or subscribes a new
+        - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
+          A number is in milliseconds. None keeps the current setting, or subscribes a new
           channel to all events.
         - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
           they end. `""` disables them.
@@ -2293,7 +2301,7 @@ class TitanClient(ClientBase):
         return self._call(self._there().list_volumes())
 
     def snapshot_volume(
-        self, name: str, *, stop: bool = False, timeout: float | None = None
+        self, name: str, *, stop: bool = False, timeout: Duration | None = None
     ) -> VolumeSnapshot:
         """Archives a volume in the blob store once no job uses it, and waits for that.
 

@@ -17,6 +17,7 @@ from titan.ids import JobId, RunId, is_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.hints import log_hint
 from titan.sdk.transport.session import ClientCore
+from titan.spec.durations import Duration, seconds_of
 from titan.spec.labels import has_labels, read_filters
 from titan.spec.model import Scalar
 from titan.spec.shown_values import as_text
@@ -156,11 +157,12 @@ class ViewsApi(ClientCore):
                 last = view, update.results
                 yield RunChange(view, fresh), _decode_results(update.results)
 
-    async def wait(self, run: object, timeout: float | None = None) -> str:
+    async def wait(self, run: object, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
 
         Raises `TimedOut` after `timeout` seconds; the run continues.
         """
+        timeout = seconds_of(timeout)
         try:
             waiting = await self._waits.begin(Wait(run=RunId(str(run))), timeout)
             updates = self._watch_run(run, jobs=False, only=())

@@ -15,6 +15,7 @@ from titan.api.volumes import (
 from titan.errors import Conflict, TimedOut
 from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
+from titan.spec.durations import Duration, seconds_of
 
 _POLL_S: Final = 0.2
 
@@ -27,13 +28,14 @@ class VolumesApi(ClientCore):
         return await self._read(ListVolumes(), list[VolumeView])
 
     async def snapshot_volume(
-        self, name: str, *, stop: bool = False, timeout: float | None = None
+        self, name: str, *, stop: bool = False, timeout: Duration | None = None
     ) -> VolumeSnapshot:
         """Archives a volume in the blob store once no job uses it, and waits for that.
 
         `stop` stops the job that uses the volume, which starts again afterwards; a service requires it.
         Raises `NotFound`, `Conflict`, or `TimedOut` after `timeout` seconds while the snapshot continues.
         """
+        timeout = seconds_of(timeout)
         number = await self._write(SnapshotVolume(name=name, stop=stop))
         poll = Poll(_POLL_S, timeout_s=timeout)
         while found := await self._read(ListVolumes(name=name), list[VolumeView]):

@@ -18,9 +18,10 @@ from titan.spec.messages import msg
 from titan.spec.model import Scalar
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
+from titan.spec.spellings import shown
 from titan.spec.templates import expressions_in
 
-_MESSAGE: Final = "hitl_message"  # a gate after the job asks it
+_MESSAGE: Final = "approval_message"  # a gate after the job asks it
 
 
 class Ancestry:
@@ -124,7 +125,7 @@ def find_faults(
             yield Fault(position, "foreach", f"foreach job {job.goes_with!r} not found{hint}")
         for field, expression in job.expressions:
             asked = expression.jobs
-            who = gate_of.get(job.id, job.id) if field == _MESSAGE else job.id
+            who = gate_of.get(job.id, job.id) if field == shown(_MESSAGE) else job.id
             why = ancestry.why_not(
                 who, asked, exists=parents.__contains__, suggest=parents if hints else ()
             )

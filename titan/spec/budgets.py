@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any, Final
 
 import msgspec
@@ -16,19 +17,23 @@ from titan.spec import scalars
 from titan.spec.durations import seconds_in
 from titan.spec.messages import msg
 from titan.spec.problems import did_you_mean
+from titan.spec.spellings import OLDER, hidden, shown, spelling_of
 
 ON_LIMIT: Final = ("fail", "queue", "gate")
-FIELDS: Final = ("jobs", "depth", "wall_s", "cpu_s", "units", "on_limit")
+FIELDS: Final = ("jobs", "depth", "wall_time", "cpu_time", "units", "on_limit")
 NO_LIMIT: Final = -1  # in a change: take the limit away
 _AMOUNT: Final[Mapping[str, Any]] = {"type": "integer", "minimum": 0}
+_DURATION: Final[Mapping[str, Any]] = {"type": ["number", "string"], "minimum": 0}
 SCHEMA: Final[Mapping[str, Any]] = {
     "type": "object",
     "additionalProperties": False,
     "properties": {
         "jobs": _AMOUNT,
         "depth": _AMOUNT,
-        "wall_s": {"type": ["number", "string"], "minimum": 0},
-        "cpu_s": {"type": ["number", "string"], "minimum": 0},
+        "wall_time": _DURATION,
+        "cpu_time": _DURATION,
+        "wall_s": hidden(_DURATION),
+        "cpu_s": hidden(_DURATION),
         "units": {"type": "object", "additionalProperties": _AMOUNT},
         "on_limit": {"enum": list(ON_LIMIT)},
     },
@@ -51,13 +56,13 @@ def read(value: object) -> BudgetSpec:
     if not isinstance(value, Mapping):
         raise ValueError(f"must be a mapping of limits: {', '.join(FIELDS)}")
     for name in value:
-        if name not in FIELDS:
+        if name not in SCHEMA["properties"]:
             raise ValueError(f"unknown limit {str(name)!r}{did_you_mean(str(name), FIELDS)}")
     spec = BudgetSpec(
         jobs=_count(value, "jobs"),
         depth=_count(value, "depth"),
-        wall_ms=_seconds(value, "wall_s"),
-        cpu_ms=_seconds(value, "cpu_s"),
+        wall_ms=_seconds(value, spelling_of("wall_time", value)),
+        cpu_ms=_seconds(value, spelling_of("cpu_time", value)),
         units=_units(value.get("units")),
         on_limit=str(value.get("on_limit") or ""),
     )
@@ -90,10 +95,10 @@ def _seconds(value: Mapping[str, Any], name: str) -> int | None:
     found = value.get(name)
     if found is None:
         return None
-    if isinstance(found, str):
+    if isinstance(found, str | timedelta):
         found = seconds_in(found)
     if isinstance(found, bool) or not isinstance(found, int | float) or not math.isfinite(found):
-        raise ValueError(f"{name} must be a number of seconds")
+        raise ValueError(f"{name} must be a duration such as 90s or 2h")
     return NO_LIMIT if found == NO_LIMIT else int(min(found * 1000, DURATION_MS_MAX))
 
 
@@ -111,17 +116,16 @@ def problem_of(spec: BudgetSpec, *, is_change: bool = False) -> str:
     for name, amount, high in (
         ("jobs", spec.jobs, BUDGET_AMOUNT_MAX),
         ("depth", spec.depth, BUDGET_AMOUNT_MAX),
-        ("wall_s", spec.wall_ms, DURATION_MS_MAX),
-        ("cpu_s", spec.cpu_ms, DURATION_MS_MAX),
+        ("wall_time", spec.wall_ms, DURATION_MS_MAX),
+        ("cpu_time", spec.cpu_ms, DURATION_MS_MAX),
         *(
             (f"units.{unit[:100]}", amount, BUDGET_AMOUNT_MAX)
             for unit, amount in spec.units.items()
         ),
     ):
         if amount is not None and not low <= amount <= high:
-            return msg(
-                "{} must be {} to {}", name, low, high // 1000 if name.endswith("_s") else high
-            )
+            most = high // 1000 if name in OLDER or name.endswith("_s") else high
+            return msg("{} must be {} to {}", shown(name), low, most)
     if len(spec.units) > BUDGET_UNITS_MAX:
         return f"at most {BUDGET_UNITS_MAX} kinds of units"
     if any(not 1 <= len(unit) <= NAME_CHARS_MAX for unit in spec.units):

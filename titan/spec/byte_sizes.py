@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Final
 
 _PREFIXES: Final = "KMGTP"
+_MIB: Final = 1024 * 1024
 _SIZE: Final = re.compile(r"(\d{1,20}(?:\.\d{1,9})?) ?(?:([KMGTP])(I?))?B?", re.ASCII)
 
 
@@ -19,6 +20,25 @@ def parse_size(text: str) -> int:
         )
     power = _PREFIXES.index(found[2]) + 1 if found[2] else 0
     return int(Decimal(found[1]) * (1024 if found[3] else 1000) ** power)
+
+
+def parse_mib(given: object, *, is_memory: bool = True) -> int:
+    """Returns the whole MiB in a size that has a unit. Raises `ValueError`.
+
+    Memory is counted in powers of 1024 however the unit is written, as in Docker and Slurm.
+    """
+    found = _SIZE.fullmatch(given.strip().upper()) if isinstance(given, str) else None
+    size = 0
+    if found and found[2]:
+        size = parse_size(f"{found[1]}{found[2]}iB" if is_memory else found[0])
+    if size < _MIB:
+        raise ValueError(f"must be a size such as 4GiB, at least 1MiB, not {repr(given)[:50]}")
+    return round(size / _MIB)
+
+
+def written_mib(count: int) -> str:
+    """Returns `512MiB` or `4GiB`, without rounding."""
+    return f"{count}MiB" if count % 1024 else f"{count // 1024}GiB"
 
 
 def format_size(size: int) -> str:

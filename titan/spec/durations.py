@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from datetime import timedelta
+from typing import Final, TypeAlias, overload
 
+from titan.errors import UserError
 from titan.spec import portable, scalars
+from titan.spec.spellings import also_set
+
+Duration: TypeAlias = float | str | timedelta  # seconds, or a text such as "90s"
 
 _UNITS: Final = {  # seconds, by every way to write the unit
     **dict.fromkeys(("ms", "msec", "msecs", "millisecond", "milliseconds"), 0.001),
@@ -32,8 +37,10 @@ def in_words(span_ms: int) -> str:
     return words
 
 
-def seconds_in(text: str) -> float | None:
+def seconds_in(text: str | timedelta) -> float | None:
     """The seconds that a text means, a bare number being seconds; None when it is no length of time."""
+    if isinstance(text, timedelta):
+        return text.total_seconds()
     text = text.strip()
     number = scalars.wanted_number(text)
     if number is not None:
@@ -49,3 +56,23 @@ def seconds_in(text: str) -> float | None:
             return None
         total, at, smallest = total + float(part.group(1)) * unit, part.end(), unit
     return total
+
+
+@overload
+def seconds_of(given: Duration, name: str = ...) -> float: ...
+@overload
+def seconds_of(given: Duration | None, name: str = ...) -> float | None: ...
+def seconds_of(given: Duration | None, name: str = "timeout") -> float | None:
+    """The seconds of the argument `name`. Raises `UserError` for a text that is no duration."""
+    if not isinstance(given, (str, timedelta)):
+        return given
+    if (found := seconds_in(given)) is None:
+        raise UserError(f"{name}: invalid duration {given!r}", hint='e.g. "90s", "10m" or "1h30m"')
+    return found
+
+
+def either_seconds(name: str, given: Duration | None, older: Duration | None) -> float | None:
+    """The seconds of the argument `name` or of its older spelling, `name_s`. Raises `UserError`."""
+    if given is not None and older is not None:
+        raise UserError(f"{name}_s {also_set(name)}")
+    return seconds_of(older if given is None else given, name)

@@ -12,10 +12,10 @@ from typing import Final
 
 from titan.spec.problems import did_you_mean
 
-_RESOURCES: Final = "set it under resources: {cpus: 2, memory_mb: 2048, gpus: 1}"
+_RESOURCES: Final = "set it under resources: {cpus: 2, memory: 2GiB, gpus: 1}"
 _FOLDER: Final = "a job starts in its project folder; prefix the command with 'cd FOLDER &&'"
 _TEXT: Final = "descriptions are not supported here; write a comment with #"
-_ON_END: Final = "add a job that depends on the others, with trigger: any_failed or all_done"
+_ON_END: Final = "add a job that depends on the others, with trigger_rule: any_failed or all_done"
 _SERVICE: Final = "a service is a job with type: service"
 
 
@@ -33,15 +33,15 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all("put the values into env, or let the command read the file", "envfile", "dotenv"),
     **_all("timeout", "timeoutseconds", "timeoutsec", "timeouts", "timeoutminutes"),
     **_all("timeout", "activedeadlineseconds", "executiontimeout", "maxruntime", "timelimit"),
-    **_all("retry_backoff_ms", "retrydelay", "retrydelayseconds", "retryinterval", "backoff"),
-    **_all("retry_backoff_ms", "retrywait", "retrybackoff", "retrydelays", "intervalsec"),
+    **_all("retry_backoff", "retrydelay", "retrydelayseconds", "retryinterval", "backoff"),
+    **_all("retry_backoff", "retrywait", "retrybackoff", "retrydelays", "intervalsec"),
     **_all("retries", "retry", "maxretries", "attempts", "maxattempts", "retrycount"),
     **_all("retries", "retrypolicy", "retrystrategy", "backofflimit", "retrylimit"),
-    **_all("requirement", "tags", "runson", "nodeselector", "queue", "pool", "capabilities"),
+    **_all("worker_tags", "tags", "runson", "nodeselector", "queue", "pool", "capabilities"),
     **_all("foreach", "matrix", "withitems", "withparam", "withsequence", "loop", "strategy"),
     **_all("foreach", "items", "parallel", "expand", "map"),
-    **_all("trigger", "triggerrule", "continueon", "continueonerror", "allowfailure"),
-    **_all("trigger", "ignoreerrors", "runif"),
+    **_all("trigger_rule", "continueon", "continueonerror", "allowfailure"),
+    **_all("trigger_rule", "ignoreerrors", "runif"),
     **_all(_FOLDER, "workingdir", "workingdirectory", "cwd", "workdir", "dir", "chdir"),
     **_all("jobs have no steps: write each step as a separate job", "steps", "step", "stages"),
     **_all(_TEXT, "description", "desc", "comment", "title", "displayname", "summary"),
@@ -51,7 +51,7 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all(_ON_END, "onfailure", "onsuccess", "onexit", "handleron", "aftersuccess"),
     **_all("set notifications at the top level: notify: {failed: CHANNEL}", "notify"),
     **_all("actions are not supported; use a command", "uses"),
-    **_all("max_wait_seconds", "maxwait"),
+    **_all("approval_timeout", "maxwait"),
     **_all("port", "ports"),
     **_all("health", "healthcheck", "livenessprobe", "readinessprobe"),
 }
@@ -100,17 +100,20 @@ RESTART_WORDS: Final[Mapping[str, str]] = {
 RESOURCE_WORDS: Final[Mapping[str, str]] = {
     **_all("cpus", "cpu", "vcpu", "vcpus"),
     **_all("gpus", "gpu", "nvidia.com/gpu", "amd.com/gpu"),
-    **_all("memory_mb", "memory", "mem"),
+    **_all("memory", "memory", "mem"),
 }
 
-_MEASURED: Final = {"cpus": "CPUs are", "gpus": "GPUs are", "memory_mb": "memory is"}
+_MEASURED: Final = {"cpus": "CPUs are", "gpus": "GPUs are", "memory": "memory is"}
+_NO_SIZE: Final = (
+    "memory without a unit is a custom resource; for memory, write a size such as 4GiB"
+)
 
 
 def own_resource(name: str) -> str:
     """What to know of a custom resource that has nearly the name of a measured one; "" of others."""
     meant = RESOURCE_WORDS.get(name.lower(), name)
     if meant == name:
-        return ""
+        return _NO_SIZE if name == "memory" else ""
     return f"{name} is a custom resource; the {_MEASURED[meant]} called {meant}"
 
 

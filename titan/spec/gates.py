@@ -103,11 +103,11 @@ def why_not_declared(attrs: Mapping[str, Any]) -> str:
         return ""
     if not attrs.get("hitl_message"):
         named = [name for name in ("approvers", "form") if attrs.get(name)]
-        return f"{named[0]} requires a gate: give the job a hitl_message" if named else ""
+        return f"{named[0]} requires a gate: give the job an approval_message" if named else ""
     name = gate_id(attrs.get("id", "x"))
     if not is_job_id(name):
         return (
-            f"the id of a job with a hitl_message can have at most {NAME_CHARS_MAX - len(PREFIX)} "
+            f"the id of a job with an approval_message can have at most {NAME_CHARS_MAX - len(PREFIX)} "
             "characters"
         )
     return ""

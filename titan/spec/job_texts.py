@@ -23,6 +23,7 @@ from titan.spec.model import Concurrency, JobSpec, Rate
 from titan.spec.operations import ExpressionError, bounded
 from titan.spec.quoting import job_command, version6
 from titan.spec.quoting.slots import CannotQuote
+from titan.spec.spellings import shown
 from titan.spec.templates import BEGIN, ESCAPED, Source, escaped, expressions_in, split
 from titan.spec.typed_values import settled, to_json
 from titan.spec.version_gates import Since
@@ -35,10 +36,10 @@ FIELDS: Final[Mapping[str, str]] = {  # attribute of the model → field that pe
     "secrets": "env",
     "image": "image",
     "python": "python",
-    "requirement": "requirement",
+    "requirement": "worker_tags",
     "artifacts_out": "artifacts",
     "artifacts_in": "artifacts",
-    "hitl_message": "hitl_message",
+    "hitl_message": "approval_message",
     "concurrency": "concurrency",
     "rates": "rate",
 }
@@ -209,7 +210,7 @@ def _written(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str, bool]]:
         for key, text in _texts(attrs.get(name)):
             if BEGIN in text:
                 for part in _SECRET.split(text)[::2] if name == "secrets" else [text]:
-                    yield field if not key else f"{field}.{key}", part, name == "shell"
+                    yield f"{field}.{key}" if key else shown(field), part, name == "shell"
     for name in _NUMBERS:
         for key, text in (attrs.get(name) or {}).items():
             if isinstance(text, str):
@@ -335,11 +336,11 @@ def filled(
         if name == "shell" or not _holds(value):
             continue
         is_secret = name == "secrets"
-        fill = partial(_text, value_of=value_of, field=field, is_secret=is_secret)
+        fill = partial(_text, value_of=value_of, field=shown(field), is_secret=is_secret)
         found[name] = _mapped(value, fill)
     try:
         found |= _checked(found)
-        found |= _counted(spec, value_of)
+        found |= _counted(spec, value_of, version=version)
     except ExpressionError:
         raise
     except ValueError as why:
@@ -374,7 +375,7 @@ def _checked(found: Mapping[str, Any]) -> dict[str, Any]:
     if problem := sharing.why_not_rates(found.get("rates", ()), is_filled=True):
         raise ExpressionError(f"rate: {problem}")
     if "requirement" in found:
-        again["requirement"] = _in_field("requirement", values.tags, found["requirement"])
+        again["requirement"] = _in_field(shown("worker_tags"), values.tags, found["requirement"])
     for name, read in (("artifacts_out", globs.clean), ("artifacts_in", _input)):
         if name in found:
             again[name] = tuple([_in_field("artifacts", read, one) for one in found[name]])
@@ -392,7 +393,9 @@ def _in_field(field: str, read: Callable[[Any], Any], value: Any) -> Any:
         raise ExpressionError(f"{field}: {why}") from None
 
 
-def _counted(spec: JobSpec, value_of: Callable[[Expression], Any]) -> dict[str, Any]:
+def _counted(
+    spec: JobSpec, value_of: Callable[[Expression], Any], *, version: int
+) -> dict[str, Any]:
     """What stands in `JobSpec.numbers`, as its fields read it."""
     found: dict[str, Any] = {}
     for key, text in spec.numbers.items():
@@ -406,7 +409,10 @@ def _counted(spec: JobSpec, value_of: Callable[[Expression], Any]) -> dict[str, 
         if attr == "nodes":
             found[attr] = _in_field(field, partial(values.whole, low=1, high=NODES_MAX), value)
             continue
-        read = values.resources if attr == "resources" else values.limits
+        if version >= Since.SIZES:
+            read = values.resources if attr == "resources" else values.limits
+        else:
+            read = values.amounts if attr == "resources" else values.counted_limits
         known = found.get(attr, getattr(spec, attr))
         spelt = "cpus" if name == "cpu_milli" else name
         found[attr] = {**known, **_in_field(field, read, {spelt: value})}

@@ -6,8 +6,10 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from titan.ids import JobId
+from titan.spec.durations import in_words
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS, Field
 from titan.spec.model import JobSpec
+from titan.spec.spellings import hidden
 
 SCHEMA_ID: Final = "https://titan.invalid/schema/pipeline-v1.json"
 
@@ -47,7 +49,9 @@ def _object(fields: Iterable[Field], *, overrides: dict[str, Any] | None = None)
         described.update((overrides or {}).get(field.name, {}))
         properties[field.name] = described
         for alias in field.aliases:
-            properties[alias] = {**described, "deprecated": True}
+            older = {**described, **field.spelt(alias).schema, **(overrides or {}).get(alias, {})}
+            older.pop("default", None)
+            properties[alias] = hidden(older)
     return {"type": "object", "properties": properties, "additionalProperties": False}
 
 
@@ -62,5 +66,4 @@ def _default(field: Field) -> dict[str, Any]:
         return {"default": value} if value else {}
     if not isinstance(value, int):
         return {}
-    in_seconds = field.attr.endswith("_ms") and not field.name.endswith("_ms")
-    return {"default": value // 1000 if in_seconds else value}
+    return {"default": in_words(value) if value and field.attr.endswith("_ms") else value}

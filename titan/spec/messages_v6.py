@@ -186,7 +186,7 @@ V6_TEXTS: Final = {
     "foreach_of requires a job with expressions": "foreach_of belongs to a job with expressions",
     "gate '{}' can only be decided by {}": "gate '{}' is decided by {}",
     "gate '{}' is not waiting for approval yet": "gate '{}' does not wait for anybody yet",
-    "gpus must be a number, or {memory_mb: 12000} for a fraction of a GPU": "gpus must be a number, or {memory_mb: 12000} for a part of one",
+    "gpus must be a number, or {memory: 12GiB} for a fraction of a GPU": "gpus must be a number, or {memory_mb: 12000} for a part of one",
     "has no output: the outputs of its instances exceed {} bytes": "has no output: those of its instances take more than {} bytes",
     "health and restart durations must be 0 to {}": "times of health and restart are 0 to {}",
     "health must be one of {}, with a short reason": "health is one of {}, in few words",

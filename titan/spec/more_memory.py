@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final
@@ -9,6 +10,8 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from titan.spec import scalars
+from titan.spec.byte_sizes import parse_mib
+from titan.spec.spellings import hidden, spelling_of
 
 _TIMES: Final = re.compile(r"x\s*([0-9]{1,2}(?:\.[0-9]{1,2})?)")
 MEMORY: Final = "memory_mb"
@@ -18,10 +21,11 @@ SCHEMA: Final[Mapping[str, Any]] = {
         {
             "type": "object",
             "properties": {
-                MEMORY: {"type": "string", "pattern": "^x"},
-                "max": {"type": "integer", "minimum": 1},
+                "memory": {"type": "string", "pattern": "^x"},
+                MEMORY: hidden({"type": "string", "pattern": "^x"}),
+                "max": {"type": ["string", "integer"], "minimum": 1},
             },
-            "required": [MEMORY],
+            "oneOf": [{"required": ["memory"]}, {"required": [MEMORY]}],
             "additionalProperties": False,
         },
     ]
@@ -42,19 +46,20 @@ class MoreMemory(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def read_more_memory(value: object) -> MoreMemory:
-    """`x2`, or `{memory_mb: x2, max: 64000}`. Raises `ValueError`."""
+    """`x2`, or `{memory: x2, max: 64GiB}`. Raises `ValueError`."""
     given = value if isinstance(value, Mapping) else {MEMORY: value}
-    if unknown := [name for name in given if name not in (MEMORY, "max")]:
-        raise ValueError(
-            f"unknown key {str(unknown[0])[:50]!r}; write {{memory_mb: x2, max: 64000}}"
-        )
-    times = _TIMES.fullmatch(str(given.get(MEMORY, "")).strip())
+    if unknown := [name for name in given if name not in ("memory", MEMORY, "max")]:
+        raise ValueError(f"unknown key {str(unknown[0])[:50]!r}; write {{memory: x2, max: 64GiB}}")
+    times = _TIMES.fullmatch(str(given.get(spelling_of("memory", given), "")).strip())
     percent = round(float(times[1]) * 100) if times else 0
     if percent <= 100:
-        raise ValueError("memory_mb must be a multiple above x1, such as x2 or x1.5")
+        raise ValueError("memory must be a multiple above x1, such as x2 or x1.5")
     most = scalars.wanted_number(str(given.get("max", 0)))
+    if most is None:
+        with contextlib.suppress(ValueError):
+            most = parse_mib(given["max"])
     if most is None or not 0 <= most <= 2**31 or most % 1:
-        raise ValueError("max must be a number of MiB; write {memory_mb: x2, max: 64000}")
+        raise ValueError("max must be a size such as 64GiB")
     return MoreMemory(percent=percent, max_mb=int(most))
 
 

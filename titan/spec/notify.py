@@ -6,6 +6,7 @@ A channel has rules for the whole cluster (`titan channels set --on`), a pipelin
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any, Final, TypeAlias
 
 from titan.ids import is_job_id
@@ -141,7 +142,8 @@ def _read_rule(kind: str, given: Any) -> dict[str, int]:
             raise ValueError(f"{kind}: unknown key {unknown[0]!r}; expected after or channel")
         names = given.get("channel")
         if "after" in given:
-            after = read_after(str(given["after"]))
+            span = given["after"]
+            after = read_after(str(span.total_seconds() if isinstance(span, timedelta) else span))
     found = names if isinstance(names, list | tuple) else [names]
     for name in found:
         if not isinstance(name, str) or not is_job_id(name):

@@ -13,6 +13,7 @@ from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE
 from titan.spec.messages import msg
 from titan.spec.model import ON_LIMIT, Concurrency, Rate
 from titan.spec.problems import did_you_mean
+from titan.spec.spellings import OLDER
 
 _RATE: Final = re.compile(r"\s*([^/\s]+)\s*(?:/|\sper\s)\s*(\S.*)")
 _NO_KEYS: Final = ("true", "false", "yes", "no", "on", "off", "none", "unlimited")  # by themselves
@@ -209,8 +210,14 @@ def read_quota(given: Mapping[str, object] | str) -> dict[str, int]:
     """`{gpus: 8, slots: 64}`, `gpus=8,slots=64` or `none`, as quotas count: cards and processors in
     thousandths. Raises `ValueError`."""
     found: dict[str, int] = {}
-    for name, amount in (_pairs(given) if isinstance(given, str) else given).items():
+    asked = _pairs(given) if isinstance(given, str) else given
+    for name, amount in asked.items():
         number = values.number(amount)
+        if name == "memory" and number is None:
+            found |= values.resources(
+                {key: one for key, one in asked.items() if key in (name, OLDER[name])}
+            )
+            continue
         if number is None or not 0 <= number <= 2**31:
             raise ValueError(
                 f"quota: {name[:50]} must be a non-negative number, not {str(amount)[:50]!r}"

@@ -12,17 +12,20 @@ import os
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from typing import Any, Final
 
 from titan.ids import is_job_id, strip_v1_prefix
 from titan.limits import DURATION_MS_MAX, JOB_LIMIT_MAX, NAME_CHARS_MAX, PARENTS_PER_JOB_MAX
 from titan.spec import foreign_words, globs, portable, scalars
+from titan.spec.byte_sizes import parse_mib
 from titan.spec.durations import seconds_in
 from titan.spec.gpu_shares import MEMORY, MILLI, WHOLE
 from titan.spec.messages import msg
 from titan.spec.model import LIMITS
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
+from titan.spec.spellings import OLDER, shown, spelling_of
 
 EXPRESSION: Final = re.compile(r"\$\{\{.*?\}\}", re.DOTALL)
 _SET_ASIDE: Final = "\ue001"
@@ -183,7 +186,30 @@ def tags(value: object) -> tuple[str, ...]:
 
 
 def resources(value: object) -> dict[str, Any]:
-    """What a job takes of a worker. `cpus` may be a fraction and becomes thousandths, `cpu_milli`.
+    """What a job takes of a worker, as `amounts` has it. `memory` is a size and becomes `memory_mb`."""
+    given = _mapping(value)
+    memory = number(given.get("memory", 0))
+    if memory is None or memory % 1:  # a whole number has always been a custom resource
+        given = _in_mib(given, "memory")
+    if isinstance(card := given.get("gpus"), Mapping):
+        given = {**given, "gpus": _in_mib(card, "memory")}
+    return amounts(given)
+
+
+def _in_mib(given: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    """With the size under `key` as a number of MiB, under its older spelling, which is what is stored."""
+    if key not in given or is_expression(given[key]):
+        return given
+    spelling_of(key, given)
+    try:
+        count = parse_mib(given[key], is_memory=key == "memory")
+    except ValueError as why:
+        raise ValueError(f"{key} {why}") from None
+    return {**{name: one for name, one in given.items() if name != key}, OLDER[key]: count}
+
+
+def amounts(value: object) -> dict[str, Any]:
+    """Resources as numbers. `cpus` may be a fraction and becomes thousandths, `cpu_milli`.
     Expressions stay texts."""
     found: dict[str, Any] = {}
     for name, given in sorted(_mapping(value).items()):
@@ -194,7 +220,7 @@ def resources(value: object) -> dict[str, Any]:
             found |= part
             continue
         amount = number(given)
-        meant = foreign_words.RESOURCE_WORDS.get(portable.lower(name), name)
+        meant = shown(foreign_words.RESOURCE_WORDS.get(portable.lower(name), name))
         if meant != name and (amount is None or amount % 1):  # custom ones are whole numbers
             raise ValueError(
                 msg("unknown resource {}; did you mean {}?", quoted(name), quoted(meant))
@@ -216,12 +242,12 @@ def resources(value: object) -> dict[str, Any]:
 
 
 def _part_of_card(given: object) -> dict[str, int]:
-    """`gpus: 0.5`, or `gpus: {memory_mb: 12000}`; nothing for whole cards."""
+    """`gpus: 0.5`, or the memory of a part in MiB; nothing for whole cards."""
     if isinstance(given, Mapping):
         memory_mb = number(given.get("memory_mb"))
         if len(given) != 1 or memory_mb is None or memory_mb % 1 or not 0 < memory_mb <= 2**31:
             raise ValueError(
-                msg("gpus must be a number, or {memory_mb: 12000} for a fraction of a GPU")
+                msg("gpus must be a number, or {memory: 12GiB} for a fraction of a GPU")
             )
         return {MEMORY: int(memory_mb)}
     amount = number(given)
@@ -254,11 +280,20 @@ def _shown(value: object) -> str:
 
 
 def limits(value: object) -> dict[str, Any]:
-    """Bounds of a job beside its resources; expressions stay texts."""
+    """Bounds of a job beside its resources. `output` is a size and becomes `output_mb`."""
+    given = dict(_in_mib(_mapping(value), "output"))
+    spelling_of("output", given)
+    later = {"output": given.pop("output")} if "output" in given else {}  # an expression
+    return counted_limits(given) | later
+
+
+def counted_limits(value: object) -> dict[str, Any]:
+    """Limits as numbers; expressions stay texts."""
     found: dict[str, Any] = {}
     for name, amount in sorted(_mapping(value).items()):
         if name not in LIMITS:
-            raise ValueError(msg("unknown limit {}{}", quoted(name), did_you_mean(name, LIMITS)))
+            hint = did_you_mean(name, [shown(one.removesuffix("_mb")) for one in LIMITS])
+            raise ValueError(msg("unknown limit {}{}", quoted(name), hint))
         try:
             found[name] = (
                 amount if is_expression(amount) else whole(amount, low=1, high=JOB_LIMIT_MAX)
@@ -302,7 +337,7 @@ def whole(value: object, *, low: int, high: int) -> int:
 
 def seconds(value: object, *, low_ms: int = 0) -> int:
     """A length of time as whole milliseconds, `low_ms` or more: seconds, or a text such as `1h30m`."""
-    found = seconds_in(value) if isinstance(value, str) else number(value)
+    found = seconds_in(value) if isinstance(value, str | timedelta) else number(value)
     if found is None and isinstance(value, str):
         remedy = "; write 90, 5m or 1h30m" if any(map(str.isdigit, portable.masked(value))) else ""
         raise ValueError(f"must be a number of seconds, not {_shown(value)}{remedy}")
@@ -317,7 +352,7 @@ def seconds(value: object, *, low_ms: int = 0) -> int:
 def milliseconds(value: object, *, low: int, high: int) -> int:
     """A number of milliseconds within bounds, or a text with units, such as `5s`."""
     if (
-        isinstance(value, str)
+        isinstance(value, str | timedelta)
         and number(value) is None
         and (found := seconds_in(value)) is not None
     ):

@@ -124,6 +124,7 @@ class Since:
     PREPARATION_RETRIES: Final = 8  # edition 2 retries a failed preparation without `retries`
     SAVED_RULES: Final = 8  # a saved pipeline keeps the rules that it was saved under
     VALUE_NOTES: Final = 8  # arguments, results and items keep their types and shared objects
+    SIZES: Final = 8  # an expression for `memory` or `output` can come to a size such as 4GiB
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -25,6 +25,7 @@ from titan.limits import NAMESPACES_MAX
 from titan.sdk import RunHandle, TitanClient
 from titan.sdk.graph.pipeline import default_client
 from titan.sdk.payloads import json_bytes
+from titan.spec.durations import Duration
 from titan.spec.model import Scalar
 from titan.testing.stubs import Stub, Stubs, names_gate
 
@@ -54,7 +55,7 @@ class TitanCluster:
         path: str | os.PathLike[str],
         *,
         parameters: Mapping[str, Scalar] | None = None,
-        timeout: float = 60,
+        timeout: Duration = 60,
     ) -> RunHandle:
         """Runs a pipeline file and returns the finished run, whatever its state.
 

@@ -28,6 +28,7 @@ from titan.sdk.task.commit import Answer, Commit, as_list
 from titan.sdk.task.context import STAND_IN, Identity, TaskFacts
 from titan.sdk.task.step_function import is_async
 from titan.sdk.task.step_keys import split_key
+from titan.spec.durations import Duration, seconds_of
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -127,8 +128,11 @@ class FakeTask(TaskFacts):
         """Uses the test's client."""
         return self.client.submit_saved_dag(name, **how)
 
-    def wait_signal(self, name: str, timeout: float | None = None, *, ack: bool = True) -> Signal:
+    def wait_signal(
+        self, name: str, timeout: Duration | None = None, *, ack: bool = True
+    ) -> Signal:
         """Returns the next of the test's signals. Raises `TimedOut` immediately if there is none."""
+        timeout = seconds_of(timeout)
         signal = next((one for one in self._signals if one.name == name), None)
         if signal is None:
             raise TimedOut(f"no signal {name!r} was given to task_context")
@@ -144,8 +148,9 @@ class FakeTask(TaskFacts):
         before, self._signals = self._signals, [one for one in self._signals if one.seq != seq]
         return len(before) != len(self._signals)
 
-    def sleep(self, seconds: float) -> None:
+    def sleep(self, seconds: Duration) -> None:
         """Records the duration and returns immediately."""
+        seconds = seconds_of(seconds, "sleep")
         if not seconds >= 0:
             raise ValueError(f"the sleep duration must be 0 seconds or more, not {seconds}")
         self.slept += seconds

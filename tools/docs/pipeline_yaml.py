@@ -35,7 +35,7 @@ def job_defaults() -> dict[str, Any]:
     """Returns the defaults of job fields, as they would be written in a pipeline file."""
     fields = json_schema()["$defs"]["job"]["properties"]
     defaults = {name: schema["default"] for name, schema in fields.items() if "default" in schema}
-    return defaults | {"requirement": list(JobSpec(id=JobId("job")).requirement)}
+    return defaults | {"worker_tags": list(JobSpec(id=JobId("job")).requirement)}
 
 
 def _field(field: Field, *, default: object, described: Mapping[str, str]) -> Iterator[str]:
@@ -43,7 +43,6 @@ def _field(field: Field, *, default: object, described: Mapping[str, str]) -> It
     facts = {
         "Type": type_of(field.schema) if field.schema else "",
         "Default": _value(default),
-        "Aliases": code(*field.aliases),
     }
     yield " · ".join(f"**{name}:** {value}" for name, value in facts.items() if value)
     rows = (
@@ -64,6 +63,8 @@ def _value(value: object) -> str:
 
 def _keys(schema: Schema, path: str) -> Iterator[tuple[str, Schema]]:
     for name, inner in schema.get("properties", {}).items():
+        if inner.get("deprecated"):
+            continue
         yield f"{path}.{name}", inner
         yield from _keys(inner, f"{path}.{name}")
     for inner in filter(None, [*schema.get("anyOf", ()), schema.get("items")]):

@@ -23,7 +23,10 @@ def ask_for_more(state: State, run: Run, job: Job) -> int:
         more_mb = min(more_mb, team.quota[MEMORY] // job.nodes)
     if more_mb <= amounts[MEMORY]:
         return 0
-    numbers = {name: text for name, text in spec.numbers.items() if name != f"resources.{MEMORY}"}
+    replaced = [f"resources.{MEMORY}"]
+    if state.version >= Since.SIZES and "memory" not in amounts:
+        replaced.append("resources.memory")
+    numbers = {name: text for name, text in spec.numbers.items() if name not in replaced}
     resources = {**spec.resources, MEMORY: more_mb}
     submitted.preserve(run, job)
     job.spec = encode_spec(msgspec.structs.replace(spec, resources=resources, numbers=numbers))

@@ -33,6 +33,8 @@ from titan.spec.model import (
 )
 from titan.spec.more_memory import MEMORY
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HEALTH_KINDS, NO_LIMIT
+from titan.spec.spellings import shown
+from titan.spec.version_gates import Since
 
 PLAIN: Final = Demand((DEFAULT_CAPABILITY,), (("slots", 1),))
 
@@ -109,7 +111,7 @@ def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
         )
     if spec.type not in JOB_TYPES:
         return Rejected("invalid_job", msg("job '{}': unknown type '{}'", spec.id, spec.type[:100]))
-    problem = problem_of(spec) if spec.type in UNATTENDED else _problem(spec)
+    problem = problem_of(spec) if spec.type in UNATTENDED else _problem(spec, version=version)
     problem = problem or conditions.why_not(spec, version=version)
     if spec.nodes != 1 or spec.numbers:
         problem = problem or multi_node.problem_of(spec)
@@ -119,17 +121,14 @@ def _why_not(spec: JobSpec, *, version: int) -> Rejected | None:
     return Rejected("invalid_job", f"job '{spec.id}': {problem}") if problem else None
 
 
-def _problem(spec: JobSpec) -> str:
+def _problem(spec: JobSpec, *, version: int) -> str:
     works = bool(spec.file) + bool(spec.argv) + bool(spec.shell) + (spec.call is not None)
     if spec.cache_ms and spec.type != "run":
         return msg("only a job of type run can be cached")
     if works != 1:
         return "give exactly one of file, argv, shell and call"
-    if spec.on_oom is not None and not {MEMORY, f"resources.{MEMORY}"} & {
-        *spec.resources,
-        *spec.numbers,
-    }:
-        return "on_oom needs resources with memory_mb, which it multiplies"
+    if spec.on_oom is not None and not _asks_for_memory(spec, version=version):
+        return f"on_oom needs resources with {shown('memory')}, which it multiplies"
     if spec.call is not None and (problem := _problem_of_call(spec.call, spec)):
         return problem
     if has_gate(spec):
@@ -149,6 +148,12 @@ def _problem(spec: JobSpec) -> str:
         if problem:
             return problem
     return _problem_of_service(spec) or _problem_of_times(spec) or isolation.problem_of(spec)
+
+
+def _asks_for_memory(spec: JobSpec, *, version: int) -> bool:
+    if version >= Since.SIZES and "resources.memory" in spec.numbers:
+        return True
+    return bool({MEMORY, f"resources.{MEMORY}"} & {*spec.resources, *spec.numbers})
 
 
 def _problem_of_service(spec: JobSpec) -> str:

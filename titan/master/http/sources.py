@@ -43,7 +43,7 @@ from titan.master.http.pipelines import VersionQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import SourceText, read_tree
-from titan.pipeline_file.written_form import bundles_of, pipeline_form, to_yaml
+from titan.pipeline_file.written_form import bundles_of, canonical_form, pipeline_form, to_yaml
 from titan.project.bundle import Bundle
 from titan.project.bundle_entry import Entry
 from titan.project.bundle_parts import read_groups, read_times, write_tar
@@ -191,7 +191,7 @@ async def _source(
 ) -> Source:
     record, unpacked = origin.record, _Unpacked({}, {}, [])
     source = await load_source_file(api, record.source_file)
-    text = source.text or await asyncio.to_thread(to_yaml, submitted)
+    text = source.text or await asyncio.to_thread(lambda: to_yaml(canonical_form(submitted)))
     if _is_viewer(api):
         text = await asyncio.to_thread(masked_text, text)
     for digest in bundles:

@@ -35,6 +35,7 @@ from titan.limits import (
 )
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
+from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from titan.calls.parameters import Parameters
     from titan.ids import Digest
     from titan.spec.call_buffers import Readable
+    from titan.spec.durations import Duration
     from titan.spec.model import Call, JobSpec
 
 P = ParamSpec("P")
@@ -54,10 +56,18 @@ _WALKED: Final = _CONTAINERS | {Node, ValueRef}
 _NOT_IN_JOB_ID: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 
-class TaskOptions(TypedDict, total=False):
+class _OlderOptions(TypedDict, total=False):
+    job_id: str
+    requirement: str | Sequence[str]
+    trigger: str
+    retry_backoff_ms: int
+    retry_backoff_cap_ms: int
+
+
+class TaskOptions(_OlderOptions, total=False):
     """Options for a task's jobs. See `task` and `TitanJob`."""
 
-    job_id: str
+    id: str
     after: Sequence[Any]
     serializer: str
     isolated: bool
@@ -65,23 +75,23 @@ class TaskOptions(TypedDict, total=False):
     detached: bool
     idempotency_key: str
     retries: int
-    retry_backoff_ms: int
-    retry_backoff_cap_ms: int
+    retry_backoff: Duration
+    retry_backoff_cap: Duration
     no_retry_exit_codes: Sequence[int]
-    requirement: str | Sequence[str]
-    resources: Mapping[str, float]
-    limits: Mapping[str, int]
+    worker_tags: str | Sequence[str]
+    resources: Mapping[str, Any]
+    limits: Mapping[str, int | str]
     priority: int
     concurrency: int | str | Mapping[str, Any] | Sequence[Any]
     rate: Mapping[str, Any]
-    delay: int
+    delay: Duration
     affinity: bool
-    trigger: str
-    timeout: float
-    queue_timeout: float
-    lost_after: float | str
-    stop_timeout: float
-    cache: float | str | Mapping[str, Any]
+    trigger_rule: str
+    timeout: Duration
+    queue_timeout: Duration
+    lost_after: Duration
+    stop_timeout: Duration
+    cache: Duration | Mapping[str, Any]
     on_oom: str | Mapping[str, Any]
     preemptible: bool
     nodes: int
@@ -94,10 +104,11 @@ class TaskOptions(TypedDict, total=False):
     requirements: str | Sequence[str]
     environment: str | Mapping[str, Any]
     setup: str | Mapping[str, Any] | Callable[[], Any]
-    keep_warm: float | str
+    keep_warm: Duration
 
 
 _OWN: Final = (
+    "id",
     "job_id",
     "after",
     "serializer",
@@ -191,14 +202,19 @@ class Task(Generic[P, R]):
                 "setup_result() would still return the original's result",
                 hint="define another task",
             )
-        return Task(self.__wrapped__, cast("TaskOptions", {**self.task_options, **changes}))
+        kept = dict(self.task_options)
+        for pair in OLDER_NAMES.items():
+            if not changes.keys().isdisjoint(pair):
+                kept = {name: value for name, value in kept.items() if name not in pair}
+        return Task(self.__wrapped__, cast("TaskOptions", {**kept, **changes}))
 
     # --- for the graph --------------------------------------------------------------------------
 
     @property
     def job_name(self) -> str:
         """The base name of the task's jobs."""
-        return self.task_options.get("job_id", "") or _job_name(self.__qualname__)
+        options = self.task_options
+        return options.get("id") or options.get("job_id") or _job_name(self.__qualname__)
 
     def spec(self, job_id: str, call: Call, parents: Iterable[str]) -> JobSpec:
         """Returns the job definition for one call. Shared options are not validated again."""
@@ -376,10 +392,11 @@ def task(
 
 
 def task(function: Any = None, /, **options: Any) -> Any:
-    """Turns a function into a task: `@task`, or `@task(retries=2, requirement="GPU")`.
+    """Turns a function into a task: `@task`, or `@task(retries=2, worker_tags="GPU")`.
 
     Job options have the same meaning as in `TitanJob`. These are specific to tasks:
 
+    - `id`: the base name of its jobs, by default the function's name.
     - `after`: nodes that must finish first, without passing their results.
     - `serializer`: `"pickle"` allows any picklable arguments and results. Only the task's processes
       and clients that request its result unpickle them. `"cloudpickle"` also serializes the function,
@@ -391,7 +408,7 @@ def task(function: Any = None, /, **options: Any) -> Any:
       `setup` function, calls reuse a process even if they have secrets or resource limits.
     - `workspace`: gives each call its own empty directory.
     - `detached`: keeps a call running if the task that submitted it is cancelled or times out.
-    - `idempotency_key`: as in `submit_dag`, for the run that `submit` or `map` starts.
+    - `idempotency_key`: as in `client.runs.submit`, for the run that `submit` or `map` starts.
 
     The function may be `async`. The result of a generator is the list of its items, which a call's
     `stream()` yields while it runs.
@@ -421,8 +438,8 @@ def opened(
 
 def _template(name: str, options: TaskOptions) -> JobSpec:
     """A job with these options; what it runs is put in later."""
-    from titan.sdk.jobs.job import TitanJob
-
+    if "id" in options and "job_id" in options:
+        raise given_twice(name, "id")
     fields: dict[str, Any] = {key: value for key, value in options.items() if key not in _OWN}
     if callable(fields.get("setup")):
         del fields["setup"]
@@ -563,9 +580,11 @@ def keep_warm_ms(name: str, options: Mapping[str, Any]) -> int:
     given = options.get("keep_warm")
     if given is None:
         return round(CALL_PROCESS_IDLE_S * 1000) if callable(options.get("setup")) else 0
+    from datetime import timedelta
+
     from titan.spec.durations import seconds_in
 
-    seconds = seconds_in(str(given))
+    seconds = seconds_in(given if isinstance(given, timedelta) else str(given))
     if seconds is None or not 1 <= seconds <= CALL_KEEP_WARM_S_MAX:
         raise UserError(
             f"{name}: keep_warm must be from 1 to {CALL_KEEP_WARM_S_MAX} seconds, not {given!r}",

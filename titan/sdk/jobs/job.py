@@ -1,7 +1,8 @@
 """`TitanJob`: a job as Python code declares it.
 
 Holds what the user gave, checks it at once, and becomes a `JobSpec` when it is submitted. Fields are
-read by the table that the YAML loader uses; only names and the unit of `delay` differ.
+read by the table that the YAML loader uses; only the unit of a bare `delay` differs. Values are kept
+under their released names, which programs read and pickles hold; the canonical names are views of them.
 """
 
 from __future__ import annotations
@@ -15,30 +16,70 @@ from pathlib import Path, PosixPath
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
+from titan.errors import InvalidSpec
+
 if TYPE_CHECKING:
+    from titan.spec.durations import Duration
     from titan.spec.fields import Field
     from titan.spec.model import JobSpec
 
-_V1_GATE_WAIT_S: Final = 172_800
-SDK_NAMES: Final = {  # where `TitanJob` names a field in another way
-    "id": "id",
+OLDER_NAMES: Final = {  # by canonical argument
+    "id": "job_id",
     "type": "job_type",
     "file": "filename",
     "depends_on": "parents",
-    "with": "parameters",
+    "worker_tags": "requirement",
+    "trigger_rule": "trigger",
+    "approval_message": "hitl_message",
+    "approval_timeout": "max_wait_seconds",
+    "retry_backoff": "retry_backoff_ms",
+    "retry_backoff_cap": "retry_backoff_cap_ms",
+}
+SDK_NAMES: Final = {**OLDER_NAMES, "id": "id", "with": "parameters"}  # the attribute of each field
+_UNSET: Final[Mapping[str, Any]] = {  # attributes whose argument is None when it is not given
+    "job_type": "RUN_PAYLOAD",
+    "requirement": "GENERAL",
+    "max_wait_seconds": 172_800,
+    "trigger": "all_success",
+    "retry_backoff_ms": 1000,
+    "retry_backoff_cap_ms": 60_000,
+    "isolation": "process",
 }
 _PLAIN: Final = frozenset((str, bytes, int, float, bool, NoneType, PosixPath))  # cannot change
 _Kept = tuple[Any, ...]
 
 
+class _View:
+    """A canonical attribute, whose value is kept under the released name."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name, self._kept_as = name, OLDER_NAMES[name]
+
+    def __get__(self, job: TitanJob | None, owner: type | None = None) -> Any:
+        if job is None:
+            return self
+        value = getattr(job, self._kept_as)
+        return value / 1000 if self._kept_as.endswith("_ms") and type(value) is int else value
+
+    def __set__(self, job: TitanJob, value: Any) -> None:
+        if self._kept_as.endswith("_ms"):
+            from titan.spec.values import seconds
+
+            try:
+                value = seconds(value)
+            except ValueError as why:
+                raise _invalid(job.id, str(why), field=self._name) from None
+        setattr(job, self._kept_as, value)
+
+
 class TitanJob:
-    """The definition of one job in a run.
+    """The definition of one job in a run. Its arguments are the job fields of a pipeline file.
 
     Program:
 
-    - `filename`: a local script or executable, uploaded with the run. With `bundle` (a digest from
-      `upload_project_folder`), a path in that bundle.
-    - `is_archive`: `filename` is a zip file. Its entry point is `main.py`, `__main__.py` or its only
+    - `file`: a local script or executable, uploaded with the run. With `bundle` (a digest from
+      `client.artifacts.upload_folder`), a path in that bundle.
+    - `is_archive`: `file` is a zip file. Its entry point is `main.py`, `__main__.py` or its only
       `.py` or `.sh` script, at the top level or in its only folder. `"agent.zip/main.py"` refers to a
       file in the folder uploaded as "agent".
     - `command`: an argument list or a bash command. With `shell="strict"`, a multi-line command stops
@@ -57,11 +98,12 @@ class TitanJob:
 
     Control flow:
 
-    - `job_type="gate"`: waits for approval, configured by `hitl_message`, `approvers`, `form` and
-      `max_wait_seconds`. On other job types, `hitl_message` adds a gate after the job.
-    - `job_type="pipeline"`: runs the saved `pipeline` at `version` (0 for the latest) with
+    - `depends_on`: the IDs of the jobs that must finish first.
+    - `type="gate"`: waits for approval, configured by `approval_message`, `approvers`, `form` and
+      `approval_timeout`. On other job types, `approval_message` adds a gate after the job.
+    - `type="pipeline"`: runs the saved `pipeline` at `version` (0 for the latest) with
       `parameters`.
-    - `when`: a condition such as `"outputs.a.n > 3"`, evaluated once the `trigger` rule is met. If it
+    - `when`: a condition such as `"outputs.a.n > 3"`, evaluated once `trigger_rule` is met. If it
       is false, the job is skipped.
     - `foreach`: a list, or an expression that yields one. The job runs once per element
       (`current().item`) and collects the outputs. Given the name of an upstream `foreach` job, it
@@ -69,21 +111,21 @@ class TitanJob:
     - Expressions such as `${{ outputs.count.rows }}` in `args`, `env`, `command`, `resources` and
       other fields are evaluated just before the job starts. `count.output("rows")` builds one.
 
-    Retries and timeouts:
+    Retries and timeouts. A duration is a text such as `"90s"`, a `timedelta` or a number of seconds:
 
     - `retries`: defaults to 3, so a failing job runs up to four times.
-    - `delay`, `retry_backoff_ms`, `retry_backoff_cap_ms`: in milliseconds.
-    - `timeout`, `queue_timeout`: in seconds. `timeout` defaults to one day.
-    - `stop_timeout`: seconds between SIGTERM and SIGKILL; 0 uses the worker's setting.
+    - `retry_backoff`, `retry_backoff_cap`: the delay before a retry doubles from 1 s up to 1 minute.
+    - `delay`: how long to wait once the job is ready. Give it a unit: a number is in milliseconds.
+    - `timeout`, `queue_timeout`: for an attempt, by default one day, and for finding a worker.
+    - `stop_timeout`: the time between SIGTERM and SIGKILL; 0 uses the worker's setting.
     - `on_oom`: increases memory for the retry after an out-of-memory failure: `"x2"` or
-      `{"memory_mb": "x2", "max": 64000}`.
-    - `lost_after`: how long to wait for a disconnected worker before rerunning the job, in seconds or
-      as `"10m"`.
+      `{"memory": "x2", "max": "64GiB"}`.
+    - `lost_after`: how long to wait for a disconnected worker before rerunning the job.
 
     Services:
 
     - `replicas`: a number, or `{"min": 2, "max": 10}` with a `cpu` or `connections` target.
-    - `drain`: seconds that a replica keeps running for its open connections before it is stopped.
+    - `drain`: how long a replica keeps running for its open connections before it is stopped.
     - `lifetime`: `"run"` stops the service once the other jobs of its run have ended.
     - `watch`: the project files whose changes make a deploy replace the service.
 
@@ -92,6 +134,8 @@ class TitanJob:
     - `cache`: how long to reuse the result while inputs, arguments and code are unchanged, such as
       `"7d"`. With `{"for": "7d", "files": ["uv.lock"]}`, only those project files and the job's own
       code are compared.
+    - `worker_tags`, `resources`: what the worker must offer, such as `"GPU"` and
+      `{"cpus": 2, "memory": "4GiB"}`.
     - `nodes`: how many workers run the job together, one rank each, with `resources` on each.
     - `transient`: keeps the artifacts on the worker until their consumers finish, instead of storing
       them. The job runs again if they are lost.
@@ -104,45 +148,65 @@ class TitanJob:
     for invalid or unsupported values.
     """
 
-    def __init__(  # noqa: PLR0917 - the positions are v1's
+    type = _View()
+    file = _View()
+    depends_on = _View()
+    worker_tags = _View()
+    trigger_rule = _View()
+    approval_message = _View()
+    approval_timeout = _View()
+    retry_backoff = _View()
+    retry_backoff_cap = _View()
+
+    def __init__(  # noqa: PLR0915, PLR0917 - the positions are v1's
         self,
-        job_id: str,
+        job_id: str | None = None,
         filename: str | os.PathLike[str] | None = None,
-        job_type: str = "RUN_PAYLOAD",
+        job_type: str | None = None,
         args: str | bytes | Sequence[object] | None = None,
         parents: Iterable[str] | None = None,
         port: int = 0,
         is_archive: bool = False,
         priority: int = 1,
-        delay: int = 0,
+        delay: Duration = 0,
         affinity: bool = False,
-        requirement: str | Sequence[str] = "GENERAL",
+        requirement: str | Sequence[str] | None = None,
         hitl_message: str | None = None,
-        max_wait_seconds: int = _V1_GATE_WAIT_S,
+        max_wait_seconds: Duration | None = None,
         *,
+        id: str | None = None,  # noqa: A002
+        file: str | os.PathLike[str] | None = None,
+        type: str | None = None,  # noqa: A002
+        depends_on: Iterable[str] | None = None,
+        worker_tags: str | Sequence[str] | None = None,
+        trigger_rule: str | None = None,
+        approval_message: str | None = None,
+        approval_timeout: Duration | None = None,
+        retry_backoff: Duration | None = None,
+        retry_backoff_cap: Duration | None = None,
         command: str | bytes | Sequence[object] | None = None,
         script_content: str | None = None,
         env: Mapping[str, object] | None = None,
-        trigger: str = "all_success",
+        trigger: str | None = None,
         when: str | None = None,
-        resources: Mapping[str, float] | None = None,
+        resources: Mapping[str, Any] | None = None,
         retries: int = 3,
-        retry_backoff_ms: int = 1000,
-        retry_backoff_cap_ms: int = 60_000,
+        retry_backoff_ms: int | None = None,
+        retry_backoff_cap_ms: int | None = None,
         no_retry_exit_codes: Sequence[int] = (),
-        timeout: float = 86_400,
-        queue_timeout: float | None = None,
-        stop_timeout: float = 0,
+        timeout: Duration = 86_400,
+        queue_timeout: Duration | None = None,
+        stop_timeout: Duration = 0,
         health: Mapping[str, Any] | None = None,
         restart: Mapping[str, Any] | None = None,
         secrets: Sequence[str] = (),
         artifacts: Mapping[str, Any] | None = None,
         foreach: str | Sequence[Any] | None = None,
-        isolation: str = "process",
+        isolation: str | None = None,
         image: str | None = None,
         bundle: str | None = None,
         network: bool | None = None,
-        limits: Mapping[str, int] | None = None,
+        limits: Mapping[str, int | str] | None = None,
         python: str | None = None,
         requirements: str | os.PathLike[str] | Sequence[str] | None = None,
         approvers: int | Mapping[str, Any] | None = None,
@@ -153,43 +217,64 @@ class TitanJob:
         shell: str = "bash",
         on_oom: str | Mapping[str, Any] | None = None,
         preemptible: bool = False,
-        cache: float | str | Mapping[str, Any] = 0,
+        cache: Duration | Mapping[str, Any] = 0,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         rate: Mapping[str, Any] | None = None,
-        lost_after: float | str | None = None,
+        lost_after: Duration | None = None,
         nodes: int | str = 1,
         transient: bool = False,
         environment: str | Mapping[str, Any] | None = None,
         setup: str | Mapping[str, Any] | None = None,
         replicas: int | Mapping[str, Any] | None = None,
-        drain: float | str | None = None,
+        drain: Duration | None = None,
         lifetime: str | None = None,
         watch: str | Sequence[str] | None = None,
         volumes: str | Sequence[str] | Mapping[str, Any] | None = None,
         uses: str | Sequence[str] | None = None,
     ) -> None:
-        self.id = job_id
-        self.filename = filename
-        self.job_type = job_type
+        if job_id is None and id is None:
+            raise TypeError("a job needs an id")
+        self.id: str = job_id if id is None else id  # type: ignore[assignment]
+        for name, canonical, older in (
+            ("id", id, job_id),
+            ("file", file, filename),
+            ("type", type, job_type),
+            ("depends_on", depends_on, parents),
+            ("worker_tags", worker_tags, requirement),
+            ("trigger_rule", trigger_rule, trigger),
+            ("approval_message", approval_message, hitl_message),
+            ("approval_timeout", approval_timeout, max_wait_seconds),
+            ("retry_backoff", retry_backoff, retry_backoff_ms),
+            ("retry_backoff_cap", retry_backoff_cap, retry_backoff_cap_ms),
+        ):
+            if canonical is not None and older is not None:
+                raise given_twice(self.id, name)
+        self.filename = filename if file is None else file
+        self.job_type = _first(type, job_type, "job_type")
         self.args = args
+        parents = parents if depends_on is None else depends_on
         self.parents = [parents] if isinstance(parents, str) else list(parents or ())
         self.port = port
         self.is_archive = is_archive
         self.priority = priority
         self.delay = delay
         self.affinity = affinity
-        self.requirement = requirement
-        self.hitl_message = hitl_message
-        self.max_wait_seconds = max_wait_seconds
+        self.requirement = _first(worker_tags, requirement, "requirement")
+        self.hitl_message = hitl_message if approval_message is None else approval_message
+        self.max_wait_seconds = _first(approval_timeout, max_wait_seconds, "max_wait_seconds")
         self.command = command
         self.script_content = script_content
         self.env = env
-        self.trigger = trigger
+        self.trigger = _first(trigger_rule, trigger, "trigger")
         self.when = when
         self.resources = resources
         self.retries = retries
-        self.retry_backoff_ms = retry_backoff_ms
-        self.retry_backoff_cap_ms = retry_backoff_cap_ms
+        self.retry_backoff_ms = _first(None, retry_backoff_ms, "retry_backoff_ms")
+        self.retry_backoff_cap_ms = _first(None, retry_backoff_cap_ms, "retry_backoff_cap_ms")
+        if retry_backoff is not None:
+            self.retry_backoff = retry_backoff
+        if retry_backoff_cap is not None:
+            self.retry_backoff_cap = retry_backoff_cap
         self.no_retry_exit_codes = no_retry_exit_codes
         self.timeout = timeout
         self.queue_timeout = queue_timeout
@@ -199,7 +284,7 @@ class TitanJob:
         self.secrets = secrets
         self.artifacts = artifacts
         self.foreach = foreach
-        self.isolation = isolation
+        self.isolation = _first(isolation, "container" if image else None, "isolation")
         self.image = image
         self.bundle = bundle
         self.network = network
@@ -246,7 +331,7 @@ class TitanJob:
 
     @property
     def uploaded(self) -> tuple[str, str] | None:
-        """The name and entry point of the job's archive, if it comes from `upload_project_folder`."""
+        """The name and entry point of the job's archive, if it is an uploaded folder."""
         if not self.is_archive or self.filename is None or self.bundle is not None:
             return None
         archive, _, entry = os.fspath(self.filename).partition(".zip/")
@@ -323,7 +408,7 @@ class TitanJob:
             try:
                 read = field.read(self._given(name, value))
             except (ValueError, TypeError) as why:
-                problems.add(str(why), field=name)
+                problems.add(str(why), field=name if field.name == "with" else field.name)
                 continue
             self._refuse(problems, name, unavailable.value_refusal(field.name, read))
             attrs.update({field.attr: read} if field.attr else read)
@@ -380,11 +465,13 @@ class TitanJob:
                 field="pipeline",
             )
         if kind in UNATTENDED and ways:
-            problems.add(f"a job of type {kind} runs nothing itself", field=ways[0])
+            problems.add(
+                f"a job of type {kind} runs nothing itself", field=ways[0].removesuffix("name")
+            )
         if kind not in UNATTENDED and len(ways) != 1:
-            problems.add("needs exactly one of filename, command and script_content")
+            problems.add("needs exactly one of file, command and script_content")
         if self.is_archive and self.filename is None:
-            problems.add("is_archive needs a filename")
+            problems.add("is_archive needs a file")
         if self.bundle is not None and not is_digest(self.bundle):
             problems.add("must be the digest of an uploaded bundle", field="bundle")
 
@@ -392,6 +479,23 @@ class TitanJob:
         source = self.source
         if source is not None and not source.is_file():
             raise FileNotFoundError(f"job {self.id!r}: no such file: {source}")
+
+
+def _first(canonical: Any, older: Any, attribute: str) -> Any:
+    if canonical is not None:
+        return canonical
+    return _UNSET[attribute] if older is None else older
+
+
+def given_twice(job: str, name: str) -> InvalidSpec:
+    """The error for an argument that is given under its canonical `name` and its older one."""
+    from titan.spec.spellings import also_set
+
+    return _invalid(job, also_set(name), field=OLDER_NAMES[name])
+
+
+def _invalid(job: str, why: str, *, field: str) -> InvalidSpec:
+    return InvalidSpec(problems=(f"job {job!r}: {field}: {why}",))
 
 
 def _needs_brackets(key: str | int) -> bool:
@@ -427,7 +531,7 @@ def _defaults() -> dict[str, Any]:
     return {**dict(zip(with_default, init.__defaults__, strict=True)), **init.__kwdefaults__}
 
 
-_DEFAULTS: Final = _defaults()
+_DEFAULTS: Final = {**_defaults(), **_UNSET}
 
 
 @functools.cache
@@ -440,5 +544,8 @@ def _fields() -> tuple[list[tuple[str, Any]], list[tuple[Field, str, Any]]]:
     names = [SDK_NAMES.get(field.name, field.name) for field in JOB_FIELDS]
     return (
         [(name, _DEFAULTS[name]) for name in unavailable.FIELDS],
-        [(field, name, _DEFAULTS.get(name)) for field, name in zip(JOB_FIELDS, names, strict=True)],
+        [
+            (field.spelt(name), name, _DEFAULTS.get(name))
+            for field, name in zip(JOB_FIELDS, names, strict=True)
+        ],
     )

@@ -37,6 +37,7 @@ from titan.sdk.task.context import Identity, TaskFacts, identity
 from titan.sdk.task.step_keys import split_key
 from titan.sdk.task.steps import Steps, count_units
 from titan.sdk.task.waiting import Waiting
+from titan.spec.durations import Duration, seconds_of
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -197,7 +198,7 @@ class AsyncTaskContext(TaskFacts):
         return await self.client.submit_saved_dag(name, **how)
 
     async def wait_signal(
-        self, name: str, timeout: float | None = None, *, ack: bool = True
+        self, name: str, timeout: Duration | None = None, *, ack: bool = True
     ) -> Signal:
         """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
@@ -205,6 +206,7 @@ class AsyncTaskContext(TaskFacts):
         `c.ack(signal)` in a commit, so a retry receives it again. Raises `TimedOut` after `timeout`
         seconds.
         """
+        timeout = seconds_of(timeout)
         try:
             waiting = await self.client._waits.begin(Wait(signal=name), timeout)
             while not waiting.is_known:
@@ -229,8 +231,9 @@ class AsyncTaskContext(TaskFacts):
             return False
         return True
 
-    async def sleep(self, seconds: float) -> None:
+    async def sleep(self, seconds: Duration) -> None:
         """Sleeps for `seconds` without occupying a worker slot."""
+        seconds = seconds_of(seconds, "sleep")
         if not seconds >= 0:
             raise ValueError(f"the sleep duration must be 0 seconds or more, not {seconds}")
         with contextlib.suppress(TimeoutError):

@@ -19,6 +19,7 @@ from titan.limits import EFFECTS_PER_COMMIT_MAX, ENTRY_BYTES_MAX, ENTRY_MARGIN_B
 from titan.sdk.payloads import json_bytes
 from titan.sdk.store import Value, encode_value, ttl_ms_of
 from titan.sdk.store_arguments import Fence, fence
+from titan.spec.durations import Duration, either_seconds
 
 if TYPE_CHECKING:
     from titan.sdk.jobs.job import TitanJob
@@ -72,10 +73,24 @@ class Commit:
         """Sets the job's output."""
         return self.add(SetOutput(value=json_bytes(value, what="an output")))
 
-    def store_put(self, key: str, value: Value | float, *, ttl_s: float | None = None) -> Answer:
+    def store_put(
+        self,
+        key: str,
+        value: Value | float,
+        *,
+        ttl: Duration | None = None,
+        ttl_s: float | None = None,
+    ) -> Answer:
         """Sets a key. The result is its version."""
         raw, binary = encode_value(value)
-        return self.add(KvPut(key=key, value=raw, binary=binary, ttl_ms=ttl_ms_of(ttl_s)))
+        return self.add(
+            KvPut(
+                key=key,
+                value=raw,
+                binary=binary,
+                ttl_ms=ttl_ms_of(either_seconds("ttl", ttl, ttl_s)),
+            )
+        )
 
     def store_delete(self, key: str) -> Answer:
         """Deletes a key. The result is whether it existed."""
@@ -87,6 +102,7 @@ class Commit:
         expected: Value | float | None,
         value: Value | float,
         *,
+        ttl: Duration | None = None,
         ttl_s: float | None = None,
     ) -> Answer:
         """Sets a key if its value is `expected` (None: absent), or fails the commit with
@@ -94,7 +110,7 @@ class Commit:
         """
         raw, binary = encode_value(value)
         before = None if expected is None else encode_value(expected)[0]
-        ttl_ms = ttl_ms_of(ttl_s)
+        ttl_ms = ttl_ms_of(either_seconds("ttl", ttl, ttl_s))
         return self.add(KvCas(key=key, expected=before, value=raw, binary=binary, ttl_ms=ttl_ms))
 
     def store_incr(self, key: str, by: int = 1) -> Answer:

@@ -19,6 +19,7 @@ from titan.errors import UserError
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
+    from titan.spec.durations import Duration
 
 # Inherited by asyncio tasks and by calls of the client, not by new threads.
 MAY_SUSPEND: ContextVar[int] = ContextVar("the attempt that this code may suspend", default=0)
@@ -85,12 +86,15 @@ class TaskFacts:
     def __repr__(self) -> str:
         return f"<task {self.run}/{self.job}, attempt {self.attempt}>"
 
-    def suspend_after(self, seconds: float) -> None:
+    def suspend_after(self, seconds: Duration) -> None:
         """Suspends the task whenever a later wait in this thread lasts longer than `seconds`.
 
         The process exits. When the wait is over, the job restarts from the beginning and reuses its
         recorded steps, calls and waits.
         """
+        from titan.spec.durations import seconds_of
+
+        seconds = seconds_of(seconds, "suspend_after")
         if not seconds >= 0:
             raise ValueError(f"suspend_after must be 0 seconds or more, not {seconds}")
         shared_by(self.attempt).suspend_after_s = seconds

@@ -22,6 +22,7 @@ from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
 from titan.sdk.transport.discovery import first_masters
 from titan.sdk.transport.retry import Transport
+from titan.spec.durations import Duration, either_seconds
 from titan.spec.versions import needed_version, since_of
 from titan.wire.connection import Connection
 from titan.wire.messages import (
@@ -46,11 +47,17 @@ T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
 
+def deadline_of(deadline: Duration | None, deadline_s: float | None) -> float:
+    """The seconds for which a client retries a call. Raises `UserError`."""
+    found = either_seconds("deadline", deadline, deadline_s)
+    return CLIENT_DEADLINE_S if found is None else found
+
+
 class ClientCore:
     """One client of a cluster: its session and its transport. Belongs to one event loop.
 
     `masters`: "host:port,host:port" or a list; by default from the environment (`discovery.py`).
-    `deadline_s`: how long every call is retried through failovers. `who`: what it says of itself in the
+    `deadline`: how long every call is retried through failovers. `who`: what it says of itself in the
     audit, by default the program, the user and the machine.
     Inside a task every write carries the id of the attempt that this process is just then, and is
     refused once the attempt is superseded.
@@ -60,16 +67,17 @@ class ClientCore:
         self,
         masters: str | Iterable[str] | None = None,
         *,
-        deadline_s: float = CLIENT_DEADLINE_S,
+        deadline: Duration | None = None,
         who: str | None = None,
         namespace: str | None = None,
+        deadline_s: float | None = None,
     ) -> None:
         self._who = caller.who("sdk") if who is None else who
         self._session = ClientSession()
         self._transport = Transport(
             first_masters(masters),
             client_id=self._session.client,
-            deadline_s=deadline_s,
+            deadline_s=deadline_of(deadline, deadline_s),
             namespace=namespace,
         )
         self._stored: set[str] = set()  # bundles that this client has seen in the cluster

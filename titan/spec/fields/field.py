@@ -6,17 +6,21 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from titan.limits import DURATION_MS_MAX
 from titan.spec import inputs, unavailable, values
+from titan.spec.spellings import hidden
 
 INT_MAX: Final = 2**31 - 1
 SCALAR: Final[Mapping[str, Any]] = {"type": ["string", "number", "boolean"]}
 SCALAR_OR_NULL: Final = ["string", "number", "boolean", "null"]
 LIST_OR_ONE: Final[Mapping[str, Any]] = {"anyOf": [SCALAR, {"type": "array", "items": SCALAR}]}
 AMOUNT: Final[Mapping[str, Any]] = {"type": "number", "minimum": 0}
+SIZE: Final[Mapping[str, Any]] = {"type": "string"}
 PART_OF_CARD: Final[Mapping[str, Any]] = {
     "type": "object",
-    "properties": {"memory_mb": {"type": "integer", "minimum": 1}},
-    "required": ["memory_mb"],
+    "properties": {"memory": SIZE, "memory_mb": hidden({"type": "integer", "minimum": 1})},
+    "minProperties": 1,
+    "maxProperties": 1,
     "additionalProperties": False,
 }
 EXPRESSION: Final[Mapping[str, Any]] = {"type": "string", "pattern": r"\$\{\{.*\}\}"}
@@ -47,8 +51,16 @@ class Field(NamedTuple):
     schema: Mapping[str, Any]
     about: str
     verbatim: bool = False
-    aliases: tuple[str, ...] = ()  # names that v1 and the SDK use
+    aliases: tuple[str, ...] = ()  # older spellings, which are read and never shown
     per_job: bool = True  # False: `defaults` cannot set it
+
+    def spelt(self, alias: str) -> Field:
+        """The field as an older spelling has it: one that ends in `_ms` counts in milliseconds."""
+        if not alias.endswith("_ms"):
+            return self
+        schema = {"type": ["integer", "string"], "minimum": 0, "maximum": DURATION_MS_MAX}
+        read = partial(values.milliseconds, low=0, high=DURATION_MS_MAX)
+        return self._replace(read=read, schema=schema)
 
 
 def _options_open(field: str, options: tuple[str, ...]) -> tuple[str, ...]:
@@ -71,12 +83,6 @@ def seconds(*, low_ms: int = 0) -> tuple[Callable[[Any], int], Mapping[str, Any]
 def filled_in(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """The same for a field that may be an expression, which stays a text."""
     return lambda value: value if values.is_expression(value) else read(value)
-
-
-def milliseconds(low: int, high: int) -> tuple[Callable[[Any], int], Mapping[str, Any]]:
-    """Reader and schema of milliseconds, or a text with units."""
-    schema = {"type": ["integer", "string"], "minimum": low, "maximum": high}
-    return partial(values.milliseconds, low=low, high=high), schema
 
 
 def choice(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from titan.limits import DURATION_MS_MAX, NODES_MAX, RETRIES_MAX
+from titan.limits import NODES_MAX, RETRIES_MAX
 from titan.spec import (
     cache,
     conditions,
@@ -28,16 +28,17 @@ from titan.spec.fields.field import (
     LIST_OR_ONE,
     PART_OF_CARD,
     SCALAR_OR_NULL,
+    SIZE,
     TYPES,
     Field,
     choice,
     filled_in,
-    milliseconds,
     seconds,
     whole,
 )
-from titan.spec.model import ISOLATIONS, JOB_TYPES, LIMITS, TRIGGERS, V1_JOB_TYPES
+from titan.spec.model import ISOLATIONS, JOB_TYPES, TRIGGERS, V1_JOB_TYPES
 from titan.spec.service import LIFETIMES
+from titan.spec.spellings import hidden
 
 # What a job is, and what it runs.
 WORK: Final[tuple[Field, ...]] = (
@@ -118,10 +119,11 @@ ORDER: Final[tuple[Field, ...]] = (
         per_job=False,
     ),
     Field(
-        "trigger",
+        "trigger_rule",
         "trigger",
         *choice("trigger", TRIGGERS),
-        "Trigger rule: the parent outcomes that allow the job to run.",
+        "The outcomes of its dependencies that allow the job to run.",
+        aliases=("trigger",),
     ),
     Field(
         "when",
@@ -148,13 +150,13 @@ _read_nodes, _NODES = whole(1, NODES_MAX)
 
 PLACING: Final[tuple[Field, ...]] = (
     Field(
-        "requirement",
+        "worker_tags",
         "requirement",
         values.tags,
         LIST_OR_ONE,
-        "Capability tag that the worker must have. A list requires all of its tags.",
+        "Tag that the worker must offer. A list requires all of its tags.",
         verbatim=True,
-        aliases=("capability",),
+        aliases=("requirement", "capability"),
     ),
     Field(
         "resources",
@@ -162,10 +164,15 @@ PLACING: Final[tuple[Field, ...]] = (
         values.resources,
         {
             "type": "object",
-            "properties": {"gpus": {"anyOf": [AMOUNT, EXPRESSION, PART_OF_CARD]}},
+            "properties": {
+                "cpus": {"anyOf": [AMOUNT, EXPRESSION]},
+                "memory": {"anyOf": [SIZE, hidden(AMOUNT)]},
+                "memory_mb": hidden({"anyOf": [AMOUNT, EXPRESSION]}),
+                "gpus": {"anyOf": [AMOUNT, EXPRESSION, PART_OF_CARD]},
+            },
             "additionalProperties": {"anyOf": [AMOUNT, EXPRESSION]},
         },
-        "Resources to reserve: slots, cpus, memory_mb, gpus (fractions allowed) or custom resources.",
+        "Resources to reserve: slots, cpus, memory (a size), gpus (fractions allowed) or custom resources.",
     ),
     Field(
         "nodes",
@@ -203,7 +210,7 @@ PLACING: Final[tuple[Field, ...]] = (
         "Named rate limits on job starts, shared across runs: {openai: 60/m}.",
     ),
     Field(
-        "delay", "delay_ms", *seconds(), "Delay after the job's dependencies are met, in seconds."
+        "delay", "delay_ms", *seconds(), "Delay after the job's dependencies are met, such as 60s."
     ),
     Field(
         "affinity",
@@ -227,16 +234,18 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
         "Number of retries after the first attempt. In edition 2 the default is 0.",
     ),
     Field(
+        "retry_backoff",
         "retry_backoff_ms",
-        "retry_backoff_ms",
-        *milliseconds(0, DURATION_MS_MAX),
-        "Backoff before the first retry, in milliseconds. Doubles with each retry.",
+        *seconds(),
+        "Delay before the first retry. Doubles with each retry.",
+        aliases=("retry_backoff_ms",),
     ),
     Field(
+        "retry_backoff_cap",
         "retry_backoff_cap_ms",
-        "retry_backoff_cap_ms",
-        *milliseconds(0, DURATION_MS_MAX),
-        "Maximum retry backoff, in milliseconds.",
+        *seconds(),
+        "Maximum delay before a retry.",
+        aliases=("retry_backoff_cap_ms",),
     ),
     Field(
         "no_retry_exit_codes",
@@ -264,33 +273,33 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
         "on_oom",
         more_memory.read_more_memory,
         more_memory.SCHEMA,
-        "Memory increase for a retry after the job runs out of memory: {memory_mb: x2, max: 64000}.",
+        "Memory increase for a retry after the job runs out of memory: {memory: x2, max: 64GiB}.",
     ),
     Field(
         "timeout",
         "timeout_ms",
         filled_in(_TIMEOUT[0]),
         _TIMEOUT[1],
-        "Timeout per attempt, in seconds. The process group is killed when it expires.",
+        "Timeout per attempt, such as 10m. The process group is killed when it expires.",
     ),
     Field(
         "stop_timeout",
         "stop_timeout_ms",
         filled_in(_STOP_TIMEOUT[0]),
         _STOP_TIMEOUT[1],
-        "Grace period for the job to exit when stopped, in seconds. 0 uses the worker's setting.",
+        "Grace period for the job to exit when stopped. 0 uses the worker's setting.",
     ),
     Field(
         "lost_after",
         "lost_after_ms",
         *seconds(),
-        "Seconds to wait for a disconnected worker before the job reruns elsewhere.",
+        "How long to wait for a disconnected worker before the job reruns elsewhere.",
     ),
     Field(
         "queue_timeout",
         "queue_timeout_ms",
         *seconds(),
-        "Seconds to wait for a worker before the job fails. 0 waits indefinitely.",
+        "How long to wait for a worker before the job fails. 0 waits indefinitely.",
     ),
 )
 
@@ -309,6 +318,7 @@ _PATTERNS: Final = {
         {"type": "array", "items": {"anyOf": [{"type": "string"}, _OPTIONAL_PATTERN]}},
     ]
 }
+_LIMIT: Final = {"anyOf": [{"type": "integer", "minimum": 1}, EXPRESSION]}
 
 SURROUNDINGS: Final[tuple[Field, ...]] = (
     Field("isolation", "isolation", *choice("isolation", ISOLATIONS), "Isolation mode of the job."),
@@ -317,7 +327,7 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
         "image",
         values.text_of,
         {"type": "string"},
-        "Container image.",
+        "Container image. Implies container isolation.",
         verbatim=True,
     ),
     Field(
@@ -334,11 +344,14 @@ SURROUNDINGS: Final[tuple[Field, ...]] = (
         {
             "type": "object",
             "properties": {
-                name: {"anyOf": [{"type": "integer", "minimum": 1}, EXPRESSION]} for name in LIMITS
+                "open_files": _LIMIT,
+                "output": SIZE,
+                "output_mb": hidden(_LIMIT),
+                "processes": _LIMIT,
             },
             "additionalProperties": False,
         },
-        "Process limits: open_files, output_mb, processes. Set cpus and memory_mb in resources.",
+        "Process limits: open_files, output, processes. Set cpus and memory in resources.",
     ),
     Field(
         "python",
@@ -415,19 +428,20 @@ _APPROVERS: Final[Mapping[str, Any]] = {
 
 GATES: Final[tuple[Field, ...]] = (
     Field(
-        "hitl_message",
+        "approval_message",
         "hitl_message",
         values.line,
         {"type": "string"},
         "Message shown to approvers. On a job that is not a gate, adds an approval gate after it.",
         verbatim=True,
-        aliases=("message",),
+        aliases=("hitl_message", "message"),
     ),
     Field(
-        "max_wait_seconds",
+        "approval_timeout",
         "max_wait_ms",
         *seconds(low_ms=1),
-        "Approval timeout, in seconds. The gate fails when it expires.",
+        "How long a gate waits for approval before it fails.",
+        aliases=("max_wait_seconds",),
     ),
     Field(
         "approvers",
@@ -510,7 +524,7 @@ SERVICES: Final[tuple[Field, ...]] = (
         "restart",
         service_values.restart,
         service_values.RESTART_SCHEMA,
-        "Service restart policy: limit, backoff, backoff_cap, unhealthy, in seconds.",
+        "Service restart policy: limit, backoff, backoff_cap, unhealthy.",
         per_job=False,
     ),
     Field(
@@ -525,7 +539,7 @@ SERVICES: Final[tuple[Field, ...]] = (
         "drain",
         "drain_ms",
         *seconds(),
-        "Seconds that a replica keeps running for its open connections before it is stopped.",
+        "How long a replica keeps running for its open connections before it is stopped.",
         per_job=False,
     ),
     Field(

@@ -16,8 +16,8 @@ Nested keys without a description in the JSON Schema:
   schedule.paused: Create the schedule paused.
   budget.jobs: Maximum number of jobs. Retries are free.
   budget.depth: Maximum nesting depth of runs.
-  budget.wall_s: Duration after which all runs under the budget are cancelled.
-  budget.cpu_s: Total CPU time, charged when each attempt ends.
+  budget.wall_time: Duration after which all runs under the budget are cancelled.
+  budget.cpu_time: Total CPU time, charged when each attempt ends.
   budget.units: Limits for custom units, such as tokens.
   budget.on_limit: Fail, wait or request approval when the budget runs out.
   notify.failed: Notify when a run fails.
@@ -32,8 +32,10 @@ Nested keys without a description in the JSON Schema:
   concurrency.key: Name shared by the runs or jobs that are limited together.
   concurrency.limit: How many may hold the key at once.
   concurrency.on_limit: Action when the key is full. Defaults to `queue`.
+  resources.cpus: Number of CPUs, or a fraction of one.
+  resources.memory: Memory, such as `4GiB`.
   resources.gpus: Number of GPUs, or a fraction of one.
-  resources.gpus.memory_mb: Memory to reserve on one GPU. Affects scheduling only.
+  resources.gpus.memory: Memory to reserve on one GPU, such as `12GiB`. Affects scheduling only.
   rate.NAME.limit: Units per period, such as `60/m`.
   rate.NAME.units: Units charged when an attempt starts. Defaults to 1.
   environment.from: '`auto` (the default), or a file or folder of the project.'
@@ -55,10 +57,10 @@ Nested keys without a description in the JSON Schema:
   setup.key: Patterns of the files that its result depends on. Defaults to the whole project.
   cache.for: How long a result is reused, such as `7d`.
   cache.files: Patterns of the project files that the result depends on.
-  on_oom.memory_mb: Memory multiplier for each retry, such as `x2`.
-  on_oom.max: Maximum memory to request, in MB.
+  on_oom.memory: Memory multiplier for each retry, such as `x2`.
+  on_oom.max: Maximum memory to request, such as `64GiB`.
   limits.open_files: Maximum number of open files.
-  limits.output_mb: Maximum log output, in MB.
+  limits.output: Maximum log output, such as `100MiB`.
   limits.processes: Maximum number of processes.
   artifacts.out: Files to store when the job ends.
   artifacts.out.path: Glob pattern in the working directory.

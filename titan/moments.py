@@ -1,0 +1,63 @@
+"""Points in time as people give them: a date, a clock time, or how long ago."""
+
+from __future__ import annotations
+
+import re
+import time
+from datetime import date, datetime, timedelta, tzinfo
+from typing import Final, TypeAlias
+
+from titan.errors import UserError
+from titan.spec.durations import seconds_in
+
+Moment: TypeAlias = float | str | date | timedelta  # a number is in seconds since 1970
+
+EXAMPLES: Final = "30s, 10m, 1h30m, 2 days, yesterday, 14:30 or 2026-11-25T10:00"
+_UNITS_S: Final = {"w": 604_800, "d": 86_400, "h": 3600, "m": 60, "s": 1}
+_PART: Final = re.compile(r"(\d+)\s*(w|d|h|m|s)[a-z]*")
+_AGO: Final = re.compile(
+    r"(?:\d+\s*(?:w|weeks?|d|days?|h|hours?|m|min|minutes?|s|sec|seconds?)\s*)+(?:ago)?"
+)
+_AGO_S_MAX: Final = 100 * 366 * 86_400  # nothing here is as old
+
+
+def timestamp_of(given: Moment, name: str, *, zone: tzinfo | None = None) -> float:
+    """Seconds since 1970. A duration means that long ago. Raises `UserError`, which starts with `name`.
+
+    A time without a zone is in `zone`, by default this machine's.
+    """
+    try:
+        found = _read(given, zone) if isinstance(given, str) else given
+        if isinstance(found, timedelta):
+            return time.time() - found.total_seconds()
+        if not isinstance(found, date):
+            return found
+        if not isinstance(found, datetime):
+            found = datetime(found.year, found.month, found.day)
+        return found.replace(tzinfo=found.tzinfo or zone).timestamp()
+    except (ValueError, OverflowError, OSError):
+        raise UserError(f"{name}: invalid time {given!r}", hint=f"e.g. {EXAMPLES}") from None
+
+
+def timestamp_ms_of(given: Moment | None, name: str) -> int:
+    """The same in milliseconds, as filters take it: 0 for None or ""."""
+    return 0 if given is None or given == "" else max(1, int(timestamp_of(given, name) * 1000))
+
+
+def _read(text: str, zone: tzinfo | None) -> datetime | timedelta:
+    """Raises `ValueError`."""
+    given = text.strip().lower()
+    if _AGO.fullmatch(given):
+        ago_s = sum(int(count) * _UNITS_S[unit] for count, unit in _PART.findall(given))
+        return timedelta(seconds=min(ago_s, _AGO_S_MAX))
+    span = given.removesuffix("ago")
+    if span.strip()[-1:].isalpha() and (span_s := seconds_in(span)) is not None:
+        return timedelta(seconds=min(span_s, _AGO_S_MAX))
+    midnight = datetime.now(zone).replace(hour=0, minute=0, second=0, microsecond=0)
+    if given == "now":
+        return timedelta()
+    if given in ("today", "yesterday"):
+        return midnight - timedelta(days=given == "yesterday")
+    if re.fullmatch(r"\d{1,2}:\d\d(:\d\d)?", given):
+        return datetime.fromisoformat(f"{midnight:%Y-%m-%d}T{given.zfill(5)}")
+    return datetime.fromisoformat(text.strip())
