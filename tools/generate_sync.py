@@ -12,10 +12,12 @@ docstrings are taken as they are, so the two sides cannot drift apart. What cann
 from __future__ import annotations
 
 import ast
+import functools
 import importlib
 import inspect
 import subprocess
 import sys
+import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -27,6 +29,7 @@ from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.locks import AsyncLock
 from titan.sdk.sync_base import ClientBase, LockBase, TaskBase
 from titan.sdk.task.async_context import AsyncTaskContext
+from tools.client_nouns import NOUNS, class_name, verb_of
 
 TARGET: Final = Path(__file__).parent.parent / "titan/sdk/sync_client.py"
 COMMAND: Final = "python -m tools.generate_sync"
@@ -197,7 +200,8 @@ class Twin:
         """Its source."""
         body: list[ast.stmt] = [ast.Expr(ast.Constant(self._docstring()))]
         for kind in self.source.__mro__:
-            if not kind.__module__.startswith("titan.sdk") or kind in self.bases:
+            is_own = kind.__module__.startswith("titan.sdk") and ".nouns." not in kind.__module__
+            if not is_own or kind in self.bases:
                 continue
             source = Source(kind.__module__)
             functions = [
@@ -340,6 +344,96 @@ def generate() -> str:
     return _ruff("format", text=_ruff("check", *fixes, text=text))
 
 
+def generate_nouns() -> dict[Path, str]:
+    """The files of the nouns: their classes for both clients, and the clients' attributes."""
+    folder = TARGET.parent / "nouns"
+    attributes = ["from typing import TYPE_CHECKING, Any", "from titan.sdk.nouns import noun"]
+    attributes += ["if TYPE_CHECKING:\n    from titan.sdk.nouns import async_verbs, sync_verbs"]
+    for prefix, module in (("Async", "async_verbs"), ("", "sync_verbs")):
+        attributes.append(f'class {prefix}Nouns:\n    """The nouns of a client."""')
+        attributes += [
+            f"    @noun\n    def {one}(self: Any) -> {module}.{prefix}{class_name(one)}:\n"
+            f'        """{_about(one)}"""\n'
+            f"        from titan.sdk.nouns import {module}\n\n"
+            f"        return {module}.{prefix}{class_name(one)}(self)"
+            for one in NOUNS
+            if "." not in one
+        ]
+    return {
+        folder / "attributes.py": _finished("The clients' noun attributes.", attributes),
+        folder / "async_verbs.py": _finished("The nouns of `AsyncClient`.", _nouns("Async")),
+        folder / "sync_verbs.py": _finished("The nouns of `TitanClient`.", _nouns("")),
+    }
+
+
+def _about(noun: str) -> str:
+    return f"The operations of `titan {noun.replace('.', ' ')}`."
+
+
+def _nouns(prefix: str) -> list[str]:
+    client = "AsyncClient" if prefix else "TitanClient"
+    imports, parts = Imports(), []
+    home = "titan.sdk.async_client" if prefix else "titan.sdk.sync_client"
+    imports.typed[home].add(client)
+    for noun, verbs in NOUNS.items():
+        parts.append(
+            f'class {prefix}{class_name(noun)}:\n    """{_about(noun)}"""\n\n'
+            f"    def __init__(self, client: {client}) -> None:\n        self._client = client"
+        )
+        for inner in (one for one in NOUNS if one.startswith(f"{noun}.")):
+            kind = prefix + class_name(inner)
+            parts.append(
+                f"    @property\n    def {inner.partition('.')[2]}(self) -> {kind}:\n"
+                f'        """{_about(inner)}"""\n        return {kind}(self._client)'
+            )
+        for verb, flat in verbs.items():
+            function, module = verb_of(verb, flat)
+            _note_verb_imports(function, _source(module), imports, home="" if prefix else home)
+            if not prefix:
+                function = _sync_verb(function, flat)
+            lines = ast.unparse(ast.fix_missing_locations(function))
+            parts.append(textwrap.indent(lines, "    "))
+    if not prefix:
+        imports.loaded[home].add(client)
+    imports.loaded[MODULE].add("builtins")
+    imports.loaded["titan.spec.durations"] |= {"Duration", "seconds_of"}
+    imports.loaded["titan.moments"] |= {"Moment", "timestamp_ms_of"}
+    return [imports.text(), *parts]
+
+
+_source = functools.cache(Source)
+
+
+def _note_verb_imports(function: Function, source: Source, imports: Imports, *, home: str) -> None:
+    """`home`: the module of the classes that replace the asyncio ones; "" to keep those."""
+    origins = {**source.origins, "AbstractAsyncContextManager": "contextlib"}
+    defaults = _names([*function.args.defaults, *function.args.kw_defaults])
+    for name in _names([function.args, function.returns]) & origins.keys():
+        module, plain = RENAMED.get(name, (origins[name], name)) if home else (origins[name], name)
+        if plain not in ("Duration", "Moment"):
+            (imports.loaded if name in defaults else imports.typed)[module or home].add(plain)
+
+
+def _sync_verb(function: Function, flat: str) -> Function:
+    """It calls `TitanClient`'s own method, because v1's subclass returns other types."""
+    call = next(one for one in ast.walk(function.body[1]) if isinstance(one, ast.Call))
+    if flat.startswith("_"):
+        text = ast.unparse(call).replace("self._client.", "self._client._there().")
+        function.body[1:] = ast.parse(f"self._client._call({text})").body
+    else:
+        call.func, call.args = ast.Name(f"TitanClient.{flat}"), [ast.Name("self._client")]
+    return cast(Function, Plain().visit(function))
+
+
+def _finished(about: str, parts: list[str]) -> str:
+    header = (
+        f'"""{about}\n\nGenerated from `tools/client_nouns.py` by `{COMMAND}`.\n"""\n\n'
+        "# ruff: noqa: A002, E501, RUF100\nfrom __future__ import annotations\n\n"
+    )
+    fixes = ["--fix-only", "--select", "I,F401", "--quiet"]
+    return _ruff("format", text=_ruff("check", *fixes, text=header + "\n\n".join(parts) + "\n"))
+
+
 def _ruff(*words: str, text: str) -> str:
     command = [sys.executable, "-m", "ruff", *words, "--stdin-filename", str(TARGET), "-"]
     return subprocess.run(command, input=text, capture_output=True, text=True, check=True).stdout
@@ -347,12 +441,13 @@ def _ruff(*words: str, text: str) -> str:
 
 def main() -> int:
     """Write the file, or with `--check` say whether it is current."""
-    text = generate()
+    files = {TARGET: generate(), **generate_nouns()}
     if sys.argv[1:] == ["--check"]:
-        is_current = TARGET.read_text() == text
+        is_current = all(path.read_text() == text for path, text in files.items())
         print(f"{TARGET.name} is current" if is_current else f"out of date: run {COMMAND}")
         return 0 if is_current else 1
-    TARGET.write_text(text)
+    for path, text in files.items():
+        path.write_text(text)
     return 0
 
 

@@ -44,9 +44,7 @@ with suppress(
     from titan.api.mutations import UseCode
     from titan.api.transient import DropResults
 
-UNSUPPORTED = {*NEUTRAL, "transient"} - set(JOB_FIELD) | {
-    "cache.files" if VERSION < 7 else ""
-}
+UNSUPPORTED = {*NEUTRAL, "transient"} - set(JOB_FIELD) | {"cache.files" if VERSION < 7 else ""}
 RERUNS_BEFORE_CANCELLED = 10
 TURNS_MAX = 3000
 OPEN_MS = 3000  # so short that leases lapse

@@ -80,7 +80,7 @@ def test_every_mistake_is_told_at_once() -> None:
         TitanJob("a b", command="x", trigger="all_sucess", retries=-1, approvers=0, port=80)
     assert refused.value.problems == (
         "job 'a b': id: 'a b' must be 1 to 128 characters of A-Z a-z 0-9 . _ -; write 'a-b'",
-        "job 'a b': trigger: 'all_sucess' is not one of all_success, all_done, any_success, "
+        "job 'a b': trigger_rule: 'all_sucess' is not one of all_success, all_done, any_success, "
         "any_failed, none_failed; did you mean 'all_success'?",
         "job 'a b': retries: must be between 0 and 1000, not -1",
         "job 'a b': approvers: must be between 1 and 64, not 0",
@@ -99,7 +99,7 @@ def test_gates_and_saved_pipelines_run_nothing_themselves() -> None:
         ({"job_type": "gate", "command": "x"}, "runs nothing itself"),
         ({"job_type": "pipeline"}, "is required for jobs of type pipeline"),
         ({"command": "x", "pipeline": "p"}, "is required for jobs of type pipeline"),
-        ({"command": "x", "form": {"n": "int"}}, "give the job a hitl_message"),
+        ({"command": "x", "form": {"n": "int"}}, "give the job an approval_message"),
         ({"job_type": "gate", "form": {"n": {"tipe": "int"}}}, "did you mean 'type'"),
         ({"job_type": "gate", "approvers": {"count": 3, "users": ["ann"]}}, "3 approvals"),
     ):

@@ -43,15 +43,17 @@ NAMES = [
     "task",
 ]
 JOB_V1 = (
-    "job_id, filename=None, job_type='RUN_PAYLOAD', args=None, parents=None, port=0, "
-    "is_archive=False, priority=1, delay=0, affinity=False, requirement='GENERAL', "
-    "hitl_message=None, max_wait_seconds=172800"
+    "job_id=None, filename=None, job_type=None, args=None, parents=None, port=0, "
+    "is_archive=False, priority=1, delay=0, affinity=False, requirement=None, "
+    "hitl_message=None, max_wait_seconds=None"
 )
 JOB_NEW = (
-    "command=None, script_content=None, env=None, trigger='all_success', when=None, resources=None, "
-    "retries=3, retry_backoff_ms=1000, retry_backoff_cap_ms=60000, no_retry_exit_codes=(), "
+    "id=None, file=None, type=None, depends_on=None, worker_tags=None, trigger_rule=None, "
+    "approval_message=None, approval_timeout=None, retry_backoff=None, retry_backoff_cap=None, "
+    "command=None, script_content=None, env=None, trigger=None, when=None, resources=None, "
+    "retries=3, retry_backoff_ms=None, retry_backoff_cap_ms=None, no_retry_exit_codes=(), "
     "timeout=86400, queue_timeout=None, stop_timeout=0, health=None, restart=None, secrets=(), "
-    "artifacts=None, foreach=None, isolation='process', image=None, bundle=None, network=None, "
+    "artifacts=None, foreach=None, isolation=None, image=None, bundle=None, network=None, "
     "limits=None, python=None, requirements=None, approvers=None, form=None, "
     "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0, "
     "concurrency=None, rate=None, lost_after=None, nodes=1, transient=False, environment=None, "
@@ -60,7 +62,7 @@ JOB_NEW = (
 CLIENT = {
     "put": "value, *, serializer=''",
     "wait_job": "job_id, run=None, timeout=None",
-    "__init__": "masters=None, *, deadline_s=30.0, who=None, namespace=None",
+    "__init__": "masters=None, *, deadline=None, who=None, namespace=None, deadline_s=None",
     "close": "",
     "trust": "",
     "list_namespaces": "",
@@ -256,7 +258,8 @@ CLIENT = {
     "undo": "run, revision=0",
     "graph": "run, at=0",
     "revisions": "run",
-    "audit": "limit=100, *, who='', about='', kind='', action='', since_ms=0, until_ms=0",
+    "audit": "limit=100, *, who='', about='', kind='', action='', since=None, until=None, "
+    "since_ms=0, until_ms=0",
     "dead_letters": "limit=100, *, run='', name='', since_ms=0, reason='', text=''",
     "replay": "job_id, run=None",
     "replay_all": "*, run='', name='', since_ms=0, reason='', text=''",

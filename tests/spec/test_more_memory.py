@@ -19,7 +19,7 @@ def test_it_is_a_multiple_with_or_without_a_bound(given: object, meant: MoreMemo
     assert written(meant) == given
 
 
-@pytest.mark.parametrize("given", ["2000", "x1", "x", {"memory": "x2"}, {"max": 3}, 2, None])
+@pytest.mark.parametrize("given", ["2000", "x1", "x", {"mem": "x2"}, {"max": 3}, 2, None])
 def test_anything_else_is_told_what_to_write(given: object) -> None:
     with pytest.raises(ValueError, match="x2"):
         read_more_memory(given)

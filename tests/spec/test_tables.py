@@ -8,8 +8,7 @@ import json
 import pytest
 
 from titan.ids import JobId
-from titan.sdk import TitanJob
-from titan.sdk.jobs.job import SDK_NAMES
+from titan.sdk.jobs.job import _DEFAULTS, SDK_NAMES
 from titan.spec import unavailable
 from titan.spec.fields import DEFAULT_FIELD, JOB_FIELD, JOB_FIELDS, ROOT_FIELD
 from titan.spec.json_schema import json_schema
@@ -75,13 +74,12 @@ DEFAULTS = JobSpec(id=JobId("x"))
 
 def test_the_sdk_says_the_models_defaults() -> None:
     """`TitanJob` leaves out what is as its signature says, so both must mean the same."""
-    signature = inspect.signature(TitanJob).parameters
     for field in JOB_FIELDS[1:]:  # all but the id
-        default = signature[SDK_NAMES.get(field.name, field.name)].default
+        default = _DEFAULTS[name := SDK_NAMES.get(field.name, field.name)]
         if default in (None, inspect.Parameter.empty) or not field.attr:
             continue  # nothing is said, or it becomes several attributes
         value = default / 1000 if field.name == "delay" else default  # milliseconds there
-        assert field.read(value) == getattr(DEFAULTS, field.attr), field.name
+        assert field.spelt(name).read(value) == getattr(DEFAULTS, field.attr), field.name
 
 
 def test_the_manual_says_the_models_defaults() -> None:

@@ -213,7 +213,7 @@ def test_units_lists_and_texts_are_taken(fields: str, attrs: dict[str, object]) 
     ("fields", "told"),
     [
         ("resources: {cpu: 0.5}", "unknown resource 'cpu'; did you mean 'cpus'?"),
-        ("resources: {memory: 2Gi}", "unknown resource 'memory'; did you mean 'memory_mb'?"),
+        ("resources: {mem: 2Gi}", "unknown resource 'mem'; did you mean 'memory'?"),
         (
             "resources: {memory_mb: 2GB}",
             "memory_mb must be a number such as 2048, which is 2 GB, not '2GB'",
@@ -262,8 +262,8 @@ def test_a_command_that_is_empty_or_a_list_of_lines_is_told_where_it_stands() ->
         ("if", "did you mean 'when'?"),
         ("envvars", "did you mean 'env'?"),
         ("timeout_seconds", "did you mean 'timeout'?"),
-        ("retry_delay", "did you mean 'retry_backoff_ms'?"),
-        ("tags", "did you mean 'requirement'?"),
+        ("retry_delay", "did you mean 'retry_backoff'?"),
+        ("tags", "did you mean 'worker_tags'?"),
         ("matrix", "did you mean 'foreach'?"),
         ("Depends-On", "did you mean 'depends_on'?"),
         ("steps", "jobs have no steps: write each step as a separate job"),
@@ -407,7 +407,7 @@ jobs:
         "parameters.run-date",
         "jobs[0].file",
         "jobs[0].env",
-        "jobs[0].requirement",
+        "jobs[0].worker_tags",
     ]
     assert "$TITAN_PARAM_run_date" in notes[0]
     assert "Windows (CRLF) line endings" in notes[1]
@@ -417,7 +417,8 @@ def test_a_resource_of_ones_own_may_be_called_nearly_as_a_measured_one() -> None
     loaded = load(f"defaults: {{resources: {{memory: 4}}}}\n{job('resources: {gpu: 1, gpus: 2}')}")
     assert loaded.spec.jobs[0].resources == {"memory": 4, "gpu": 1, "gpus": 2}
     assert [note.split(": ", 1)[1] for note in loaded.notes] == [
-        "defaults.resources: memory is a custom resource; the memory is called memory_mb",
+        "defaults.resources: memory without a unit is a custom resource; for memory, "
+        "write a size such as 4GiB",
         "jobs[0].resources: gpu is a custom resource; the GPUs are called gpus",
     ]
 

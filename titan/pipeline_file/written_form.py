@@ -98,7 +98,7 @@ def canonical_form(form: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _canonical_job(form: Mapping[str, Any]) -> dict[str, Any]:
-    found = {}
+    found: dict[str, Any] = {}
     for name, value in form.items():
         field = JOB_FIELD[name]
         if field.attr.endswith("_ms") and not isinstance(value, str):

@@ -15,6 +15,7 @@ from titan.sdk.locks import LocksApi
 from titan.sdk.mutations import MutationsApi
 from titan.sdk.namespaces import NamespacesApi
 from titan.sdk.notes import NotesApi
+from titan.sdk.nouns.attributes import AsyncNouns
 from titan.sdk.pauses import PausesApi
 from titan.sdk.reading import ReadingClient
 from titan.sdk.secrets import SecretsApi
@@ -28,6 +29,7 @@ from titan.sdk.volumes import VolumesApi
 
 
 class AsyncClient(
+    AsyncNouns,
     CallsApi,
     ExecApi,
     TriggersApi,

@@ -73,6 +73,18 @@ class FleetApi(ClientCore):
         timeout_ms = None if timeout_s is None else int(timeout_s * 1000)
         await self._write(SetWorkerMode(worker=WorkerId(worker), mode=mode, timeout_ms=timeout_ms))
 
+    async def _cordon(self, worker: str) -> None:
+        """Stops giving new jobs to a worker. Its running jobs continue."""
+        await self.set_worker_mode(worker, "cordoned")
+
+    async def _uncordon(self, worker: str) -> None:
+        """Lets a cordoned worker accept jobs again."""
+        await self.set_worker_mode(worker, "open")
+
+    async def _drain(self, worker: str, *, timeout_s: float | None = None) -> None:
+        """Lets a worker finish its jobs and exit. Jobs that outlast `timeout_s` run elsewhere."""
+        await self.set_worker_mode(worker, "draining", timeout_s=timeout_s)
+
     async def list_environments(self, *, worker: str = "") -> EnvironmentList:
         """Returns the environments cached on all connected workers, or on one by its id or name."""
         return await self._environments(AskEnvironments(worker=worker))

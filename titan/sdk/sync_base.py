@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
+from titan.sdk.nouns.attributes import Nouns
 from titan.sdk.task.context import Identity, TaskFacts
 from titan.sdk.task.step_keys import split_key
 
@@ -32,7 +33,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class ClientBase:
+class ClientBase(Nouns):
     """A thread-safe client for a Titan cluster.
 
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and

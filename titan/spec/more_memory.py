@@ -59,7 +59,7 @@ def read_more_memory(value: object) -> MoreMemory:
         with contextlib.suppress(ValueError):
             most = parse_mib(given["max"])
     if most is None or not 0 <= most <= 2**31 or most % 1:
-        raise ValueError("max must be a size such as 64GiB")
+        raise ValueError("max must be a size such as 64GiB; write {memory: x2, max: 64GiB}")
     return MoreMemory(percent=percent, max_mb=int(most))
 
 

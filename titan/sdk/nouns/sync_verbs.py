@@ -1,0 +1,2030 @@
+"""The nouns of `TitanClient`.
+
+Generated from `tools/client_nouns.py` by `python -m tools.generate_sync`.
+"""
+
+# ruff: noqa: A002, E501, RUF100
+from __future__ import annotations
+
+import builtins
+from typing import TYPE_CHECKING
+
+from titan.moments import Moment, timestamp_ms_of
+from titan.sdk.store_arguments import ANY
+from titan.sdk.sync_client import TitanClient
+from titan.spec.durations import Duration, seconds_of
+
+if TYPE_CHECKING:
+    pass
+    import os
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from contextlib import AbstractContextManager
+    from datetime import datetime, timedelta
+    from pathlib import Path
+    from typing import Any
+
+    from titan.api.authorities import AuthorityView
+    from titan.api.backups import BackupPlanView
+    from titan.api.budgets import AgentRunView, BudgetView
+    from titan.api.channels import ChannelView, NoticeView
+    from titan.api.cluster import Retention
+    from titan.api.coordination import KvView, LockView
+    from titan.api.environments import EnvironmentList
+    from titan.api.files import ArtifactView
+    from titan.api.gates import GateView
+    from titan.api.jobs import JobView
+    from titan.api.mutations import AnyEdit, DeadView, RevisionView
+    from titan.api.namespaces import NamespaceView
+    from titan.api.notes import NoteView
+    from titan.api.objects import StorageLocation
+    from titan.api.pauses import PauseView
+    from titan.api.pipelines import PipelineView
+    from titan.api.runs import RunView
+    from titan.api.schedules import ScheduleView
+    from titan.api.secrets import SecretView
+    from titan.api.security import OwnedView
+    from titan.api.services import ServiceChange, ServiceRevision, ServiceStatus, ServiceView
+    from titan.api.sign_in import Grant, SignInView
+    from titan.api.steps import StepView
+    from titan.api.storage import StorageView
+    from titan.api.teams import LimitsView, TeamView
+    from titan.api.triggers import TrialView, TriggerView
+    from titan.api.volumes import VolumeSnapshot, VolumeView
+    from titan.api.workers import PoolView, WorkerView
+    from titan.sched.explain_types import Why
+    from titan.sdk.artifacts import JobFile
+    from titan.sdk.budgets import Budget
+    from titan.sdk.edits import RunEdits
+    from titan.sdk.exec import ExecResult
+    from titan.sdk.gates import Decided
+    from titan.sdk.jobs.job import TitanJob
+    from titan.sdk.logs import LogLine
+    from titan.sdk.mutations import Graph
+    from titan.sdk.runs import Parameter
+    from titan.sdk.store import Value
+    from titan.sdk.store_arguments import AnyValue, Fence
+    from titan.sdk.sync_client import Lock, RunHandle
+    from titan.sdk.transport.key_watch import KeyChange
+    from titan.sdk.views import RunChange
+    from titan.spec.model import GitSource, Scalar
+    from titan.wire.messages import ClusterInfo
+
+
+class Runs:
+    """The operations of `titan runs`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(
+        self,
+        limit: int = 100,
+        *,
+        name: str = "",
+        state: str = "",
+        agent_run_id: str = "",
+        labels: Mapping[str, str | None] | Iterable[str] = (),
+        parameters: Mapping[str, Scalar] | Iterable[str] = (),
+        origin: str = "",
+        owner: str = "",
+        version: int = 0,
+    ) -> builtins.list[RunView]:
+        """Returns runs, newest first.
+
+        Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
+        `["team=data", "nightly"]`. `parameters` works the same way. `origin` is "manual", "schedule",
+        "backfill", "trigger", "parent", "task" or "rerun", optionally with a name, as in
+        "schedule:nightly". `owner` matches by substring, and `version` is that of the saved pipeline.
+
+        Long parameter values are shortened; `runs.get` returns them in full. Raises `UserError` for
+        an invalid filter, and `Unavailable` if the master is too old to apply one.
+        """
+        return TitanClient.list_runs(
+            self._client,
+            limit=limit,
+            name=name,
+            state=state,
+            agent_run_id=agent_run_id,
+            labels=labels,
+            parameters=parameters,
+            origin=origin,
+            owner=owner,
+            version=version,
+        )
+
+    def get(self, run: object) -> RunView:
+        """Returns a run. Raises `NotFound`."""
+        return TitanClient.get_run(self._client, run=run)
+
+    def submit(
+        self,
+        name: str,
+        jobs: Iterable[TitanJob],
+        agent_run_id: str | None = None,
+        *,
+        parameters: Mapping[str, Parameter] | None = None,
+        budget: Budget | None = None,
+        labels: Mapping[str, str] | None = None,
+        notify: Mapping[str, Any] | None = None,
+        project: str | os.PathLike[str] | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        no_cache: bool = False,
+        idempotency_key: str | None = None,
+    ) -> RunHandle:
+        """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
+
+        - `project`: a folder that contains the jobs' files, to upload as a whole.
+        - `budget`: limits for the run and its sub-runs:
+          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+        - `labels`: key-value strings that `runs.list` can filter by.
+        - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
+        - `no_cache`: runs jobs even if their results are cached.
+        - `idempotency_key`: while a run with this key is retained in the namespace, returns that run
+          instead of starting one. Raises `Conflict` if it has other jobs or parameters.
+
+        The submission takes effect once, even across failovers. Raises `InvalidSpec` with all
+        validation errors, `LimitExceeded`, `FileNotFoundError`, or `Conflict` with the reason
+        `budget_exhausted`.
+        """
+        return TitanClient.submit_dag(
+            self._client,
+            name=name,
+            jobs=jobs,
+            agent_run_id=agent_run_id,
+            parameters=parameters,
+            budget=budget,
+            labels=labels,
+            notify=notify,
+            project=project,
+            concurrency=concurrency,
+            no_cache=no_cache,
+            idempotency_key=idempotency_key,
+        )
+
+    def submit_job(
+        self,
+        job: TitanJob,
+        *,
+        labels: Mapping[str, str] | None = None,
+        idempotency_key: str | None = None,
+    ) -> RunHandle:
+        """Submits one job as a run of the same name and returns the run's handle."""
+        return TitanClient.submit_job(
+            self._client, job=job, labels=labels, idempotency_key=idempotency_key
+        )
+
+    def submit_yaml(
+        self,
+        path: str | os.PathLike[str],
+        agent_run_id: str | None = None,
+        wait: bool = False,
+        poll_interval: float = 2,
+        timeout: Duration = 300,
+        *,
+        parameters: Mapping[str, Parameter] | None = None,
+        budget: Budget | None = None,
+        labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
+        idempotency_key: str | None = None,
+    ) -> RunHandle:
+        """Submits a pipeline YAML file and returns the run's handle.
+
+        `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
+        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
+        updates. `idempotency_key` is as in `runs.submit`.
+
+        Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
+        """
+        return TitanClient.submit_yaml(
+            self._client,
+            path=path,
+            agent_run_id=agent_run_id,
+            wait=wait,
+            poll_interval=poll_interval,
+            timeout=timeout,
+            parameters=parameters,
+            budget=budget,
+            labels=labels,
+            no_cache=no_cache,
+            idempotency_key=idempotency_key,
+        )
+
+    def submit_each(
+        self,
+        job: TitanJob,
+        items: Iterable[object] | Mapping[object, object],
+        *,
+        labels: Mapping[str, str] | None = None,
+        project: str | os.PathLike[str] | None = None,
+    ) -> RunHandle:
+        """Submits a job array, with one copy of `job` per item, and returns the run's handle.
+
+        The item replaces `{}` in the command, arguments or environment; without `{}`, it is the last
+        argument. In a bash command, `{}` becomes one quoted argument. The copies are named `ID.1`,
+        `ID.2`, …, or `ID.KEY` for a mapping. Arrays of 100,000 items are supported.
+        """
+        return TitanClient.submit_each(
+            self._client, job=job, items=items, labels=labels, project=project
+        )
+
+    def submit_only(
+        self,
+        path: str | os.PathLike[str],
+        jobs: str | Sequence[str],
+        *,
+        inputs_from: object | None = None,
+        parameters: Mapping[str, Parameter] | None = None,
+        labels: Mapping[str, str] | None = None,
+    ) -> RunHandle:
+        """Submits some jobs of a pipeline YAML file as a new run and returns its handle.
+
+        Their ancestors do not run: they take their outputs and artifacts from the run `inputs_from`,
+        which also supplies the parameters that you omit. The jobs run even if their results are cached.
+        Raises `Conflict` if an ancestor has no result in that run.
+        """
+        return TitanClient.submit_only(
+            self._client,
+            path=path,
+            jobs=jobs,
+            inputs_from=inputs_from,
+            parameters=parameters,
+            labels=labels,
+        )
+
+    def wait(self, run: object, timeout: Duration | None = None) -> str:
+        """Waits for the run to finish and returns its state.
+
+        Raises `TimedOut` after `timeout` seconds; the run continues.
+        """
+        return TitanClient.wait(self._client, run=run, timeout=timeout)
+
+    def watch(self, run: object, *, jobs: bool = True) -> Iterator[RunChange]:
+        """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
+        return TitanClient.watch_run(self._client, run=run, jobs=jobs)
+
+    def why(self, run: object) -> builtins.list[Why]:
+        """Explains the jobs that failed a run or hold it up, without those that only follow them.
+
+        Returns a few at most, one for each state and reason.
+        """
+        return TitanClient.why_run(self._client, run=run)
+
+    def cancel(self, target: object, run: object | None = None) -> None:
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
+        TitanClient.cancel(self._client, target=target, run=run)
+
+    def pause(
+        self,
+        run: object | None = None,
+        *,
+        pipeline: str = "",
+        everything: bool = False,
+        reason: str = "",
+    ) -> bool:
+        """Pauses a run and its sub-runs, all runs of a pipeline, or everything. Returns True.
+
+        Running jobs continue, but no new jobs start. Pausing again replaces the reason. Raises
+        `NotFound`, or `UserError` unless exactly one target is given.
+        """
+        return TitanClient.pause(
+            self._client, run=run, pipeline=pipeline, everything=everything, reason=reason
+        )
+
+    def resume(
+        self, run: object | None = None, *, pipeline: str = "", everything: bool = False
+    ) -> bool:
+        """Removes a pause. Returns whether the target was paused.
+
+        Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
+        given.
+        """
+        return TitanClient.resume(self._client, run=run, pipeline=pipeline, everything=everything)
+
+    def pauses(self) -> builtins.list[PauseView]:
+        """Returns the active pauses, oldest first."""
+        return TitanClient.list_pauses(self._client)
+
+    def rerun(self, run: object, *, code: str | os.PathLike[str] | None = None) -> int:
+        """Reruns a run's failed jobs and the jobs that ended because of them. Returns the new
+        revision.
+
+        If no job failed, reruns the cancelled jobs. The run keeps its history.
+
+        `code` is a project folder or pipeline file to upload as the run's new code. Completed jobs
+        keep their results; checkpoints and steps from other code are discarded.
+        """
+        return TitanClient.rerun(self._client, run=run, code=code)
+
+    def signal(self, run: object, name: str, payload: Any = None, *, job: str | None = None) -> int:
+        """Sends a signal to an active run or one of its jobs. Returns the signal's number.
+
+        The signal is queued until the job consumes it or, if sent to the run, until any of its tasks
+        does. `payload` is any JSON-serializable value up to 64 KiB. Raises `Conflict` if the run or
+        job has finished or its mailbox is full.
+        """
+        return TitanClient.signal(self._client, run=run, name=name, payload=payload, job=job)
+
+    def graph(self, run: object, at: int = 0) -> Graph:
+        """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
+        return TitanClient.graph(self._client, run=run, at=at)
+
+    def revisions(self, run: object) -> builtins.list[RevisionView]:
+        """Returns a run's edit history, newest first."""
+        return TitanClient.revisions(self._client, run=run)
+
+    def undo(self, run: object, revision: int = 0) -> int:
+        """Undoes a revision, by default the latest. Raises `Conflict` if it cannot be undone."""
+        return TitanClient.undo(self._client, run=run, revision=revision)
+
+    def mutate(
+        self,
+        run: object,
+        edits: RunEdits | Iterable[AnyEdit],
+        *,
+        if_revision: int = 0,
+        note: str = "",
+    ) -> int:
+        """Atomically applies edits to an active run. Returns the new revision.
+
+        Raises `Conflict` (`revision_changed`) if `if_revision` is set and is not the run's revision,
+        and `Conflict` or `InvalidSpec` if the edits cannot be applied.
+        """
+        return TitanClient.mutate(
+            self._client, run=run, edits=edits, if_revision=if_revision, note=note
+        )
+
+    def changing(
+        self, run: object, *, if_revision: int = 0, note: str = ""
+    ) -> AbstractContextManager[RunEdits]:
+        """Collects edits in a block and applies them atomically on exit, unless the block raises."""
+        return TitanClient.changing(self._client, run=run, if_revision=if_revision, note=note)
+
+    def add_yaml(
+        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, note: str = ""
+    ) -> int:
+        """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
+
+        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        """
+        return TitanClient.add_yaml(
+            self._client, run=run, path=path, if_revision=if_revision, note=note
+        )
+
+    def results(
+        self,
+        run: object,
+        nodes: Sequence[Any],
+        timeout: Duration | None = None,
+        *,
+        skip_transient: bool = False,
+    ) -> dict[str, Any]:
+        """Waits for several nodes or jobs and returns their results by job id. See `jobs.result`.
+
+        `skip_transient` leaves out transient results instead of raising `TransientResult`.
+        """
+        return TitanClient.get_results(
+            self._client, run=run, nodes=nodes, timeout=timeout, skip_transient=skip_transient
+        )
+
+    def artifacts(self, run: object) -> builtins.list[JobFile]:
+        """Returns the artifacts of all jobs in a run. Raises `NotFound`."""
+        return TitanClient.run_artifacts(self._client, run=run)
+
+    def search_logs(
+        self,
+        target: object,
+        text: str = "",
+        *,
+        since: Moment | None = None,
+        until: Moment | None = None,
+    ) -> builtins.list[LogLine]:
+        """Finds lines that contain `text` in the latest logs of a run or of one job, in job order.
+
+        Logs that are no longer available are skipped.
+        """
+        return TitanClient.search_logs(
+            self._client, target=target, text=text, since=since, until=until
+        )
+
+
+class Jobs:
+    """The operations of `titan jobs`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, run: object, *, state: str = "") -> builtins.list[JobView]:
+        """Returns the run's jobs in submission order."""
+        return TitanClient.list_jobs(self._client, run=run, state=state)
+
+    def get(self, job: str, run: object | None = None) -> JobView:
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
+
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
+        """
+        return TitanClient.get_job(self._client, job_id=job, run=run)
+
+    def set(self, run: object, job: str, **fields: Any) -> int:
+        """Updates a job that has not started. Returns the run's new revision.
+
+        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
+        (seconds), `args` and `env`.
+        """
+        return TitanClient.set_job(self._client, run=run, job=job, **fields)
+
+    def add(self, run: object, jobs: Iterable[TitanJob]) -> None:
+        """Atomically adds jobs to an active run. Their parents may be new, running or finished."""
+        TitanClient.add_jobs(self._client, run=run, jobs=jobs)
+
+    def wait(self, job: object, run: object | None = None, timeout: Duration | None = None) -> str:
+        """Waits for a job or gate to finish and returns its state.
+
+        `run` defaults to the current task's run, or outside a task to the newest run that has the
+        job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
+        """
+        return TitanClient.wait_job(self._client, job_id=job, run=run, timeout=timeout)
+
+    def logs(
+        self,
+        job: object,
+        run: object | None = None,
+        *,
+        attempt: int | None = None,
+        rank: int = 0,
+        grep: str | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+    ) -> str:
+        """Returns the log of a job's latest attempt, or "" if the job never started.
+
+        - `run`: defaults to the newest run that has the job.
+        - `attempt`: selects an earlier attempt; 1 is the first.
+        - `rank`: selects a rank of a multi-node job.
+        - `grep`: keeps only lines that contain this text.
+        - `since`, `until`: a time range, in Unix seconds or as `datetime`. A short log has one
+          timestamp, that of its end.
+
+        Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
+        a worker that does not reconnect in time.
+        """
+        return TitanClient.fetch_logs(
+            self._client,
+            job_id=job,
+            run=run,
+            attempt=attempt,
+            rank=rank,
+            grep=grep,
+            since=since,
+            until=until,
+        )
+
+    def follow_logs(
+        self, job: object, run: object | None = None, *, rank: int = 0
+    ) -> Iterator[str]:
+        """Streams a job's log from the start of its latest attempt until the job finishes.
+
+        Waits for the job to start, and continues across retries and failovers without gaps or
+        duplicates. If a log is lost with its worker, continues with the next attempt, or raises
+        `NotFound` if there is none.
+        """
+        return TitanClient.follow_logs(self._client, job_id=job, run=run, rank=rank)
+
+    def log_bytes(
+        self,
+        job: object,
+        run: object | None = None,
+        *,
+        attempt: int | None = None,
+        rank: int = 0,
+        follow: bool = False,
+        grep: str | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+    ) -> Iterator[bytes]:
+        """Yields a job's raw log in chunks, without loading it into memory. See `jobs.logs`.
+
+        With `follow`, it behaves like `jobs.follow_logs`, which supports no filters.
+        """
+        return TitanClient.log_bytes(
+            self._client,
+            job_id=job,
+            run=run,
+            attempt=attempt,
+            rank=rank,
+            follow=follow,
+            grep=grep,
+            since=since,
+            until=until,
+        )
+
+    def output(self, job: object, run: object | None = None) -> Any:
+        """Returns a job's output, or None if it has none.
+
+        For a running job, returns the output set so far. Output that is not JSON is returned as text
+        or bytes. Large outputs are downloaded.
+        """
+        return TitanClient.get_output(self._client, job_id=job, run=run)
+
+    def result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
+        """Waits for a node or job and returns its result.
+
+        A node's result has its task's return type. For a job id, the result is the job's output.
+        Raises `NotFound`, `TransientResult`, `CallFailed` if the job finishes without a result, and
+        `TimedOut` after `timeout` seconds.
+        """
+        return TitanClient.get_result(self._client, run=run, job=job, timeout=timeout)
+
+    def why(self, job: object, run: object | None = None) -> Why:
+        """Returns why a job is not running, and the smallest change that would start it.
+
+        `run` is a run id or a handle.
+        """
+        return TitanClient.why(self._client, job=job, run_id=run)
+
+    def cancel(self, target: object, run: object | None = None) -> None:
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
+        TitanClient.cancel(self._client, target=target, run=run)
+
+    def retry(self, job: str, run: object | None = None) -> None:
+        """Reruns a finished job and the descendants that ended because of it."""
+        TitanClient.retry(self._client, job_id=job, run=run)
+
+    def rerun(self, run: object, job: str, *, code: str | os.PathLike[str] | None = None) -> int:
+        """Reruns a finished job and the descendants that ended because of it. Returns the new
+        revision. See `rerun` for `code`.
+        """
+        return TitanClient.rerun_from(self._client, run=run, job=job, code=code)
+
+    def skip(self, run: object, job: str, *, note: str = "") -> int:
+        """Skips a job that has not started. Returns the run's new revision.
+
+        The trigger rules of its children determine whether they run.
+        """
+        return TitanClient.skip(self._client, run=run, job=job, note=note)
+
+    def reroute(
+        self,
+        run: object,
+        job: str,
+        worker_tags: str | Iterable[str] | None = None,
+        *,
+        affinity: bool | None = None,
+        restart: bool = False,
+    ) -> int:
+        """Moves a job to another worker. Returns the run's new revision.
+
+        A running job requires `restart`, which stops it and starts it again.
+        """
+        return TitanClient.reroute(
+            self._client,
+            run=run,
+            job=job,
+            requirement=worker_tags,
+            affinity=affinity,
+            restart=restart,
+        )
+
+    def exec(
+        self,
+        job: object,
+        command: str | Sequence[str | bytes],
+        run: object | None = None,
+        *,
+        stdin: str | bytes = b"",
+        env: Mapping[str, str] | None = None,
+        timeout: Duration | None = None,
+        rank: int = 0,
+        reconstruct: bool = False,
+    ) -> ExecResult:
+        """Runs a command in a job, with its files, environment, isolation and user.
+
+        - `command`: a shell command line, or a list of arguments.
+        - `run`: defaults to the newest run that has the job.
+        - `timeout`: seconds after which the command is killed and `timed_out` is set. It also limits
+          the wait for a pending job, which raises `TimedOut`.
+        - `rank`: selects a node of a multi-node job.
+        - `reconstruct`: if the job has finished, runs the command in a new reconstruction of it
+          instead of raising `Conflict`.
+
+        Files and background processes stay until the job ends. The command runs at most once and
+        continues through a failover. Raises `LimitExceeded` if it prints more than 64 MiB.
+        """
+        return TitanClient.exec(
+            self._client,
+            job_id=job,
+            command=command,
+            run=run,
+            stdin=stdin,
+            env=env,
+            timeout=timeout,
+            rank=rank,
+            reconstruct=reconstruct,
+        )
+
+    def steps(self, job: object, run: object | None = None) -> builtins.list[StepView]:
+        """Returns a job's recorded steps in completion order."""
+        return TitanClient.job_steps(self._client, job_id=job, run=run)
+
+    def artifacts(self, job: object, run: object | None = None) -> builtins.list[JobFile]:
+        """Returns a job's artifacts, sorted by path. Raises `NotFound`.
+
+        For a `foreach` job, returns the artifacts of all its instances.
+        """
+        return TitanClient.job_artifacts(self._client, job=job, run=run)
+
+
+class Gates:
+    """The operations of `titan gates`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, run: object | None = None) -> builtins.list[GateView]:
+        """Returns up to 1,000 gates that are waiting for approval, newest runs first."""
+        return TitanClient.pending_gates(self._client, run=run)
+
+    def get(self, gate: str, run: object | None = None) -> GateView:
+        """Returns a gate with its decisions. Raises `NotFound`."""
+        return TitanClient.get_gate(self._client, gate=gate, run=run)
+
+    def approve(
+        self,
+        gate: object,
+        run: object | None = None,
+        *,
+        comment: str = "",
+        answers: Mapping[str, Scalar] | None = None,
+        by: str | None = None,
+        role: str = "",
+        seen: Mapping[str, Scalar] | None = None,
+    ) -> Decided:
+        """Approves a gate and returns its new state. Repeating an approval has no effect.
+
+        `gate` is a gate id, the id of the job that the gate follows, or a `GateView`. `run` defaults
+        to the newest run in which the gate is waiting. `answers` fills in the gate's form. `by`
+        defaults to the user of this process.
+
+        Changing a value that others have approved voids their approvals. `seen` holds the form values
+        that the approver reviewed, by default those of `gate` if it is a `GateView`.
+
+        Raises:
+
+        - `NotFound` if the gate does not exist.
+        - `InvalidSpec` if the answers are invalid.
+        - `AccessDenied` if the caller is not an approver.
+        - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
+          waiting yet, or `gate_changed` if a value in `seen` has changed.
+        """
+        return TitanClient.approve(
+            self._client,
+            gate=gate,
+            run=run,
+            comment=comment,
+            answers=answers,
+            by=by,
+            role=role,
+            seen=seen,
+        )
+
+    def reject(
+        self,
+        gate: object,
+        run: object | None = None,
+        *,
+        comment: str = "",
+        by: str | None = None,
+        role: str = "",
+    ) -> Decided:
+        """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
+        return TitanClient.reject(
+            self._client, gate=gate, run=run, comment=comment, by=by, role=role
+        )
+
+
+class Notes:
+    """The operations of `titan notes`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, run: object) -> builtins.list[NoteView]:
+        """Returns a run's notes, oldest first. Raises `NotFound`."""
+        return TitanClient.list_notes(self._client, run=run)
+
+    def create(self, run: object, text: str) -> int:
+        """Adds a note to an active or finished run and returns the note's number.
+
+        A note has 1 to 2,000 characters, and a run can have 50 notes. Raises `NotFound`.
+        """
+        return TitanClient.add_note(self._client, run=run, text=text)
+
+    def delete(self, run: object, number: int) -> bool:
+        """Deletes a note. Returns whether it existed. Raises `NotFound` if the run does not exist."""
+        return TitanClient.remove_note(self._client, run=run, number=number)
+
+
+class Dlq:
+    """The operations of `titan dlq`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(
+        self,
+        limit: int = 100,
+        *,
+        run: object = "",
+        name: str = "",
+        since: Moment | None = None,
+        reason: str = "",
+        text: str = "",
+    ) -> builtins.list[DeadView]:
+        """Returns jobs that have exhausted their retries, newest first.
+
+        You can filter by run, run name, time of failure, or a substring of the reason. `text` matches
+        the name of the run, pipeline or job.
+        """
+        return TitanClient.dead_letters(
+            self._client,
+            limit=limit,
+            run=run,
+            name=name,
+            since_ms=timestamp_ms_of(since, "since"),
+            reason=reason,
+            text=text,
+        )
+
+    def replay(self, job: str, run: object | None = None) -> None:
+        """Reruns a dead letter in its run, with the descendants that ended because of it."""
+        TitanClient.replay(self._client, job_id=job, run=run)
+
+    def replay_all(
+        self,
+        *,
+        run: object = "",
+        name: str = "",
+        since: Moment | None = None,
+        reason: str = "",
+        text: str = "",
+    ) -> int:
+        """Reruns all dead letters that match the filters and returns their count.
+
+        Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
+        skipped.
+        """
+        return TitanClient.replay_all(
+            self._client,
+            run=run,
+            name=name,
+            since_ms=timestamp_ms_of(since, "since"),
+            reason=reason,
+            text=text,
+        )
+
+
+class Pipelines:
+    """The operations of `titan pipelines`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[PipelineView]:
+        """Returns the latest version of every saved pipeline, sorted by name."""
+        return TitanClient.list_saved_dags(self._client)
+
+    def get(self, name: str, version: int | None = None) -> PipelineView:
+        """Returns a version of a saved pipeline with its jobs. Raises `NotFound`."""
+        return TitanClient.get_saved_dag(self._client, name=name, version=version)
+
+    def delete(self, name: str, version: int | None = None) -> int:
+        """Deletes a saved pipeline or one version of it. Its runs continue.
+
+        Returns the number of versions deleted.
+        """
+        return TitanClient.delete_saved_dag(self._client, name=name, version=version)
+
+    def run(
+        self,
+        name: str,
+        version: int | None = None,
+        parameters: Mapping[str, Scalar] | None = None,
+        wait: bool = False,
+        timeout: Duration = 300,
+        *,
+        agent_run_id: str | None = None,
+        budget: Budget | None = None,
+        labels: Mapping[str, str] | None = None,
+        no_cache: bool = False,
+        idempotency_key: str | None = None,
+    ) -> RunHandle:
+        """Runs a saved pipeline, by default its latest version, and returns the run's handle.
+
+        `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
+        even if their results are cached. `idempotency_key` is as in `runs.submit`.
+
+        Raises `NotFound`, `InvalidSpec` for invalid parameters, or `TimedOut` after waiting `timeout`
+        seconds; the run continues.
+        """
+        return TitanClient.submit_saved_dag(
+            self._client,
+            name=name,
+            version=version,
+            parameters=parameters,
+            wait=wait,
+            timeout=timeout,
+            agent_run_id=agent_run_id,
+            budget=budget,
+            labels=labels,
+            no_cache=no_cache,
+            idempotency_key=idempotency_key,
+        )
+
+    def save(
+        self,
+        name: str,
+        jobs: Iterable[TitanJob] | str | os.PathLike[str],
+        *,
+        parameters: Mapping[str, Any] | None = None,
+        budget: Budget | None = None,
+        labels: Mapping[str, str] | None = None,
+        notify: Mapping[str, Any] | None = None,
+        source: GitSource | None = None,
+        concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
+        base_version: int | None = None,
+    ) -> int:
+        """Saves a pipeline and its files, given jobs or the path of a YAML file.
+
+        - `parameters`: maps names to defaults or to `{type, default, required, choices, help}`.
+          Merged with the file's parameters.
+        - `labels`: labels for its runs, which override those in the file.
+        - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
+        - `source`: the file in a Git repository that the pipeline comes from.
+        - `concurrency`: limits its concurrent runs.
+        - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
+          exist.
+
+        Returns the new version, or the latest version if nothing changed. Raises `InvalidSpec` with
+        all validation errors, `LimitExceeded` or `FileNotFoundError`.
+        """
+        return TitanClient.save_dag(
+            self._client,
+            name=name,
+            jobs=jobs,
+            parameters=parameters,
+            budget=budget,
+            labels=labels,
+            notify=notify,
+            source=source,
+            concurrency=concurrency,
+            base_version=base_version,
+        )
+
+
+class Schedules:
+    """The operations of `titan schedules`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[ScheduleView]:
+        """Returns all schedules, sorted by name, without their history."""
+        return TitanClient.list_schedules(self._client)
+
+    def get(self, name: str) -> ScheduleView:
+        """Returns a schedule with its recent history. Raises `NotFound`."""
+        return TitanClient.get_schedule(self._client, name=name)
+
+    def set(
+        self,
+        name: str,
+        cron: str | Mapping[str, Any],
+        *,
+        pipeline: str | None = None,
+        version: int | None = None,
+        parameters: Mapping[str, Scalar] | None = None,
+        **more: Any,
+    ) -> int:
+        """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
+
+        The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        `paused`.
+
+        Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
+        """
+        return TitanClient.set_schedule(
+            self._client,
+            name=name,
+            cron=cron,
+            pipeline=pipeline,
+            version=version,
+            parameters=parameters,
+            **more,
+        )
+
+    def delete(self, name: str) -> bool:
+        """Deletes a schedule. Returns whether it existed. Runs that it started continue."""
+        return TitanClient.delete_schedule(self._client, name=name)
+
+    def pause(self, name: str) -> bool:
+        """Pauses a schedule. Returns False if it was already paused. Raises `NotFound`."""
+        return TitanClient.pause_schedule(self._client, name=name)
+
+    def resume(self, name: str) -> bool:
+        """Resumes a schedule. Missed runs follow its `catchup` policy. Raises `NotFound`."""
+        return TitanClient.resume_schedule(self._client, name=name)
+
+    def run(self, name: str) -> RunHandle:
+        """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`."""
+        return TitanClient.run_schedule(self._client, name=name)
+
+    def backfill(self, name: str, start: datetime, end: datetime) -> None:
+        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
+
+        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
+        progress.
+        """
+        TitanClient.backfill_schedule(self._client, name=name, start=start, end=end)
+
+
+class Triggers:
+    """The operations of `titan triggers`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, pipeline: str = "") -> builtins.list[TriggerView]:
+        """Returns all triggers, or those of one pipeline, sorted by name, each with its last event."""
+        return TitanClient.list_triggers(self._client, pipeline=pipeline)
+
+    def get(self, name: str) -> TriggerView:
+        """Returns a trigger with its recent events and their outcomes. Raises `NotFound`."""
+        return TitanClient.get_trigger(self._client, name=name)
+
+    def set(self, pipeline: str, triggers: Mapping[str, Any]) -> builtins.list[str]:
+        """Replaces all event triggers of a saved pipeline. Returns their full names.
+
+        `triggers` maps names to definitions as in YAML, such as
+        `{"push": {"webhook": "github", "secret": "HOOK"}}`. Raises `InvalidSpec` with all validation
+        errors, or `NotFound` if the pipeline does not exist.
+        """
+        return TitanClient.set_triggers(self._client, pipeline=pipeline, triggers=triggers)
+
+    def delete(self, name: str) -> bool:
+        """Deletes a trigger. Returns whether it existed. Runs that it started continue."""
+        return TitanClient.delete_trigger(self._client, name=name)
+
+    def pause(self, name: str) -> bool:
+        """Pauses a trigger, so that events start no runs.
+
+        Returns False if it was already paused. Raises `NotFound`.
+        """
+        return TitanClient.pause_trigger(self._client, name=name)
+
+    def resume(self, name: str) -> bool:
+        """Resumes a trigger for new events. Raises `NotFound`."""
+        return TitanClient.resume_trigger(self._client, name=name)
+
+    def test(self, name: str, event: Any, *, kind: str = "") -> TrialView:
+        """Evaluates a sample event and returns the outcome, without starting a run.
+
+        `event` is a value or JSON bytes. `kind` is the sender's event type, such as "push". Raises
+        `NotFound`.
+        """
+        return TitanClient.test_trigger(self._client, name=name, event=event, kind=kind)
+
+
+class Services:
+    """The operations of `titan services`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, name: str = "", run: object | None = None) -> builtins.list[ServiceView]:
+        """Returns the active services with their health and addresses."""
+        return TitanClient.list_services(self._client, name=name, run=run)
+
+    def get(self, name: str) -> ServiceView:
+        """Returns the service that this name currently resolves to. Raises `NotFound`."""
+        return TitanClient.get_service(self._client, name=name)
+
+    def status(self, name: str) -> ServiceStatus:
+        """Returns a service with all its replicas. Raises `NotFound`."""
+        return TitanClient.service_status(self._client, name=name)
+
+    def deploy(
+        self,
+        path: str | os.PathLike[str],
+        timeout: Duration = 60.0,
+        *,
+        parameters: dict[str, Parameter] | None = None,
+        only: Sequence[str] = (),
+        force: bool = False,
+    ) -> RunHandle:
+        """Deploys the services in a pipeline file, replacing those with the same names.
+
+        Unchanged services keep running unless `force` is set. `only` selects services by name. Returns
+        the new run when all are healthy, or the run of the first service if nothing had to start.
+        If a replica is not healthy within `timeout` seconds, all services are rolled back and
+        `DeployFailed` is raised.
+        """
+        return TitanClient.deploy_services(
+            self._client, path=path, timeout=timeout, parameters=parameters, only=only, force=force
+        )
+
+    def plan(
+        self,
+        path: str | os.PathLike[str],
+        *,
+        parameters: dict[str, Parameter] | None = None,
+        only: Sequence[str] = (),
+        force: bool = False,
+    ) -> builtins.list[ServiceChange]:
+        """Returns what `services.deploy` would do to each service, and changes nothing."""
+        return TitanClient.plan_services(
+            self._client, path=path, parameters=parameters, only=only, force=force
+        )
+
+    def scale(self, name: str, replicas: int | Mapping[str, int | str]) -> ServiceStatus:
+        """Sets the number of replicas, or a range such as `{"min": 2, "max": 10, "cpu": 70}`.
+
+        A range without a target keeps the service's targets. Returns without waiting for the replicas.
+        """
+        return TitanClient.scale_service(self._client, name=name, replicas=replicas)
+
+    def restart(self, name: str, timeout: Duration = 60.0) -> RunHandle:
+        """Replaces every replica with a new one of the same version. Raises as `services.deploy`."""
+        return TitanClient.restart_service(self._client, name=name, timeout=timeout)
+
+    def rollback(
+        self, name: str, revision: int | None = None, timeout: Duration = 60.0
+    ) -> RunHandle:
+        """Deploys an earlier revision, by default the last good one that differs from the current.
+
+        Raises `NotFound` if its run is no longer retained, and otherwise as `services.deploy`.
+        """
+        return TitanClient.rollback_service(
+            self._client, name=name, revision=revision, timeout=timeout
+        )
+
+    def history(self, name: str) -> builtins.list[ServiceRevision]:
+        """Returns the revisions of a service, newest first, as long as their runs are retained."""
+        return TitanClient.service_history(self._client, name=name)
+
+    def stop(self, job: str, run: object | None = None) -> str:
+        """Stops a service and everything it started. It is not restarted.
+
+        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
+        the service in the newest run that has it. Returns `"STOPPED: DAG-<id>"`, even if it had
+        already stopped. Raises `NotFound`.
+        """
+        return TitanClient.stop_service(self._client, job_id=job, run=run)
+
+
+class Agents:
+    """The operations of `titan agents`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, limit: int = 100) -> builtins.list[AgentRunView]:
+        """Returns agent runs with their totals, newest first."""
+        return TitanClient.agent_runs(self._client, limit=limit)
+
+    def get(self, agent_run_id: str) -> AgentRunView:
+        """Returns an agent run with its stages, oldest first. Raises `NotFound`."""
+        return TitanClient.agent_run(self._client, agent_run_id=agent_run_id)
+
+
+class Budgets:
+    """The operations of `titan budgets`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[BudgetView]:
+        """Returns all budgets, sorted by id."""
+        return TitanClient.list_budgets(self._client)
+
+    def get(self, budget: object) -> BudgetView:
+        """Returns the budget of a run, or of `"agent:<agent run id>"`. Raises `NotFound`."""
+        return TitanClient.get_budget(self._client, budget=budget)
+
+    def set(
+        self,
+        budget: object = None,
+        *,
+        agent_run_id: str | None = None,
+        jobs: int | None = None,
+        depth: int | None = None,
+        wall_time: Duration | None = None,
+        cpu_time: Duration | None = None,
+        units: Mapping[str, int] | None = None,
+        on_limit: str | None = None,
+    ) -> BudgetView:
+        """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
+
+        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
+        `NotFound` if the run has no budget.
+        """
+        return TitanClient.set_budget(
+            self._client,
+            budget=budget,
+            agent_run_id=agent_run_id,
+            jobs=jobs,
+            depth=depth,
+            wall_s=seconds_of(wall_time, "wall_time"),
+            cpu_s=seconds_of(cpu_time, "cpu_time"),
+            units=units,
+            on_limit=on_limit,
+        )
+
+
+class Channels:
+    """The operations of `titan channels`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[ChannelView]:
+        """Returns the notification channels by name, with their subscriptions and delivery status."""
+        return TitanClient.list_channels(self._client)
+
+    def set(
+        self,
+        name: str,
+        address: str = "",
+        *,
+        on: Mapping[str, Duration] | None = None,
+        quiet: str | None = None,
+        digest: str | timedelta | None = None,
+        timezone: str | None = None,
+        urgent: Sequence[str] | None = None,
+    ) -> None:
+        """Creates or updates a notification channel. Raises `UserError` for invalid settings.
+
+        - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
+          A number is in milliseconds. None keeps the current setting, or subscribes a new
+          channel to all events.
+        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          they end. `""` disables them.
+        - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
+          (`"08:00"`). `""` disables batching.
+        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
+        """
+        TitanClient.set_channel(
+            self._client,
+            name=name,
+            address=address,
+            on=on,
+            quiet=quiet,
+            digest=digest,
+            timezone=timezone,
+            urgent=urgent,
+        )
+
+    def delete(self, name: str) -> None:
+        """Deletes a notification channel and its pending notifications. Raises `NotFound`."""
+        TitanClient.delete_channel(self._client, name=name)
+
+    def test(self, name: str, *, timeout: Duration = 30.0) -> NoticeView:
+        """Sends a test notification and returns the delivery result.
+
+        In the result, `answer` is the receiver's response and `problem` is the error, if any. Raises
+        `NotFound` or `TimedOut`.
+        """
+        return TitanClient.test_channel(
+            self._client, name=name, timeout_s=seconds_of(timeout, "timeout")
+        )
+
+    def messages(self, channel: str = "", *, limit: int = 100) -> builtins.list[NoticeView]:
+        """Returns sent and pending notifications, newest first."""
+        return TitanClient.list_notices(self._client, channel=channel, limit=limit)
+
+
+class Secrets:
+    """The operations of `titan secrets`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[SecretView]:
+        """Returns each secret's name, allowed pipelines, last update and last use, but not its value."""
+        return TitanClient.list_secrets(self._client)
+
+    def set(self, name: str, value: str, *, pipelines: Iterable[str] | None = None) -> None:
+        """Creates or updates a secret. Raises `UserError` for invalid input.
+
+        `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. An empty
+        list allows all pipelines; None keeps the current setting.
+        """
+        TitanClient.set_secret(self._client, name=name, value=value, pipelines=pipelines)
+
+    def delete(self, name: str) -> None:
+        """Deletes a secret. Jobs that use it fail before they start. Raises `NotFound`."""
+        TitanClient.delete_secret(self._client, name=name)
+
+    def rotate(self) -> int:
+        """Re-encrypts all secrets with a new key and deletes the old key. Returns their count."""
+        return TitanClient.rotate_secrets(self._client)
+
+
+class Artifacts:
+    """The operations of `titan artifacts`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, prefix: str = "") -> builtins.list[ArtifactView]:
+        """Returns the artifacts whose keys start with `prefix`, sorted by key."""
+        return TitanClient.list_artifacts(self._client, prefix=prefix)
+
+    def get(self, key: str, save_path: str | os.PathLike[str] | None = None) -> Path | None:
+        """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
+
+        `save_path` is the destination file or directory. It defaults to the temporary directory.
+        """
+        return TitanClient.get_artifact(self._client, key=key, save_path=save_path)
+
+    def delete(self, key: str) -> bool:
+        """Deletes an artifact. Returns whether it existed."""
+        return TitanClient.delete_artifact(self._client, key=key)
+
+    def publish(self, key: str, file: str | os.PathLike[str]) -> str:
+        """Stores a file under a key and returns its digest.
+
+        The artifact replaces any previous one, and is kept until it is replaced or deleted. Inside a
+        task, raises `Conflict` if the attempt has been superseded.
+        """
+        return TitanClient.publish_artifact(self._client, key=key, file=file)
+
+    def upload(self, path: str | os.PathLike[str]) -> str:
+        """Uploads a file and returns its digest. Content that the cluster already has is not sent.
+
+        The file is kept under the key `uploads/<name>` until another file of that name replaces it.
+        Files that a run uses are kept as long as the run.
+        """
+        return TitanClient.upload_file(self._client, path=path)
+
+    def upload_folder(self, folder: str | os.PathLike[str], name: str = "") -> str:
+        """Bundles a project folder, uploads it and returns its digest.
+
+        Use it with `TitanJob(..., bundle=digest)` or
+        `TitanJob("a", "<name>.zip/main.py", is_archive=True)`. It is kept under the key
+        `uploads/<name>`; the name defaults to the folder's. Raises the errors of
+        `titan.project.bundle.bundle_project`, such as `LimitExceeded`.
+        """
+        return TitanClient.upload_project_folder(self._client, folder=folder, name=name)
+
+    def fetch(
+        self, name: str, save_path: str | os.PathLike[str] | None = None, run: object | None = None
+    ) -> Path | None:
+        """Downloads a file. Returns its local path, or None if it does not exist.
+
+        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
+        artifact. `run` defaults to the newest run that has the job.
+        """
+        return TitanClient.fetch_artifact(self._client, name=name, save_path=save_path, run=run)
+
+    def download(
+        self,
+        run: object,
+        job: str | None = None,
+        pattern: str = "**",
+        to: str | os.PathLike[str] = ".",
+        *,
+        together: bool = False,
+    ) -> builtins.list[Path]:
+        """Downloads the artifacts of a job or a whole run into a folder. Returns the paths written.
+
+        Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
+        named after it, unless `together` is true.
+        """
+        return TitanClient.download_artifacts(
+            self._client, run=run, job=job, pattern=pattern, to=to, together=together
+        )
+
+
+class Store:
+    """The operations of `titan store`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(
+        self, prefix: str = "", *, after: str = "", limit: int | None = None
+    ) -> builtins.list[KvView]:
+        """Returns the keys that start with `prefix`, sorted, with their values.
+
+        To read them in pages, give a `limit`, and the last key of the previous page as `after`.
+        """
+        return TitanClient.store_list(self._client, prefix=prefix, after=after, limit=limit)
+
+    def get(self, key: str) -> Value | None:
+        """Returns a key's value, or None if it does not exist. Raises `Conflict` if it holds a set."""
+        return TitanClient.store_get(self._client, key=key)
+
+    def set(
+        self,
+        key: str,
+        value: Value | float,
+        *,
+        ttl: Duration | None = None,
+        if_lock: Fence | None = None,
+    ) -> int:
+        """Sets a key and returns its version.
+
+        Values are text or bytes, up to 128 KiB; numbers are stored as text. The key expires after
+        `ttl`, by default never. With `if_lock` (a lock, or its name and token), this and
+        the other store writes raise `Conflict` (`lock_lost`) if the lock was lost.
+        """
+        return TitanClient.store_put(
+            self._client, key=key, value=value, ttl_s=seconds_of(ttl, "ttl"), if_lock=if_lock
+        )
+
+    def delete(self, key: str, *, if_lock: Fence | None = None) -> bool:
+        """Deletes a key of any type. Returns whether it existed."""
+        return TitanClient.store_delete(self._client, key=key, if_lock=if_lock)
+
+    def watch(self, prefix: str = "") -> Iterator[KeyChange]:
+        """Yields the existing keys that start with `prefix`, then every change, indefinitely.
+
+        Changes arrive once and in order, even across failovers. A watcher that falls thousands of
+        changes behind receives only the latest state of each key. Sets are reported as they are when
+        the change is read.
+        """
+        return TitanClient.watch(self._client, prefix=prefix)
+
+    def wait(
+        self,
+        key: str,
+        expected: Value | float | Callable[[Value | None], bool] | AnyValue | None = ANY,
+        timeout: Duration | None = None,
+    ) -> Value | None:
+        """Waits until a key matches `expected` and returns its value.
+
+        `expected` is a value, a predicate, `ANY` (the default) for any value, or None to wait until
+        the key is absent. The master pushes changes, but a short-lived value may be missed. Raises
+        `TimedOut` after `timeout` seconds.
+        """
+        return TitanClient.wait_for(self._client, key=key, expected=expected, timeout=timeout)
+
+    def cas(
+        self,
+        key: str,
+        expected: Value | float | None,
+        value: Value | float,
+        *,
+        ttl: Duration | None = None,
+        if_lock: Fence | None = None,
+    ) -> bool:
+        """Sets a key only if its value is `expected` (compare-and-swap). Returns whether it was set.
+
+        `expected=None` requires that the key does not exist.
+        """
+        return TitanClient.store_cas(
+            self._client,
+            key=key,
+            expected=expected,
+            value=value,
+            ttl_s=seconds_of(ttl, "ttl"),
+            if_lock=if_lock,
+        )
+
+    def incr(self, key: str, by: int = 1, *, if_lock: Fence | None = None) -> int:
+        """Increments a counter and returns the new value. A missing key counts as 0."""
+        return TitanClient.store_incr(self._client, key=key, by=by, if_lock=if_lock)
+
+    def sadd(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
+        """Adds a member to a set. Returns 1 if it is new, otherwise 0."""
+        return TitanClient.store_sadd(self._client, key=key, member=member, if_lock=if_lock)
+
+    def srem(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
+        """Removes a member from a set. Returns 1 if it was present, otherwise 0."""
+        return TitanClient.store_srem(self._client, key=key, member=member, if_lock=if_lock)
+
+    def smembers(self, key: str) -> builtins.list[str]:
+        """Returns a set's members in insertion order, or `[]` if the key does not exist."""
+        return TitanClient.store_smembers(self._client, key=key)
+
+
+class Locks:
+    """The operations of `titan locks`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, prefix: str = "") -> builtins.list[LockView]:
+        """Returns the held locks by name, with their holders and number of waiters."""
+        return TitanClient.list_locks(self._client, prefix=prefix)
+
+    def hold(
+        self,
+        name: str,
+        *,
+        ttl: Duration = 30.0,
+        timeout: Duration | None = None,
+        slots: int = 1,
+        data: str = "",
+    ) -> Lock:
+        """Returns a distributed lock, to use as a context manager or with `acquire`.
+
+        As a context manager, it waits up to `timeout` seconds (by default forever) before raising
+        `TimedOut`, and is renewed until the block exits. The lock expires `ttl` after the
+        last renewal and, inside a task, when the attempt ends.
+
+        `slots` makes it a semaphore with that many holders. `data` is shown by `locks.list`.
+        """
+        return TitanClient.lock(
+            self._client,
+            name=name,
+            ttl_s=seconds_of(ttl, "ttl"),
+            timeout=timeout,
+            slots=slots,
+            data=data,
+        )
+
+
+class Volumes:
+    """The operations of `titan volumes`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[VolumeView]:
+        """Returns the persistent volumes by name, each with its worker, its job and its snapshots."""
+        return TitanClient.list_volumes(self._client)
+
+    def delete(self, name: str) -> None:
+        """Deletes a volume and its snapshots. Raises `NotFound`, or `Conflict` while a job uses it."""
+        TitanClient.delete_volume(self._client, name=name)
+
+    def snapshot(
+        self, name: str, *, stop: bool = False, timeout: Duration | None = None
+    ) -> VolumeSnapshot:
+        """Archives a volume in the blob store once no job uses it, and waits for that.
+
+        `stop` stops the job that uses the volume, which starts again afterwards; a service requires it.
+        Raises `NotFound`, `Conflict`, or `TimedOut` after `timeout` seconds while the snapshot continues.
+        """
+        return TitanClient.snapshot_volume(self._client, name=name, stop=stop, timeout=timeout)
+
+    def restore(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
+        """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
+
+        The next job that uses the volume gets that content, on any worker. `stop` stops the job that
+        uses it now, which starts again. Raises `NotFound`, `Conflict`.
+        """
+        return TitanClient.restore_volume(self._client, name=name, snapshot=snapshot, stop=stop)
+
+
+class Workers:
+    """The operations of `titan workers`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[WorkerView]:
+        """Returns the cluster's workers."""
+        return TitanClient.list_workers(self._client)
+
+    def launch(self, pool: str, count: int = 1) -> builtins.list[str]:
+        """Launches workers in a pool now. Returns the launch ids."""
+        return TitanClient.launch_workers(self._client, pool=pool, count=count)
+
+    def cordon(self, worker: str) -> None:
+        """Stops giving new jobs to a worker. Its running jobs continue."""
+        self._client._call(self._client._there()._cordon(worker=worker))
+
+    def uncordon(self, worker: str) -> None:
+        """Lets a cordoned worker accept jobs again."""
+        self._client._call(self._client._there()._uncordon(worker=worker))
+
+    def drain(self, worker: str, *, timeout: Duration | None = None) -> None:
+        """Lets a worker finish its jobs and exit. Jobs that outlast `timeout` run elsewhere."""
+        self._client._call(
+            self._client._there()._drain(worker=worker, timeout_s=seconds_of(timeout, "timeout"))
+        )
+
+    def bar(self, holder: str, *, lift: bool = False) -> None:
+        """Revokes a machine's access immediately, or restores it.
+
+        `holder` is `worker/w-…` or `master/m-…`.
+        """
+        TitanClient.bar(self._client, holder=holder, lift=lift)
+
+
+class Pools:
+    """The operations of `titan pools`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[PoolView]:
+        """Returns the autoscaling worker pools."""
+        return TitanClient.list_pools(self._client)
+
+    def set(
+        self,
+        name: str,
+        *,
+        provider: str = "local",
+        tags: Iterable[str] = (),
+        slots: int = 1,
+        resources: Mapping[str, float] | None = None,
+        min: int = 0,
+        max: int = 1,
+        idle: Duration = 300,
+        cooldown: Duration = 5,
+        register: Duration = 60,
+        url: str = "",
+        secret: str = "",
+        permanent: bool = False,
+        secret_name: str = "",
+        options: Mapping[str, str | float | Sequence[str]] | None = None,
+        namespaces: Iterable[str] = (),
+        require_isolation: bool = False,
+        time_limit: Duration = 0,
+    ) -> str:
+        """Creates or updates an autoscaling pool. Returns "made" or "changed".
+
+        `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
+        `options`. `namespaces` and `require_isolation` restrict the jobs that its workers accept.
+        With `time_limit`, each worker leaves after that time and gets only jobs that fit.
+        """
+        return TitanClient.set_pool(
+            self._client,
+            name=name,
+            provider=provider,
+            capabilities=tags,
+            slots=slots,
+            resources=resources,
+            min=min,
+            max=max,
+            idle_s=seconds_of(idle, "idle"),
+            cooldown_s=seconds_of(cooldown, "cooldown"),
+            register_s=seconds_of(register, "register"),
+            url=url,
+            secret=secret,
+            permanent=permanent,
+            secret_name=secret_name,
+            options=options,
+            namespaces=namespaces,
+            require_isolation=require_isolation,
+            time_limit_s=seconds_of(time_limit, "time_limit"),
+        )
+
+    def delete(self, name: str) -> None:
+        """Deletes a pool. Its ephemeral workers finish their jobs and exit."""
+        TitanClient.remove_pool(self._client, name=name)
+
+
+class Environments:
+    """The operations of `titan environments`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, *, worker: str = "") -> EnvironmentList:
+        """Returns the environments cached on all connected workers, or on one by its id or name."""
+        return TitanClient.list_environments(self._client, worker=worker)
+
+    def delete(self, ids: str | Iterable[str] | None, *, worker: str = "") -> EnvironmentList:
+        """Removes environments by id or id prefix, or all with None. Returns those removed.
+
+        Running jobs keep theirs until they finish. The next job that needs one rebuilds it.
+        """
+        return TitanClient.remove_environments(self._client, ids=ids, worker=worker)
+
+
+class Namespaces:
+    """The operations of `titan namespaces`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self) -> builtins.list[NamespaceView]:
+        """Returns the namespaces that the caller can access, with a summary of their contents."""
+        return TitanClient.list_namespaces(self._client)
+
+    def set(
+        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+    ) -> None:
+        """Sets the fair-share weight and quotas of the namespace `name`.
+
+        Quotas such as `{"gpus": 8, "slots": 64}` replace the existing ones. None leaves a setting
+        unchanged. Raises `UserError` for invalid values.
+        """
+        TitanClient.set_team(self._client, name=name, share=share, quota=quota)
+
+    def delete(self, name: str) -> None:
+        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
+        TitanClient.remove_namespace(self._client, name=name)
+
+    def reset(self, name: str) -> bool:
+        """Resets a namespace to a share of 1 and no quotas. Returns whether it had custom settings."""
+        return TitanClient.remove_team(self._client, name=name)
+
+    def usage(self) -> builtins.list[TeamView]:
+        """Returns each namespace's share, quotas, usage and queued work, at most one second old."""
+        return TitanClient.list_teams(self._client)
+
+    def limits(self) -> LimitsView:
+        """Returns this namespace's concurrency keys and rate limits in use, with holders and waiters."""
+        return TitanClient.list_limits(self._client)
+
+
+class Users:
+    """The operations of `titan users`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def set(
+        self,
+        name: str,
+        *,
+        role: str | None = None,
+        password: str | None = None,
+        groups: Sequence[str] | None = None,
+        may: Iterable[str] | None = None,
+        sso: bool | None = None,
+        namespaces: Iterable[str] | None = None,
+    ) -> None:
+        """Creates a user, or updates the given fields of an existing one.
+
+        - `role`: viewer, submitter, operator or admin.
+        - `may`: restricts a submitter, as in `tokens.create`. `()` removes the restriction.
+        - `sso`: whether the identity provider's account of this name may sign in as this user.
+        - `namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+          `"*=viewer"`. `()` means only the default namespace.
+        """
+        TitanClient.set_user(
+            self._client,
+            name=name,
+            role=role,
+            password=password,
+            groups=groups,
+            may=may,
+            sso=sso,
+            namespaces=namespaces,
+        )
+
+    def delete(
+        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+    ) -> None:
+        """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
+
+        `to` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
+        """
+        TitanClient.remove_user(
+            self._client, name=name, to=to, pause=pause, keep_tokens=keep_tokens
+        )
+
+    def invite(
+        self,
+        name: str,
+        *,
+        role: str | None = None,
+        namespaces: Iterable[str] | None = None,
+        ttl: Duration = 604800,
+    ) -> str:
+        """Creates or updates a user, and returns a single-use login token valid for `ttl`.
+
+        `role` and `namespaces` work as in `users.set`. The token replaces the user's previous
+        invitation.
+        """
+        return TitanClient.invite_user(
+            self._client,
+            name=name,
+            role=role,
+            namespaces=namespaces,
+            valid_s=seconds_of(ttl, "ttl"),
+        )
+
+    def revoke(self, name: str) -> None:
+        """Revokes a user's certificates and sessions. The role, password and access tokens are kept."""
+        TitanClient.revoke_logins(self._client, name=name)
+
+    def logout(self, name: str) -> None:
+        """Ends a user's dashboard sessions and password logins."""
+        TitanClient.end_sessions(self._client, name=name)
+
+    def owned(self, name: str) -> builtins.list[OwnedView]:
+        """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
+        return TitanClient.list_owned(self._client, name=name)
+
+    def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
+        """Transfers the schedules, triggers and active runs of a current or removed user to another.
+
+        `pause` pauses the schedules and triggers.
+        """
+        TitanClient.hand_over(self._client, name=name, to=to, pause=pause)
+
+
+class Tokens:
+    """The operations of `titan tokens`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def create(
+        self,
+        owner: str,
+        *,
+        role: str = "",
+        ttl: Duration = 7776000,
+        about: str = "",
+        may: Iterable[str] = (),
+        namespaces: Iterable[str] = (),
+    ) -> str:
+        """Creates and returns an API access token for `owner`. It expires after `ttl`
+        and cannot be retrieved later.
+
+        The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
+        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
+        of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
+        """
+        return TitanClient.create_access_token(
+            self._client,
+            owner=owner,
+            role=role,
+            valid_s=seconds_of(ttl, "ttl"),
+            about=about,
+            may=may,
+            namespaces=namespaces,
+        )
+
+    def create_join(
+        self,
+        role: str,
+        *,
+        uses: int = 1,
+        ttl: Duration = 86400,
+        namespaces: Iterable[str] = (),
+        require_isolation: bool = False,
+    ) -> str:
+        """Creates and returns a join token for a `master`, `worker` or `admin`.
+
+        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
+        the jobs of the workers that join with it. It expires after `ttl`.
+        """
+        return TitanClient.create_join_token(
+            self._client,
+            role=role,
+            uses=uses,
+            valid_s=seconds_of(ttl, "ttl"),
+            namespaces=namespaces,
+            require_isolation=require_isolation,
+        )
+
+    def delete(self, token_id: str) -> None:
+        """Revokes a join token or an access token."""
+        TitanClient.revoke_token(self._client, token_id=token_id)
+
+
+class Cluster:
+    """The operations of `titan cluster`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    @property
+    def backups(self) -> ClusterBackups:
+        """The operations of `titan cluster backups`."""
+        return ClusterBackups(self._client)
+
+    @property
+    def ca(self) -> ClusterCa:
+        """The operations of `titan cluster ca`."""
+        return ClusterCa(self._client)
+
+    @property
+    def retention(self) -> ClusterRetention:
+        """The operations of `titan cluster retention`."""
+        return ClusterRetention(self._client)
+
+    @property
+    def sso(self) -> ClusterSso:
+        """The operations of `titan cluster sso`."""
+        return ClusterSso(self._client)
+
+    @property
+    def storage(self) -> ClusterStorage:
+        """The operations of `titan cluster storage`."""
+        return ClusterStorage(self._client)
+
+    def status(self) -> ClusterInfo:
+        """Returns the masters and the current leader."""
+        return TitanClient.cluster_info(self._client)
+
+
+class ClusterBackups:
+    """The operations of `titan cluster backups`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> builtins.list[BackupPlanView]:
+        """Returns the backup plans by destination, with the next backup time and recent results."""
+        return TitanClient.list_backup_plans(self._client)
+
+    def set(
+        self,
+        to: str,
+        *,
+        every: Duration = 0,
+        cron: str = "",
+        timezone: str = "",
+        keep: int = 0,
+        options: Mapping[str, str] | None = None,
+    ) -> None:
+        """Schedules backups to the folder or URL `to`, every `every` or on a `cron`
+        schedule.
+
+        The first backup starts immediately. `keep` is the number of backups to retain; by default all
+        are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
+        Raises `UserError` for an invalid plan.
+        """
+        TitanClient.plan_backups(
+            self._client,
+            to=to,
+            every_s=seconds_of(every, "every"),
+            cron=cron,
+            timezone=timezone,
+            keep=keep,
+            options=options,
+        )
+
+    def disable(self, to: str) -> None:
+        """Deletes a backup plan. Existing backups are kept. Raises `NotFound`."""
+        TitanClient.drop_backups(self._client, to=to)
+
+
+class ClusterCa:
+    """The operations of `titan cluster ca`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> builtins.list[AuthorityView]:
+        """Returns the cluster's CAs with their certificate counts, the signing CA first."""
+        return TitanClient.list_authorities(self._client)
+
+    def rotate(self, *, keep: Duration = 86400, drop_old: bool = False) -> None:
+        """Rotates the certificate authority. Machines and users renew their certificates
+        automatically.
+
+        The old CA stays trusted while it is in use, and for at least `keep` for programs
+        that read it from a file. With `drop_old`, it is trusted only until every connected peer has a
+        new certificate. `drop_old` also applies to a rotation in progress, without starting another.
+        """
+        TitanClient.rotate_authority(
+            self._client, keep_s=seconds_of(keep, "keep"), drop_old=drop_old
+        )
+
+
+class ClusterRetention:
+    """The operations of `titan cluster retention`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> Retention:
+        """Returns the retention policy for finished runs and unused files."""
+        return TitanClient.get_retention(self._client)
+
+    def set(
+        self,
+        *,
+        runs: int | None = None,
+        jobs: int | None = None,
+        keep: Duration | None = None,
+        files: Duration | None = None,
+        size: int | str | None = None,
+    ) -> Retention:
+        """Updates and returns the retention policy. Omitted settings are unchanged.
+
+        - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
+        - `keep`: seconds to keep a run after it finishes.
+        - `files`: seconds to keep an unreferenced file after its upload.
+        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
+
+        Expired data is deleted in the background.
+        """
+        return TitanClient.set_retention(
+            self._client,
+            runs=runs,
+            jobs=jobs,
+            keep_s=seconds_of(keep, "keep"),
+            files_s=seconds_of(files, "files"),
+            size=size,
+        )
+
+
+class ClusterSso:
+    """The operations of `titan cluster sso`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> SignInView:
+        """Returns the single sign-on (SSO) configuration, without the client secret."""
+        return TitanClient.sign_in(self._client)
+
+    def set(
+        self,
+        issuer: str,
+        client_id: str,
+        *,
+        client_secret: str | None = None,
+        name_claim: str = "email",
+        scopes: Sequence[str] = (),
+        grants: Sequence[Grant] = (),
+    ) -> None:
+        """Configures single sign-on with an OIDC provider, replacing any previous provider.
+
+        For `client_secret`, None keeps the current secret and "" means no secret.
+        """
+        TitanClient.set_sign_in(
+            self._client,
+            issuer=issuer,
+            client_id=client_id,
+            client_secret=client_secret,
+            name_claim=name_claim,
+            scopes=scopes,
+            grants=grants,
+        )
+
+    def delete(self) -> None:
+        """Disables single sign-on and signs out the users who used it."""
+        TitanClient.remove_sign_in(self._client)
+
+
+class ClusterStorage:
+    """The operations of `titan cluster storage`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> builtins.list[StorageView]:
+        """Returns the usage and budgets of the cluster, named `*`, and of the client's namespace. In the
+        default namespace it returns every namespace."""
+        return TitanClient.storage_usage(self._client)
+
+    def set(
+        self, name: str = "*", *, memory: int | str | None = None, disk: int | str | None = None
+    ) -> None:
+        """Sets the budgets of the namespace `name`, or of the cluster. Each is a number of bytes, a size
+        such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`."""
+        TitanClient.set_storage_budget(self._client, name=name, memory=memory, disk=disk)
+
+    def locations(self) -> builtins.list[StorageLocation]:
+        """Returns where blobs are stored: the masters, then each bucket."""
+        return TitanClient.storage_locations(self._client)
+
+    def use(
+        self,
+        location: str,
+        *,
+        endpoint: str = "",
+        region: str = "",
+        access_key: str = "",
+        secret: str = "",
+        ca: str = "",
+        min_size: int | str = 0,
+        migrate: bool = False,
+        adopt: bool = False,
+    ) -> None:
+        """Stores new blobs in `s3://bucket/prefix`, or on the `"masters"`. Existing blobs stay readable.
+
+        - `endpoint`, `ca`: the URL of an S3-compatible server, and PEM certificates to trust for it.
+        - `access_key`, `secret`: the key's ID, and the *name* of the secret that holds the key. Without
+          them, the masters use the AWS credential chain.
+        - `min_size`: smaller blobs stay on the masters.
+        - `migrate`: also move existing blobs, in the background.
+        - `adopt`: after a restore, take over the original cluster's objects.
+
+        Raises `UserError` if a master cannot write, read, list and delete in the bucket.
+        """
+        TitanClient.use_storage(
+            self._client,
+            location=location,
+            endpoint=endpoint,
+            region=region,
+            access_key=access_key,
+            secret=secret,
+            ca=ca,
+            min_size=min_size,
+            migrate=migrate,
+            adopt=adopt,
+        )
+
+    def prune(self, *, older_than: Duration) -> int:
+        """Deletes the namespace's runs that finished at least `older_than` ago, with their logs
+        and artifacts. Returns how many."""
+        return TitanClient.prune_runs(
+            self._client, older_than_s=seconds_of(older_than, "older_than")
+        )

@@ -1,0 +1,145 @@
+"""The client's nouns: which flat method each verb is, and the source of their asyncio classes.
+
+An operation is defined once, as a flat method. Its verb has the same signature and docstring, with
+canonical argument names. `generate_sync.py` writes the files.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+from typing import Final
+
+from titan.sdk.async_client import AsyncClient
+
+# By noun: `verb=flat_method`. A verb that is the name of its method stands alone.
+_TABLE: Final = {
+    "runs": "list=list_runs get=get_run submit=submit_dag submit_job submit_yaml submit_each "
+    "submit_only wait watch=watch_run why=why_run cancel pause resume pauses=list_pauses rerun "
+    "signal graph revisions undo mutate changing add_yaml results=get_results "
+    "artifacts=run_artifacts search_logs",
+    "jobs": "list=list_jobs get=get_job set=set_job add=add_jobs wait=wait_job logs=fetch_logs "
+    "follow_logs log_bytes output=get_output result=get_result why cancel retry rerun=rerun_from "
+    "skip reroute exec steps=job_steps artifacts=job_artifacts",
+    "gates": "list=pending_gates get=get_gate approve reject",
+    "notes": "list=list_notes create=add_note delete=remove_note",
+    "dlq": "list=dead_letters replay replay_all",
+    "pipelines": "list=list_saved_dags get=get_saved_dag delete=delete_saved_dag "
+    "run=submit_saved_dag save=save_dag",
+    "schedules": "list=list_schedules get=get_schedule set=set_schedule delete=delete_schedule "
+    "pause=pause_schedule resume=resume_schedule run=run_schedule backfill=backfill_schedule",
+    "triggers": "list=list_triggers get=get_trigger set=set_triggers delete=delete_trigger "
+    "pause=pause_trigger resume=resume_trigger test=test_trigger",
+    "services": "list=list_services get=get_service status=service_status deploy=deploy_services "
+    "plan=plan_services scale=scale_service restart=restart_service rollback=rollback_service "
+    "history=service_history stop=stop_service",
+    "agents": "list=agent_runs get=agent_run",
+    "budgets": "list=list_budgets get=get_budget set=set_budget",
+    "channels": "list=list_channels set=set_channel delete=delete_channel test=test_channel "
+    "messages=list_notices",
+    "secrets": "list=list_secrets set=set_secret delete=delete_secret rotate=rotate_secrets",
+    "artifacts": "list=list_artifacts get=get_artifact delete=delete_artifact "
+    "publish=publish_artifact upload=upload_file upload_folder=upload_project_folder "
+    "fetch=fetch_artifact download=download_artifacts",
+    "store": "list=store_list get=store_get set=store_put delete=store_delete watch wait=wait_for "
+    "cas=store_cas incr=store_incr sadd=store_sadd srem=store_srem smembers=store_smembers",
+    "locks": "list=list_locks hold=lock",
+    "volumes": "list=list_volumes delete=delete_volume snapshot=snapshot_volume "
+    "restore=restore_volume",
+    "workers": "list=list_workers launch=launch_workers cordon=_cordon uncordon=_uncordon "
+    "drain=_drain bar",
+    "pools": "list=list_pools set=set_pool delete=remove_pool",
+    "environments": "list=list_environments delete=remove_environments",
+    "namespaces": "list=list_namespaces set=set_team delete=remove_namespace reset=remove_team "
+    "usage=list_teams limits=list_limits",
+    "users": "set=set_user delete=remove_user invite=invite_user revoke=revoke_logins "
+    "logout=end_sessions owned=list_owned hand_over",
+    "tokens": "create=create_access_token create_join=create_join_token delete=revoke_token",
+    "cluster": "status=cluster_info",
+    "cluster.backups": "get=list_backup_plans set=plan_backups disable=drop_backups",
+    "cluster.ca": "get=list_authorities rotate=rotate_authority",
+    "cluster.retention": "get=get_retention set=set_retention",
+    "cluster.sso": "get=sign_in set=set_sign_in delete=remove_sign_in",
+    "cluster.storage": "get=storage_usage set=set_storage_budget locations=storage_locations "
+    "use=use_storage prune=prune_runs",
+}
+NOUNS: Final = {
+    noun: {one.partition("=")[0]: one.rpartition("=")[2] for one in verbs.split()}
+    for noun, verbs in _TABLE.items()
+}
+_NAMES: Final = {  # where dropping the unit does not give the canonical name
+    "valid_s": "ttl",
+    "wall_s": "wall_time",
+    "cpu_s": "cpu_time",
+    "job_id": "job",
+    "run_id": "run",
+    "capabilities": "tags",
+    "requirement": "worker_tags",
+}
+_PATHS: Final = {
+    flat: f"{noun}.{verb}" for noun in reversed(NOUNS) for verb, flat in NOUNS[noun].items()
+}
+
+
+def class_name(noun: str) -> str:
+    """The name of a noun's class for code without asyncio."""
+    return noun.title().replace(".", "")
+
+
+def canonical(name: str) -> str:
+    """The canonical name of a flat method's argument."""
+    return _NAMES.get(name) or re.sub(r"_m?s$", "", name)
+
+
+def verb_of(verb: str, flat: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDef, str]:
+    """The method of a verb, and the module whose names it uses."""
+    method = inspect.unwrap(getattr(AsyncClient, flat))
+    function = ast.parse(f"if 1:\n{inspect.getsource(method)}").body[0].body[0]  # type: ignore[attr-defined]
+    assert isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
+    parameters, passed = function.args, []
+    names = {one.arg for one in (*parameters.args, *parameters.kwonlyargs)}
+    for one in (*parameters.args[1:], *parameters.kwonlyargs):
+        passed.append(f"{one.arg}={_renamed(one, parameters)}")
+    if parameters.kwarg:
+        passed.append(f"**{parameters.kwarg.arg}")
+    is_awaited = inspect.iscoroutinefunction(method)
+    call = f"{'await ' * is_awaited}self._client.{flat}({', '.join(passed)})"
+    returns = ast.unparse(function.returns or ast.Constant(None))
+    if function.decorator_list:
+        returns = returns.replace("AsyncIterator", "AbstractAsyncContextManager")
+    text = (
+        f"{'async ' * is_awaited}def {verb}({ast.unparse(parameters)}) -> {returns}:\n"
+        f"    ''\n    {'return ' * (returns != 'None')}{call}"
+    )
+    made = ast.parse(re.sub(r"\b(list|set)\[", r"builtins.\1[", text)).body[0]
+    assert isinstance(made, ast.FunctionDef | ast.AsyncFunctionDef)
+    made.body[0] = ast.Expr(ast.Constant(_docstring(method.__doc__ or "", names)))
+    return made, method.__module__
+
+
+def _renamed(one: ast.arg, parameters: ast.arguments) -> str:
+    """Gives the parameter its canonical name and type. Returns the flat method's argument."""
+    older, one.arg = one.arg, canonical(one.arg)
+    assert one.annotation is not None
+    if older.endswith("_s"):
+        text = ast.unparse(one.annotation).replace("float", "Duration")
+        one.annotation = ast.parse(text, mode="eval").body
+        return f"seconds_of({one.arg}, {one.arg!r})"
+    if older.endswith("_ms"):
+        one.annotation = ast.parse("Moment | None", mode="eval").body
+        parameters.kw_defaults[parameters.kwonlyargs.index(one)] = ast.Constant(None)
+        return f"timestamp_ms_of({one.arg}, {one.arg!r})"
+    return one.arg
+
+
+def _docstring(text: str, arguments: set[str]) -> str:
+    def named(found: re.Match[str]) -> str:
+        name = found[1]
+        if name in arguments and name.endswith("_s"):
+            return f"`{canonical(name)}`"
+        if name in arguments:
+            return f"`{canonical(name)}`{found[2] or ''}"
+        return f"`{_PATHS.get(name, name) if '_' in name else name}`{found[2] or ''}"
+
+    return re.sub(r"`(\w+)`( seconds)?", named, text).replace("\n    ", "\n")
