@@ -118,7 +118,7 @@ if [ "$1" = purge ] && [ -d /var/lib/titan ]; then
 fi
 """
 DEFAULTS: Final = {
-    NODE: "# Options of `titan node`; then: systemctl enable --now titan-node\n"
+    NODE: "# Options of `titan master`; then: systemctl enable --now titan-node\n"
     'TITAN_OPTIONS="--listen 127.0.0.1:9090 --http 127.0.0.1:9080"\n',
     WORKER: "# Options of `titan worker`; then: systemctl enable --now titan-worker\n"
     'TITAN_OPTIONS="--masters 127.0.0.1:9090"\n'

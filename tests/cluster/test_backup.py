@@ -49,7 +49,7 @@ async def drill(place: Path, tmp_path: Path) -> None:
     async with AsyncClient(env["TITAN_MASTERS"]) as client:
         try:
             for _, command, *words in filter(None, map(shlex.split, lines)):
-                if command in ("node", "worker"):
+                if command in ("master", "worker"):
                     log = tmp_path / f"drill-{command}.log"
                     started.append(Member(command, [command, *words], log=log, env=env))
                     started[-1].start()

@@ -37,7 +37,7 @@ words = sys.argv[1:]
 if words[:1] == ["install"]:  # without root, and safe although it is loopback
     from titan.cli.servers import install
     install._BOOTED = pathlib.Path("/")
-    own = ["--tls"] if "node" in words else ["--name", pathlib.Path.home().name]
+    own = ["--tls"] if "master" in words else ["--name", pathlib.Path.home().name]
     words = ["install", "--user", *words[1:], *own]
 if words[:1] == ["doctor"]:  # on its own machine
     from titan.cli.checkup import processes

@@ -19,7 +19,15 @@ from titan.errors import AccessDenied, ProtocolError, TitanError, Unavailable
 from titan.master import namespaces, worker_access
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
-from titan.security.permissions import ANYWHERE, EVERYBODY, MESSAGES, NOBODY, Principal, need
+from titan.security.permissions import (
+    ACTIONS,
+    ANYWHERE,
+    EVERYBODY,
+    MESSAGES,
+    NOBODY,
+    Principal,
+    need,
+)
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
@@ -92,7 +100,7 @@ class Gateway:
         elif isinstance(message, Scoped):
             message, by = namespaces.admit(self.replica.state, message, by, about=message)
         if by is not EVERYBODY:
-            need(by, MESSAGES.get(name, NOBODY), what=f"request {name}")
+            need(by, MESSAGES.get(name, NOBODY), what=ACTIONS.get(name, f"request {name}"))
         return message
 
     def call(self, message: Message, caller: Caller = LOCAL) -> Reply:

@@ -51,6 +51,28 @@ MESSAGES: Final = {
     **dict.fromkeys(("BlobStored", "GetRingKeys", "KeepRingKeys"), NOBODY),
     **dict.fromkeys(("ObjectStored", "ObjectDamaged"), NOBODY),
 }
+# What a refusal calls a request that a person's command sends.
+ACTIONS: Final = {
+    "Exec": "run commands in jobs",
+    "DescribeJob": "check out jobs",
+    "ExplainJob": "see why jobs wait",
+    "ReadLog": "read logs",
+    "GetBlob": "download files",
+    "WatchKeys": "watch the store",
+    "GetStorage": "see storage usage",
+    "PutSecret": "set secrets",
+    "RotateSecrets": "rotate secrets",
+    "AskEnvironments": "manage environments",
+    "PutSignIn": "configure SSO",
+    "ReplaceAuthority": "rotate the certificate authority",
+    "ProbeBucket": "configure object storage",
+    **dict.fromkeys(("WatchRun", "Follow"), "follow runs"),
+    **dict.fromkeys(("GetCluster", "AskFleet"), "see the cluster"),
+    **dict.fromkeys(("BlobMissing", "BlobOffset", "PutBlob"), "upload files"),
+    **dict.fromkeys(("StartObject", "FinishObject"), "upload files"),
+    **dict.fromkeys(("AddMaster", "RemoveMaster", "TransferLeadership"), "manage masters"),
+    **dict.fromkeys(("TakeSnapshot", "GetSnapshot"), "take snapshots"),
+}
 # A role in any namespace is enough for these: they reveal no namespace.
 ANYWHERE: Final = (
     "CheckKeyring",
