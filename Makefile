@@ -29,7 +29,7 @@ help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
 	@echo "make test    all tests that need no special server (PYTEST_ARGS='-k word' to choose)"
 	@echo "make test-fast  the pure packages, without their long property tests"
-	@echo "make test-integrations  tests against real servers, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
+	@echo "make test-integrations  tests against real servers, joblib, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 FILE_SEEDS=30 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
 	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"

@@ -89,6 +89,18 @@ def pytest_configure(config):
             config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Each parallel process starts at another folder, so that only one has to compile its tests."""
+    report = yield
+    worker = getattr(collector.config, "workerinput", None)
+    if worker and collector.nodeid == "tests":
+        share = len(report.result) // worker["workercount"]
+        first = share * int(worker["workerid"].removeprefix("gw"))
+        report.result = report.result[first:] + report.result[:first]
+    return report
+
+
 def pytest_collection_modifyitems(config, items):
     """Orders the files of a parallel run. Those that run alone come last, when there is little to wait for.
 
@@ -97,7 +109,7 @@ def pytest_collection_modifyitems(config, items):
 
     def rank(item):
         places = (n for n, prefix in enumerate(LONGEST) if item.nodeid.startswith(prefix))
-        return item.nodeid.startswith(ALONE), next(places, len(LONGEST)), item.path.name
+        return item.nodeid.startswith(ALONE), next(places, len(LONGEST)), item.path.name, item.path
 
     if hasattr(config, "workerinput"):
         items.sort(key=rank)

@@ -13,7 +13,11 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Locator, Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 
 async def shown(page: Page, selector: str, text: str) -> Locator:

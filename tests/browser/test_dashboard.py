@@ -13,7 +13,11 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 HOSTILE = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 

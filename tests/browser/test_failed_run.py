@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+import pytest_asyncio
 
 from tests.browser.axe import findings
 from tests.browser.test_dashboard import HOSTILE, base, draw, expect_text
@@ -18,13 +19,17 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Locator, Page
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 FAILS = "seq -f 'row %g' 1801; echo 'ERROR no such table'; seq -f 'undo %g' 600; echo Table gone; exit 3"
 PLACES = "nodes => nodes.map(node => node.getBoundingClientRect()).map(box => [box.x, box.y])"
 
 
-@pytest.fixture
+@pytest_asyncio.fixture(loop_scope="session")
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     async with running(Cluster(tmp_path / "cluster", masters=1, workers=1, slots=4)) as ready:
         yield ready

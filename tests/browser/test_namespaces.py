@@ -27,6 +27,7 @@ def test_every_request_and_download_of_the_pages_says_its_namespace() -> None:
 
 @pytest.mark.cluster
 @pytest.mark.timeout(420)
+@pytest.mark.asyncio(loop_scope="session")
 async def test_pages_show_the_namespace_that_was_chosen(cluster: Cluster, page: Page) -> None:
     await cluster.client.submit_dag("invoices", [TitanJob("a", command="true")])
     await page.goto(f"{base(cluster)}/runs")

@@ -12,7 +12,11 @@ from tests.browser.test_writes import button
 from tests.cluster.cluster import Cluster, titan
 from titan.errors import DeployFailed
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 SHOP = """name: shop
 project: false

@@ -14,7 +14,11 @@ from tests.cluster.pipelines import deploy, write_pipeline
 if TYPE_CHECKING:
     from playwright.async_api import Page, Route
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 NODES = ".react-flow__node"
 

@@ -5,12 +5,17 @@ from __future__ import annotations
 import json
 
 import pytest
+import pytest_asyncio
 
 from tests.browser.test_pages import base, shown
 from tests.cluster.cluster import Cluster, running
 from titan.sdk import TitanJob
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(420)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.timeout(420),
+    pytest.mark.asyncio(loop_scope="session"),
+]
 
 REFUND = """project: false
 jobs:
@@ -33,7 +38,7 @@ jobs:
 """
 
 
-@pytest.fixture
+@pytest_asyncio.fixture(loop_scope="session")
 async def cluster(tmp_path):
     async with running(Cluster(tmp_path / "cluster", masters=1, workers=1, slots=2)) as ready:
         yield ready

@@ -210,7 +210,8 @@ async def running(
 
 async def wait_until(look: Look, is_enough: Callable[[Any], bool], *, timeout_s: float) -> Any:
     """Look again and again until it is enough; `AssertionError` with the last observation otherwise."""
-    deadline = time.monotonic() + timeout_s
+    begun = time.monotonic()
+    deadline = begun + timeout_s
     last: object = "nothing yet"
     while time.monotonic() < deadline:
         try:
@@ -222,7 +223,8 @@ async def wait_until(look: Look, is_enough: Callable[[Any], bool], *, timeout_s:
             raise
         except Exception as error:
             last = error
-        await asyncio.sleep(0.02)
+        # Each look costs both sides CPU time, so a long wait looks less often.
+        await asyncio.sleep(min(max(0.02, (time.monotonic() - begun) / 15), 0.15))
     raise AssertionError(f"not so after {timeout_s} s; last seen: {last!r}")
 
 

@@ -11,6 +11,7 @@ import asyncio
 import atexit
 import functools
 import gc
+import importlib
 import json
 import os
 import resource
@@ -222,18 +223,34 @@ def _leave(code: int) -> None:
     os._exit(code)
 
 
-def _main() -> None:
-    gc.disable()
-    # The modules of the commands are left out, so that each still has to import what it needs.
-    import uvloop  # noqa: F401
+def _preload() -> None:
+    """Import all commands, and do what each master does once at its start."""
+    import pkgutil
 
+    import uvloop  # noqa: F401
+    from aiohttp import web
+
+    import titan.cli
     import titan.exec.app
     import titan.master.app
-    import titan.sdk.async_client  # noqa: F401
-    from titan.api.commands import prepare_client_decoder
+    import titan.sdk.async_client
+    from tests.sim.runner import resolve_types
+    from titan.master.http.server import ENDPOINTS, _any_name
+
+    for module in pkgutil.walk_packages(titan.cli.__path__, "titan.cli."):
+        importlib.import_module(module.name)
+    resolve_types()
+    for endpoint in ENDPOINTS:  # `re` keeps the compiled patterns
+        web.UrlDispatcher().add_resource(_any_name(endpoint.path))
+
+
+def _main() -> None:
+    gc.disable()
+    sys.path.append(str(Path(__file__).parents[2]))
+    _preload()
+    sys.path.pop()
     from titan.cli import main
 
-    prepare_client_decoder()
     gc.freeze()  # or the collector of each fork would copy every page
     gc.enable()
     arguments = _serve(socket.socket(fileno=int(sys.argv[1])))

@@ -106,20 +106,20 @@ async def test_a_job_that_was_cancelled_before_it_began_has_an_empty_log(
     """It waited on its worker behind others, which had been short so far."""
     path = tmp_path / "alike.yaml"
     short = [{"id": f"j{n}", "command": "true"} for n in range(60)]
-    await single.wait_over(await deploy(single, write_pipeline(path, short)), timeout_s=30)
     long = [{"id": f"j{n}", "command": f"echo {n}; sleep 30"} for n in range(6)]
-    run = await deploy(single, write_pipeline(path, long))
 
     async def look() -> tuple[int, list[str]]:
         """Which jobs start first depends on how long each took in the first run."""
         live = [name for name, job in (await single.jobs(run)).items() if job.live]
         return len(live), [name for name in live if await single.client.fetch_logs(name, run)]
 
-    _, printed = await single.wait_until(
-        look, lambda seen: seen[0] > 2 and len(seen[1]) == 2, timeout_s=20
-    )  # of two slots
-    await single.client.cancel(run)
-    await single.wait_over(run, timeout_s=20)
+    live = 0
+    while live <= 2:  # of two slots; a stall of the machine can make the short jobs look long
+        await single.wait_over(await deploy(single, write_pipeline(path, short)), timeout_s=30)
+        run = await deploy(single, write_pipeline(path, long))
+        live, printed = await single.wait_until(look, lambda seen: len(seen[1]) == 2, timeout_s=20)
+        await single.client.cancel(run)
+        await single.wait_over(run, timeout_s=20)
     logs = {name: await single.client.fetch_logs(name, run) for name in await single.jobs(run)}
     begun = {name: text for name, text in logs.items() if text}
     assert begun == {name: f"{name[1:]}\n" for name in printed}

@@ -183,6 +183,12 @@ def preload() -> None:
     import tests.sim.sometimes
     import tests.sim.verdict
     import tests.sim.world  # noqa: F401
+
+    resolve_types()
+
+
+def resolve_types() -> None:
+    """Build the decoders and field tables that a master builds on first use."""
     from titan.api import commands
     from titan.fsm.state.model import State
     from titan.master.storage import usage

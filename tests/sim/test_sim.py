@@ -35,10 +35,11 @@ def reports(*arguments: str, **environment: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.timeout(900)
-def test_forty_seeds_hold_every_invariant() -> None:
-    done = simulate("--first", "21", "--seeds", "40", "--seconds", "4")
+def test_sixteen_seeds_hold_every_invariant() -> None:
+    """CI continues with the next seeds."""
+    done = simulate("--first", "21", "--seeds", "16", "--seconds", "4")
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
-    assert "seeds: 40" in done.stdout
+    assert "seeds: 16" in done.stdout
 
 
 @pytest.mark.timeout(400)
