@@ -36,7 +36,7 @@ class InheritedWarden(WardenLink):
 
     def _report(self, frame: tuple[Any, ...]) -> None:
         """Other processes of that warden have keys that this worker may use again."""
-        is_ours = frame[0] in ("exited", "background") and frame[1] in self.keys
+        is_ours = frame[0] in ("exited", "background", "left") and frame[1] in self.keys
         if is_ours or frame[0] == "terminated":
             super()._report(frame)
 
@@ -59,6 +59,9 @@ class JobOwner(ProcessOwner, Protocol):
 
     def on_background(self, key: AttemptId) -> None:
         """The main process of a service has ended, and others of it run."""
+
+    def on_left(self, key: AttemptId, names: list[str]) -> None:
+        """These programs have outlived a job, and are killed."""
 
 
 class Wardens:
@@ -181,6 +184,10 @@ class Wardens:
     def on_background(self, attempt: AttemptId) -> None:
         """A service has daemonized."""
         self._jobs.on_background(attempt)
+
+    def on_left(self, attempt: AttemptId, names: list[str]) -> None:
+        """A job has left programs running."""
+        self._jobs.on_left(attempt, names)
 
     def on_slot_passed(self, attempt: AttemptId) -> None:
         """The first order on standby starts in its place."""

@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, 
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 from titan.exec.attempt_errors import CannotStart, NoProgram, log_defect, reason_of
 from titan.exec.core_events import (
     DISCONNECTED,
@@ -118,6 +120,7 @@ class Execution(Holder):
         # Of an attempt with a process of its own:
         self.pid = 0
         self.has_daemonized = False
+        self.left_running = ""  # the remark about background processes that were killed
         self.exit: Exit | None = None
         # Of a call in a shared process:
         self.function_process: Holder | None = None
@@ -260,6 +263,10 @@ class Executions:
 
     def on_ended(self, execution: Execution, end: ProcessEnded) -> None:
         """Everything about its end is known and stored."""
+        if execution.left_running:  # added last, so that no other detail replaces it
+            details = (execution.left_running, end.detail)
+            ordered = details[::-1] if end.exit_code or end.cause else details
+            end = replace(end, detail="; ".join(filter(None, ordered)))
         execution.end = end
         self.remove(execution)
         self._feed(end)

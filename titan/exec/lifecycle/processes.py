@@ -52,6 +52,8 @@ log = logging.getLogger(__name__)
 _DAEMONIZED: Final = (
     "it daemonized, and background processes are killed when it exits; run it in the foreground"
 )
+_CONFINED: Final = ("sandbox", "container")  # the warden would see only their runtime's processes
+_NAMES_SHOWN: Final = 3
 _OF_THE_MACHINE: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC)
 _TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
 _UNCAUGHT: Final = 1  # Python's exit code after an uncaught exception
@@ -89,6 +91,8 @@ class ProcessExecutor:
         how = dict(launch.how, is_standby=execution.is_standby)
         if spec.type == "service":
             how["is_service"] = True
+        elif spec.isolation not in _CONFINED and not spec.interactive:
+            how["tells_left"] = True
         if spec.tells_files:
             workspace.note_names()
         if spec.stdin:
@@ -146,6 +150,11 @@ class ProcessExecutor:
         """A service has gone to the background, or has crashed beside its helpers."""
         self.executions.by_id[key].has_daemonized = True
 
+    def on_left(self, key: AttemptId, names: list[str]) -> None:
+        """These programs have outlived the job, and are killed."""
+        shown = ", ".join(names[:_NAMES_SHOWN]) + (", …" if names[_NAMES_SHOWN:] else "")
+        self.executions.by_id[key].left_running = f"its background processes were killed ({shown})"
+
     def on_exited(self, key: AttemptId, exited: Exit) -> None:
         """The process has ended, and what it left behind has been killed."""
         execution = self.executions.by_id[key]
@@ -154,6 +163,11 @@ class ProcessExecutor:
         if execution.order.spec.interactive:  # its session has just completed the log
             with contextlib.suppress(OSError):
                 log_bytes = execution.log.stat().st_size
+        if execution.left_running:
+            text = (
+                f"the job ended and {execution.left_running}; to let them finish, `wait` for them"
+            )
+            log_bytes += len(_append(execution, text))
         cpu_us, memory_mb = execution.used(cpu_us=cpu_us, memory_mb=in_mb(memory_kb))
         end = ProcessEnded(
             attempt=key,
@@ -216,15 +230,24 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     return replace(end, detail=detail)
 
 
-def _add_to_log(execution: Execution, text: str) -> None:
-    """Append a line of the worker's to the log of an ended job, as standard error."""
-    end, line = execution.end, f"titan: {text}\n".encode(errors="replace")
-    assert end is not None
+def _append(execution: Execution, text: str) -> bytes:
+    """Append a line of the worker's to the log file, as standard error. Returns what was written."""
+    line = f"titan: {text}\n".encode(errors="replace")
     if execution.order.spec.tells_stderr:
         line = line.join(MARKS)
-    with contextlib.suppress(OSError):
+    try:
         with execution.log.open("ab") as file:
             file.write(line)
+    except OSError:
+        return b""
+    return line
+
+
+def _add_to_log(execution: Execution, text: str) -> None:
+    """The same for a job whose end already describes its log."""
+    end = execution.end
+    assert end is not None
+    if line := _append(execution, text):
         end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
         is_small = end.log_bytes <= LOG_INLINE_BYTES_MAX
         execution.end = end if is_small else replace(end, log=b"", log_times=b"")

@@ -60,6 +60,9 @@ class WardenListener(Protocol):
     def on_background(self, attempt: AttemptId) -> None:
         """The main process of a service has ended, and others of it run: they are killed next."""
 
+    def on_left(self, attempt: AttemptId, names: list[str]) -> None:
+        """These programs have outlived a job with `tells_left`, and are killed; its end is told next."""
+
     def on_terminated(self) -> None:
         """The warden was sent TERM by somebody else than this worker."""
 
@@ -219,6 +222,8 @@ class WardenLink:
                 self._reports.on_passing_stopped()
             case ("background", attempt):
                 self._reports.on_background(attempt)
+            case ("left", attempt, names):
+                self._reports.on_left(attempt, names)
             case ("terminated",):
                 self._reports.on_terminated()
             case _:

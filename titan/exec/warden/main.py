@@ -37,6 +37,9 @@ from titan.exec.warden.warm_pool import Server, WarmPool, WarmProcess
 _SHUTDOWN_PATIENCE_S = 10.0  # a process in an uninterruptible wait cannot be killed by anyone
 _FAREWELL_PATIENCE_S = 8.0
 _SWEEP_PAUSE_MS = 10
+_LEFT_GRACE_MS = 500  # for processes that end with their job, such as the `tee` of `> >(tee log)`
+# They end by themselves, but on a busy machine not within the grace.
+_PYTHON_HELPERS = (b".resource_tracker import main", b"multiprocessing.forkserver import main")
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 _FD_BYTES = 4
@@ -61,6 +64,7 @@ class Warden:
         self._jobs = ProcessTable()
         self._standby = StandbyQueue()
         self._successors: deque[SpawnOrder] = deque()  # started once the ended are swept away
+        self._graces: deque[tuple[int, JobProcess]] = deque()  # with their ends in ms, in order
         self._masked: dict[int, MaskedLog] = {}  # by the descriptor that is read
         self._inbox = bytearray()
         self._outbox = bytearray()
@@ -90,7 +94,7 @@ class Warden:
         while not self._is_worker_gone:
             wanted = select.POLLIN | (select.POLLOUT if self._outbox else 0)
             poll.register(self._socket, wanted)
-            for fd, _events in poll.poll():
+            for fd, _events in poll.poll(self._grace_left_ms()):
                 if fd == wakeup_fd:
                     self._woken(os.read(wakeup_fd, 4096))
                 elif fd == self._socket:
@@ -100,6 +104,7 @@ class Warden:
                 else:
                     self._hear_warm(fd)
             self._reap()
+            self._end_graces()
             while self._successors and not self._is_worker_gone:
                 self._start(self._successors.popleft())
             self._flush()
@@ -206,11 +211,15 @@ class Warden:
         while self._is_worker_gone and not self._is_over:
             for key, signum in custody.take_due_signals():
                 self._signal(key, signum)
-            ready = [fd for fd, _events in self._poll.poll(custody.sleep_ms())]
+            sleep_ms = (
+                min(custody.sleep_ms(), _LEFT_GRACE_MS) if self._graces else custody.sleep_ms()
+            )
+            ready = [fd for fd, _events in self._poll.poll(sleep_ms)]
             for fd in self._masked.keys() & ready:
                 self._pump(fd)
             signals = os.read(wakeup_fd, 4096) if wakeup_fd in ready else b""
             self._reap()
+            self._end_graces()
             if signal.SIGTERM in signals or custody.is_overdue():
                 self._is_over = True
             elif custody.listener.fileno() in ready:
@@ -311,9 +320,11 @@ class Warden:
                 break
             ended = True
             job = self._jobs.by_pid.get(seen.si_pid)
-            may_stay = job is not None and self._has_time(job)
+            strays = [] if job is None else self._strays()
+            may_stay = job is not None and self._has_time(job, strays)
             if job is not None and not may_stay:
-                must_sweep |= self._note_left(job)
+                must_sweep |= bool(strays)
+                self._note_left(job, strays)
                 del self._jobs.by_pid[job.pid]
                 if not job.leaves_background:  # else its mark ties it to another job
                     kill_group(job.pid, signal.SIGKILL)
@@ -336,10 +347,8 @@ class Warden:
         if must_sweep:
             self._sweep()
 
-    def _note_left(self, job: JobProcess) -> bool:
-        """Count what was used by processes that a job leaves behind, which are killed next; whether there
-        are any, of whichever job."""
-        strays = self._strays()
+    def _note_left(self, job: JobProcess, strays: list[int]) -> None:
+        """Count what was used by processes that a job leaves behind, which are killed next."""
         for pid in strays:
             if self._jobs.owner(pid) is not job:
                 continue
@@ -349,16 +358,41 @@ class Warden:
                 continue
             for one in (pid, *procfs.descendants(pid)):
                 job.note_use(*procfs.used(one))
-        return bool(strays)
 
-    def _has_time(self, job: JobProcess) -> bool:
-        """Whether others of a job outlive its main process, which was asked to end: a shell dies at once
-        and its program still saves its work. The worker kills them when their time is over."""
-        if not (job.is_asked or job.is_service) or not self._has_left(job):
+    def _has_time(self, job: JobProcess, strays: list[int]) -> bool:
+        """Whether others of a job may outlive its main process for now.
+
+        If it was asked to end, a shell dies at once and its program still saves its work: the worker
+        kills them when their time is over. If it ended by itself, they get a short grace.
+        """
+        if not strays or not any(self._jobs.is_of(pid, job) for pid in strays):
             return False
-        if not job.is_asked:
+        if job.is_asked:
+            return True
+        if job.is_service:
             self._say("background", job.key)
-        return job.is_asked
+        elif job.tells_left and not job.was_signalled:
+            self._graces.append((now_ms() + _LEFT_GRACE_MS, job))
+            return True
+        return False
+
+    def _grace_left_ms(self) -> int | None:
+        return max(0, self._graces[0][0] - now_ms()) if self._graces else None
+
+    def _end_graces(self) -> None:
+        """Name and kill the processes that have outlived their job's grace."""
+        while self._grace_left_ms() == 0:
+            _, job = self._graces.popleft()
+            if job.end is None or self._jobs.by_key.get(job.key) is not job:
+                continue  # they have ended in time
+            strays = self._strays()
+            if names := _names([pid for pid in strays if self._jobs.is_of(pid, job)]):
+                self._say("left", job.key, names)
+            self._note_left(job, strays)
+            del self._jobs.by_pid[job.pid]
+            kill_group(job.pid, signal.SIGKILL)
+            self._sweep()
+            self._ended(job, job.end)
 
     def _has_left(self, job: JobProcess) -> bool:
         return any(self._jobs.is_of(pid, job) for pid in self._strays())
@@ -502,6 +536,17 @@ def _open_log(order: SpawnOrder) -> tuple[int, int, list[MaskedLog]]:
             pipe.close()
         raise
     return out_fd, err_fd if order.marks else out_fd, pipes
+
+
+def _names(strays: list[int]) -> list[str]:
+    """The programs that these processes and their descendants run, without Python's own helpers."""
+    found = {
+        procfs.name_of(pid)
+        for stray in strays
+        for pid in (stray, *procfs.descendants(stray))
+        if pid != stray or not any(one in procfs.command_line(pid) for one in _PYTHON_HELPERS)
+    }
+    return sorted(found - {""})
 
 
 def _measured(usage: struct_rusage) -> tuple[int, int]:

@@ -26,12 +26,14 @@ class JobProcess:
         "reach",
         "started_ns",
         "started_ticks",
+        "tells_left",
         "was_signalled",
     )
 
     def __init__(self, order: SpawnOrder, pid: int, started_ns: int) -> None:
         self.key, self.log, self.reach = order.key, order.log, order.reach
         self.is_service = order.is_service
+        self.tells_left = order.tells_left
         self.leaves_background = order.leaves_background
         self.is_asked = False  # to end: then all of its processes have time for that
         self.was_signalled = False  # its exit code is then not the job's own result

@@ -105,6 +105,11 @@ def name_of(pid: int) -> str:
     return _read(f"/proc/{pid}/comm").decode(errors="replace").strip()
 
 
+def command_line(pid: int) -> bytes:
+    """Its arguments, separated by NUL; no bytes for a zombie."""
+    return _read(f"/proc/{pid}/cmdline")
+
+
 def listening_sockets(port: int) -> list[bytes]:
     """The inodes of the TCP sockets of this network namespace that listen on the port."""
     found: list[bytes] = []

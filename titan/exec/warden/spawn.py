@@ -47,6 +47,7 @@ class SpawnOrder:
         "rotation",
         "stdin",
         "streams",
+        "tells_left",
         "user",
     )
 
@@ -65,6 +66,7 @@ class SpawnOrder:
         self.door = door  # a descriptor that it gets as its number 3, like `extra`
         self.is_script: bool = how.get("is_script", False)  # a Python and a script: it may be warm
         self.is_service: bool = how.get("is_service", False)  # told when it leaves others behind
+        self.tells_left: bool = how.get("tells_left", False)  # name the processes that outlive it
         self.reach: str = how.get("reach", "group")  # whom a signal short of KILL is for
         self.doors: list[bytes] = how.get("doors", [])  # of the control groups it is to be in
         self.rlimits: list[tuple[int, int]] = how.get("rlimits", [])

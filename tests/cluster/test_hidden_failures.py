@@ -1,0 +1,88 @@
+"""What a shell would pass over fails the job in edition 2, and is reported elsewhere."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster import Cluster, titan
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+
+JOBS = """
+project: false
+jobs:
+  - {id: line, command: "false\\necho on"}
+  - {id: stage, command: cat missing | gzip > out.gz}
+"""
+FAILED_ONCE = {"line": ("FAILED", 1), "stage": ("FAILED", 1)}
+TRACKED = "import multiprocessing as m; lock = m.get_context('spawn').Lock()"
+
+
+async def call(cluster: Cluster, *arguments: str, cwd: Path | None = None) -> tuple[str, str]:
+    masters = {"TITAN_MASTERS": ",".join(cluster.addresses)}
+    code, out, err = await titan(*arguments, env=masters, cwd=cwd)
+    assert code == 0, err
+    return out.strip(), err
+
+
+async def ends(cluster: Cluster, run: str) -> dict[str, tuple[str, int]]:
+    await cluster.wait_over(run, timeout_s=60)
+    return {name: (job.state, job.attempts) for name, job in (await cluster.jobs(run)).items()}
+
+
+async def test_edition_2_holds_in_every_way_to_run_a_file(shared: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "strict.yaml"
+    file.write_text(f"edition: 2\nname: strict{JOBS}")
+    run = str(await shared.client.submit_yaml(file))
+    assert await ends(shared, run) == FAILED_ONCE
+
+    await shared.client.rerun(run)
+    assert await ends(shared, run) == {"line": ("FAILED", 2), "stage": ("FAILED", 2)}
+
+    await shared.client.save_dag("strict", file)
+    saved, _ = await call(shared, "pipelines", "run", "strict", "--detach")
+    assert await ends(shared, saved) == FAILED_ONCE
+
+    (tmp_path / "gate.yaml").write_text("project: false\njobs: [{id: gate, type: gate}]")
+    waiting = str(await shared.client.submit_yaml(tmp_path / "gate.yaml"))
+    await call(shared, "add", waiting, str(file))
+    await shared.client.approve((await shared.client.pending_gates())[0])
+    assert await ends(shared, waiting) == {**FAILED_ONCE, "gate": ("COMPLETED", 0)}
+
+
+async def test_a_job_reports_what_it_passed_over_or_left_running(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    file = tmp_path / "lenient.yaml"
+    file.write_text(
+        f"""{JOBS}
+  - {{id: child, command: "sleep 600 &"}}
+  - {{id: daemon, command: "setsid sleep 600 & false | true"}}
+  - {{id: failed, command: "sleep 600 & exit 3", retries: 0}}
+  - {{id: stopped, command: "sleep 600 & kill -9 $!"}}
+  - {{id: tracker, command: ["{sys.executable}", -c, "{TRACKED}"]}}
+"""
+    )
+    run = str(await shared.client.submit_yaml(file))
+    await shared.wait_over(run, timeout_s=60)
+    killed = "its background processes were killed (sleep)"
+    stage = "stage 1 of the pipe in line 1 exited with 1 and the command continued"
+    assert {name: job.reason for name, job in (await shared.jobs(run)).items()} == {
+        "line": "line 1 exited with 1 and the command continued",
+        "stage": stage,
+        "child": killed,
+        "daemon": f"{killed}; {stage}",
+        "failed": f"exit code 3: {killed}",
+        "stopped": "",
+        "tracker": "",
+    }
+    assert killed in await shared.client.fetch_logs("child", run)
+
+    (tmp_path / "project").mkdir()
+    out, err = await call(shared, "run", "--", "sleep 600 & echo a >b", cwd=tmp_path / "project")
+    assert not out
+    assert killed in err
+    assert "it left behind: b" in err
