@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from titan import sdk
 from titan.errors import NotFound, TitanError
 from titan.sdk.transport.discovery import first_masters
+from titan.spec.durations import Duration, seconds_of
 
 if TYPE_CHECKING:
     from typing import Self
@@ -57,7 +58,7 @@ class TitanClient(sdk.TitanClient):
         agent_run_id: str | None = None,
         wait: bool = False,
         poll_interval: float = 2,
-        timeout: float = 300,
+        timeout: Duration = 300,
         **more: Any,
     ) -> Any:
         """Submits a pipeline YAML file.
@@ -68,7 +69,7 @@ class TitanClient(sdk.TitanClient):
         begun = Accepted(super().submit_yaml(path, agent_run_id, **more))
         if not wait:
             return begun
-        until_s = time.monotonic() + timeout
+        until_s = time.monotonic() + seconds_of(timeout)
         while time.monotonic() < until_s:
             states = {self._state(job) for job in self.list_jobs(begun.run)}
             if not states.intersection(_LIVE):

@@ -49,8 +49,8 @@ def coder(model: Model, repository: str, wish: str, tests: str) -> str:
     question = (
         f"Merge {commit[:8]} into {branch}? The tests pass; the log of {me.job} has the diff."
     )
-    me.submit(TitanJob("review", job_type="gate", hitl_message=question))
-    if me.client.wait_job("review") != "COMPLETED":
+    me.submit(TitanJob("review", type="gate", approval_message=question))
+    if me.client.jobs.wait("review") != "COMPLETED":
         return "not merged: nobody approved"
     # Fast-forward only: what is merged is exactly what was tested and reviewed.
     step("merge", checkout.git, "push", "origin", f"{commit}:refs/heads/{branch}")
@@ -60,9 +60,9 @@ def coder(model: Model, repository: str, wish: str, tests: str) -> str:
 def test(job: str, tests: str) -> str:
     """Run what the model wrote without network, secrets or the worker's files; answers what is wrong."""
     me = current()
-    files = step("upload", me.client.upload_project_folder, checkout.FOLDER)
+    files = step("upload", me.client.artifacts.upload_folder, checkout.FOLDER)
     me.submit(TitanJob(job, command=TEST, args=[tests], bundle=files, isolation="sandbox"))
-    said = me.client.get_result(me.run, job)
+    said = me.client.jobs.result(me.run, job)
     return "" if said.splitlines()[0] == "exit code 0" else f"The tests fail with {said}"
 
 
@@ -70,7 +70,7 @@ def review(client: TitanClient, run: RunHandle) -> None:
     """Ask at the terminal. Without an answer here, the dashboard or `titan approve` can give one."""
     for change in run.watch():
         if "WAITING" in change.run.jobs and (gates := run.pending_gates()):
-            print(client.fetch_logs("coder", run))
+            print(client.jobs.logs("coder", run))
             try:
                 answer = input(f"{gates[0].message} [y/N] ")
             except EOFError:
@@ -88,7 +88,7 @@ def main() -> int:
     options, model = parse(parser)
     path, client = Path(options.repository), TitanClient()
     repository = str(path.resolve()) if path.exists() else options.repository
-    if not any("sandbox" in worker.capabilities for worker in client.list_workers()):
+    if not any("sandbox" in worker.capabilities for worker in client.workers.list()):
         sys.exit("no worker offers a sandbox: install bubblewrap, and see `titan worker --check`")
     with pipeline("coder") as graph:
         end = coder.options(secrets=model.secrets)(model, repository, options.wish, options.tests)

@@ -92,7 +92,7 @@ def main() -> None:
     print(f"run {run}")
     show(finding := run.result(root))
     print(f"\n{finding.answer}\n")
-    print(f"{client.get_budget(run).units.get('tokens', 0)} of {options.tokens} tokens")
+    print(f"{client.budgets.get(run).units.get('tokens', 0)} of {options.tokens} tokens")
 
 
 if __name__ == "__main__":

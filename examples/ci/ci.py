@@ -29,11 +29,11 @@ def job(name: str, arguments: list[str], bundle: str) -> TitanJob:
 
 def main() -> None:
     with TitanClient() as client:
-        bundle = client.upload_project_folder(ROOT)
+        bundle = client.artifacts.upload_folder(ROOT)
         jobs = [job(name, arguments, bundle) for name, arguments in CHECKS.items()]
         names = [one.id for one in jobs]
-        verdict = TitanJob("verdict", command=["echo", "all is well"], parents=names)
-        run = client.submit_dag("ci", [*jobs, verdict])
+        verdict = TitanJob("verdict", command=["echo", "all is well"], depends_on=names)
+        run = client.runs.submit("ci", [*jobs, verdict])
         state = run.wait(timeout=600)
         for one in run.jobs():
             last = (str(run.logs(one.id)).strip().splitlines() or ["-"])[-1]

@@ -12,13 +12,13 @@ HERE = Path(__file__).parent
 TEXT = {"in": ["read:text.txt"]}
 
 with TitanClient() as client:
-    run = client.submit_dag(
+    run = client.runs.submit(
         "diamond",
         [
             TitanJob("read", HERE / "read.py", artifacts={"out": ["text.txt"]}),
-            TitanJob("words", HERE / "words.py", parents=["read"], artifacts=TEXT),
-            TitanJob("sentences", HERE / "sentences.py", parents=["read"], artifacts=TEXT),
-            TitanJob("report", HERE / "report.py", parents=["words", "sentences"]),
+            TitanJob("words", HERE / "words.py", depends_on=["read"], artifacts=TEXT),
+            TitanJob("sentences", HERE / "sentences.py", depends_on=["read"], artifacts=TEXT),
+            TitanJob("report", HERE / "report.py", depends_on=["words", "sentences"]),
         ],
     )
     print(f"run {run}: {run.wait(timeout=60)}")

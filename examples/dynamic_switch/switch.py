@@ -15,10 +15,10 @@ HERE = Path(__file__).parent
 
 def main() -> None:
     with TitanClient() as client:
-        scripts = client.upload_project_folder(HERE)
-        digest = client.upload_file(sys.argv[1])
+        scripts = client.artifacts.upload_folder(HERE)
+        digest = client.artifacts.upload(sys.argv[1])
         look = TitanJob("look", "look.py", args=[digest, scripts], bundle=scripts)
-        run = client.submit_dag("switch", [look])
+        run = client.runs.submit("switch", [look])
         print(f"run {run}: {run.wait(timeout=60)}")
         print("jobs:", " -> ".join(job.id for job in run.jobs()))
         print(run.logs(run.jobs()[-1].id), end="")

@@ -20,13 +20,13 @@ def main() -> None:
             TitanJob(
                 f"measure-{page.stem}",
                 HERE / "measure.py",
-                args=[client.upload_file(page), page.name],
+                args=[client.artifacts.upload(page), page.name],
             )
             for page in pages
         ]
         names = [job.id for job in mappers]
-        rank = TitanJob("rank", HERE / "rank.py", args=names, parents=names)
-        run = client.submit_dag("fanout", [*mappers, rank])
+        rank = TitanJob("rank", HERE / "rank.py", args=names, depends_on=names)
+        run = client.runs.submit("fanout", [*mappers, rank])
         print(f"run {run}, {len(pages)} pages: {run.wait(timeout=120)}")
         print(run.logs("rank"), end="")
 

@@ -5,7 +5,7 @@ import sys
 from titan.sdk import current
 
 me = current()
-pages = [me.client.get_output(job, me.run) for job in sys.argv[1:]]
+pages = [me.client.jobs.output(job, me.run) for job in sys.argv[1:]]
 pages.sort(key=lambda page: (-page["letters"] / page["words"], page["page"]))
 for page in pages:
     print(

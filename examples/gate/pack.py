@@ -13,5 +13,5 @@ with tarfile.open(fileobj=packed, mode="w:gz") as archive:
         archive.add(path)
 data = packed.getvalue()
 with TitanClient() as client:
-    client.store_put(f"release/{current().run}", data)
+    client.store.set(f"release/{current().run}", data)
 print(f"packed {len(data)} bytes, SHA-256 {hashlib.sha256(data).hexdigest()}")

@@ -11,7 +11,7 @@ jobs:
     type: gate
     depends_on: pack
     message: Publish what was packed?
-    max_wait_seconds: 3600
+    approval_timeout: 3600
     approvers: {roles: [release]}
     form:
       channel: {choices: [beta, stable], required: true, help: who will get it}
@@ -24,4 +24,4 @@ jobs:
   - id: throw-away          # rejected, or nobody decided within the hour
     file: throw_away.py
     depends_on: publish-gate
-    trigger: any_failed
+    trigger_rule: any_failed

@@ -3,5 +3,5 @@
 from titan.sdk import TitanClient, current
 
 with TitanClient() as client:
-    client.store_delete(f"release/{current().run}")
+    client.store.delete(f"release/{current().run}")
 print("thrown away")

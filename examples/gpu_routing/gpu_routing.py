@@ -10,16 +10,16 @@ from titan.sdk import TitanClient, TitanJob
 HERE = Path(__file__).parent
 
 with TitanClient() as client:
-    run = client.submit_dag(
+    run = client.runs.submit(
         "gpu-routing",
         [
             TitanJob("prepare", HERE / "prepare.py"),
-            TitanJob("train", HERE / "train.py", parents=["prepare"], requirement="GPU"),
-            TitanJob("score", HERE / "score.py", parents=["train"]),
+            TitanJob("train", HERE / "train.py", depends_on=["prepare"], worker_tags="GPU"),
+            TitanJob("score", HERE / "score.py", depends_on=["train"]),
         ],
     )
     print(f"run {run}: {run.wait(timeout=60)}")
-    workers = {worker.id: worker for worker in client.list_workers()}
+    workers = {worker.id: worker for worker in client.workers.list()}
     for job in run.jobs():
         worker = workers[job.history[-1].worker]
         print(f"{job.id} ran on {worker.name} ({', '.join(worker.capabilities)})")

@@ -8,4 +8,4 @@ from titan.sdk import current
 me = current()
 chance = random.Random(7)
 points = [(x / 50, 3 * x / 50 + 2 + chance.gauss(0, 0.1)) for x in range(100)]
-me.client.store_put(f"gpu/{me.run}/points", json.dumps(points), ttl_s=3600)
+me.client.store.set(f"gpu/{me.run}/points", json.dumps(points), ttl=3600)

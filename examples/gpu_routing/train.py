@@ -7,7 +7,7 @@ from titan.sdk import current
 
 me = current()
 assert "GPU" in os.environ["TITAN_CAPABILITIES"].split(",")
-points = json.loads(me.client.store_get(f"gpu/{me.run}/points"))
+points = json.loads(me.client.store.get(f"gpu/{me.run}/points"))
 slope = offset = 0.0
 for epoch in range(1, 501):
     errors = [(x, slope * x + offset - y) for x, y in points]
@@ -16,7 +16,7 @@ for epoch in range(1, 501):
     if epoch % 100 == 0:
         loss = sum(error**2 for _, error in errors) / len(errors)
         me.progress(epoch / 500, f"loss {loss:.4f}")
-        me.client.store_put(f"gpu/{me.run}/loss/{epoch:03}", f"{loss:.4f}", ttl_s=3600)
+        me.client.store.set(f"gpu/{me.run}/loss/{epoch:03}", f"{loss:.4f}", ttl=3600)
 with me.commit() as c:
-    c.store_put(f"gpu/{me.run}/model", json.dumps([slope, offset]), ttl_s=3600)
+    c.store_put(f"gpu/{me.run}/model", json.dumps([slope, offset]), ttl=3600)
     c.store_incr("gpu/models-trained")

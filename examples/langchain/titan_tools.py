@@ -32,9 +32,9 @@ def titan_submit(name: str, script: str, needs_approval: bool = False) -> str:
         if needs_approval:
             jobs[0].parents = [f"approve-{name}"]
             jobs.insert(
-                0, TitanJob(f"approve-{name}", job_type="gate", hitl_message=f"Run {name}?")
+                0, TitanJob(f"approve-{name}", type="gate", approval_message=f"Run {name}?")
             )
-        return str(client.submit_dag(name, jobs))
+        return str(client.runs.submit(name, jobs))
 
     return _with_client(submit)
 
@@ -46,11 +46,11 @@ def titan_status(run: str, wait_s: float = 0) -> str:
     def look(client: TitanClient) -> str:
         if wait_s:
             try:
-                client.wait(run, wait_s)
+                client.runs.wait(run, wait_s)
             except TimedOut:
                 pass  # its state says that it goes on
-        jobs = [f"{job.id}: {job.state} {job.reason}".strip() for job in client.list_jobs(run)]
-        return "\n".join([client.get_run(run).state, *jobs])
+        jobs = [f"{job.id}: {job.state} {job.reason}".strip() for job in client.jobs.list(run)]
+        return "\n".join([client.runs.get(run).state, *jobs])
 
     return _with_client(look)
 
@@ -58,14 +58,14 @@ def titan_status(run: str, wait_s: float = 0) -> str:
 @tool
 def titan_logs(run: str, job: str) -> str:
     """What a job of a run has written, at most the last 4000 characters."""
-    return _with_client(lambda client: client.fetch_logs(job, run)[-4000:])
+    return _with_client(lambda client: client.jobs.logs(job, run)[-4000:])
 
 
 @tool
 def titan_approve(run: str, gate: str, comment: str = "") -> str:
     """Approve a gate of a run, so that what comes after it is run."""
     return _with_client(
-        lambda client: client.approve(gate, run, by="langchain", comment=comment).state
+        lambda client: client.gates.approve(gate, run, by="langchain", comment=comment).state
     )
 
 

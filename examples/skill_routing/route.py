@@ -1,7 +1,7 @@
 """Route tickets by skill: each to workers that have its best skill, as the cluster has them now.
 
 A ticket names skills, the best first. The first that a worker offers becomes the job's requirement.
-A ticket whose skills nobody has waits; `client.why` says for what, then it goes to the generalists.
+A ticket whose skills nobody has waits; `client.jobs.why` says for what, then it goes to the generalists.
 """
 
 import json
@@ -21,7 +21,7 @@ def main() -> None:
     tickets = json.loads((HERE / "tickets.json").read_text())
     with TitanClient() as client:
         workers = {
-            worker.id: worker for worker in client.list_workers() if worker.state == "online"
+            worker.id: worker for worker in client.workers.list() if worker.state == "online"
         }
         offered = {skill for worker in workers.values() for skill in worker.capabilities}
         chosen = {ticket["id"]: choose(ticket["skills"], offered) for ticket in tickets}
@@ -34,11 +34,11 @@ def main() -> None:
             )
             for ticket in tickets
         ]
-        run = client.submit_dag("tickets", jobs)
+        run = client.runs.submit("tickets", jobs)
         for name, skill in chosen.items():
             if skill not in offered and skill != "GENERAL":
-                print(f"{name} waits: {client.why(name, run.id).text}")
-                client.reroute(run, name, "GENERAL")
+                print(f"{name} waits: {client.jobs.why(name, run.id).text}")
+                client.jobs.reroute(run, name, "GENERAL")
                 chosen[name] = "GENERAL"
         print(f"run {run}: {run.wait(timeout=60)}")
         for job in run.jobs():

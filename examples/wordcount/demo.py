@@ -47,7 +47,7 @@ class Demo:
     async def play(self) -> bool:
         """Whether everything was as promised."""
         await self._open()
-        handle = await self.client.submit_yaml(PIPELINE)
+        handle = await self.client.runs.submit_yaml(PIPELINE)
         self.run = str(handle)
         self._title("a map-reduce of 14 jobs")
         with progress(names=await worker_names(self.client)) as shown:
@@ -79,7 +79,7 @@ class Demo:
         say(f"  ready after {time.monotonic() - started:.1f} s, data on disk\n")
 
     async def _show(self, shown: Progress, midway: asyncio.Event) -> None:
-        async for change in self.client.watch_run(self.run):
+        async for change in self.client.runs.watch(self.run):
             shown.update(change.run, change.jobs)
             running = change.run.jobs.get("RUNNING", 0)
             if change.run.jobs.get("COMPLETED", 0) >= KILL_WHEN_OVER and running >= 2:
@@ -91,7 +91,7 @@ class Demo:
         await midway.wait()
         await asyncio.sleep(INTO_THE_WORK_S)
         leader = await self._leader()
-        before = {job.id: job for job in await self.client.list_jobs(self.run) if job.live}
+        before = {job.id: job for job in await self.client.jobs.list(self.run) if job.live}
         killed_at = time.monotonic()
         leader.kill()
         assert not leader.is_alive
@@ -101,7 +101,7 @@ class Demo:
             f" {leader.name}, the leader (pid {leader.pid}), "
             f"while {len(before)} jobs run: {', '.join(before)}",
         )
-        await self.client.store_put("demo/alive", "yes")
+        await self.client.store.set("demo/alive", "yes")
         self.gap_s = time.monotonic() - killed_at
         new = await self._leader()
         assert new is not leader
@@ -113,15 +113,15 @@ class Demo:
 
     async def _leader(self) -> Member:
         while True:
-            info = await self.client.cluster_info()
+            info = await self.client.cluster.status()
             for member in self.cluster.masters:
                 if member.address == info.leader and member.is_alive:
                     return member
             await asyncio.sleep(0.02)
 
     async def _close(self, before: dict[JobId, JobView]) -> bool:
-        view = await self.client.get_run(self.run)
-        after = {job.id: job for job in await self.client.list_jobs(self.run)}
+        view = await self.client.runs.get(self.run)
+        after = {job.id: job for job in await self.client.jobs.list(self.run)}
         took_s = (view.ended_ms - view.created_ms) / 1000
         say("  run ", styled(view.state), f" after {took_s:.1f} s\n")
         is_untouched = self._compare_attempts(before, after)
@@ -155,7 +155,7 @@ class Demo:
 
     async def _compare_results(self) -> bool:
         self._title("the result")
-        stored = await self.client.store_get(words.key(self.run, "result"))
+        stored = await self.client.store.get(words.key(self.run, "result"))
         counted = json.loads(str(stored)) if stored is not None else None
         names = words.source_files()
         expected = json.loads(json.dumps(words.summary(words.count_files(names))))

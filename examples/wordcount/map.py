@@ -21,7 +21,7 @@ def main() -> None:
     run, number = os.environ["TITAN_RUN_ID"], sys.argv[1]
     pace_s = float(os.environ["TITAN_PARAM_pace_s"])  # noqa: SIM112 - as declared
     client = TitanClient()
-    names = json.loads(client.store_get(words.key(run, f"shard-{number}")))
+    names = json.loads(client.store.get(words.key(run, f"shard-{number}")))
     counts: Counter[str] = Counter()
     started = time.monotonic()
     for done, name in enumerate(names, start=1):
@@ -30,7 +30,7 @@ def main() -> None:
         time.sleep(max(0.0, ahead_s))
         if done % max(1, len(names) // 10) == 0:
             print(f"{done} of {len(names)} files, {counts.total()} words")
-    client.store_put(words.key(run, f"counts-{number}"), words.pack(counts))
+    client.store.set(words.key(run, f"counts-{number}"), words.pack(counts))
 
 
 if __name__ == "__main__":

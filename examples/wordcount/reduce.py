@@ -17,9 +17,9 @@ def main() -> None:
     client = TitanClient()
     total: Counter[str] = Counter()
     for number in range(1, int(sys.argv[1]) + 1):
-        total.update(words.unpack(client.store_get(words.key(run, f"counts-{number}"))))
+        total.update(words.unpack(client.store.get(words.key(run, f"counts-{number}"))))
     result = words.summary(total)
-    client.store_put(words.key(run, "result"), json.dumps(result))
+    client.store.set(words.key(run, "result"), json.dumps(result))
     for word, count in result["top"]:
         print(f"{count:>8} {word}")
     print(f"{result['words']} words, {result['distinct']} of them distinct")

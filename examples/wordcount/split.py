@@ -29,7 +29,7 @@ def main() -> None:
     names = words.source_files()
     client = TitanClient()
     for number, shard in enumerate(deal(names, mappers), start=1):
-        client.store_put(words.key(run, f"shard-{number}"), json.dumps(shard))
+        client.store.set(words.key(run, f"shard-{number}"), json.dumps(shard))
     print(f"{len(names)} files of {words.LIBRARY} dealt to {mappers} mappers")
 
 

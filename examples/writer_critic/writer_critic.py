@@ -17,14 +17,14 @@ HERE = Path(__file__).parent
 
 def main() -> None:
     with TitanClient() as client:
-        here = client.upload_project_folder(HERE)
-        how = {"args": [here, client.upload_file(sys.argv[1])], "bundle": here}
+        here = client.artifacts.upload_folder(HERE)
+        how = {"args": [here, client.artifacts.upload(sys.argv[1])], "bundle": here}
         how["env"] = model.settings()
-        run = client.submit_dag(
+        run = client.runs.submit(
             "writer-critic",
             [
                 TitanJob("write-1", "write.py", **how),
-                TitanJob("critic-1", "critic.py", parents=["write-1"], **how),
+                TitanJob("critic-1", "critic.py", depends_on=["write-1"], **how),
             ],
         )
         state = run.wait(timeout=300)

@@ -47,7 +47,7 @@ TERMS = (
 EXPECTED = {
     "reference/cli.md": [*(f"### titan {name}\n" for name in ENTRIES), "#### titan store set\n"],
     "reference/yaml.md": [*(f"### {one.name}" for one in (*JOB_FIELDS, *ROOT_FIELDS)), "`cron`"],
-    "reference/python-api.md": ["TitanClient", "store_delete", "set_user"],
+    "reference/python-api.md": ["TitanClient", "client.store", "client.users"],
     "reference/rest-api.md": ["`POST /runs`", "| `tail_bytes` | integer", "#### RunView"],
     "reference/metrics.md": ["| `titan_backup_failures` | gauge | `to` |"],
     "reference/environment-variables.md": ["`TITAN_MASTERS`", "`TITAN_PARAM_*`"],

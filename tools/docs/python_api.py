@@ -7,7 +7,10 @@ from collections.abc import Iterator
 
 from titan import sdk, testing
 from titan.sdk.sync_client import Lock
+from tools.client_nouns import NOUNS, class_name
 from tools.docs.common import required
+
+_UNDER_NOUNS = {*NOUNS, *(flat for verbs in NOUNS.values() for flat in verbs.values())}
 
 
 def render() -> Iterator[str]:
@@ -23,6 +26,8 @@ def render() -> Iterator[str]:
             yield f"## {name}\n\n{inspect.cleandoc(docstring)}"
             continue
         members = _members(value)
+        if name in ("TitanClient", "AsyncClient"):
+            members = [member for member in members if member not in _UNDER_NOUNS]
         if twin := name.startswith("Async") and public.get(name[5:], sdk.TitanClient):
             members = [member for member in members if not hasattr(twin, member)]
         options = f"{{members: {members or 'false'}, inherited_members: {members}}}"
@@ -30,6 +35,10 @@ def render() -> Iterator[str]:
         if twin:
             link = f"[`{twin.__name__}`](#{twin.__module__}.{twin.__name__})"
             yield f"For the methods that `{name}` shares with the synchronous API, see {link}."
+        if name == "TitanClient":
+            for noun in NOUNS:
+                options = f"{{heading: client.{noun}, toc_label: client.{noun}}}"
+                yield f"::: titan.sdk.nouns.sync_verbs.{class_name(noun)}\n    options: {options}"
 
 
 def _members(value: object) -> list[str]:
