@@ -198,7 +198,7 @@ export function Canvas(props: Props) {
 
 const BuildBox = memo(function BuildBox({ data, selected }: { data: BuildNode["data"]; selected?: boolean }) {
   const { job, isFlawed, usualMs } = data;
-  const what = String(job.fields["file"] ?? job.fields["command"] ?? job.fields["hitl_message"] ?? job.fields["pipeline"] ?? "");
+  const what = String(job.fields["file"] ?? job.fields["command"] ?? job.fields["approval_message"] ?? job.fields["pipeline"] ?? "");
   return (
     <div className={`node build type-${job.type}${selected ? " is-chosen" : ""}${isFlawed ? " is-flawed" : ""}`} title={what}>
       <Handle type="target" position={Position.Left} />

@@ -38,8 +38,10 @@ const JOB_ALIASES: Readonly<Record<string, readonly string[]>> = {
   type: ["job_type"],
   file: ["filename", "script"],
   depends_on: ["parents"],
-  requirement: ["capability"],
-  hitl_message: ["message"],
+  worker_tags: ["requirement", "capability"],
+  trigger_rule: ["trigger"],
+  approval_timeout: ["max_wait_seconds"],
+  approval_message: ["hitl_message", "message"],
   with: ["parameters"],
 };
 const ROOT_ALIASES: Readonly<Record<string, readonly string[]>> = {
