@@ -71,13 +71,14 @@ def test_a_missing_module_names_the_option_that_helps(here: Path) -> None:
 
 
 def test_init_writes_a_pipeline_that_tests_the_project(here: Path) -> None:
-    (here / "tests").mkdir()
+    (here / "test_it.py").touch()
     (here / "pyproject.toml").write_text(f'{PROJECT}optional-dependencies.test = ["pytest"]')
     (here / "package.json").write_text('{"scripts": {"test": "x"}}')
     (here / "package-lock.json").touch()
     assert cli_main.run(["init"]) == 0
     python, node = load_pipeline(here / "pipeline.yaml").spec.jobs
-    assert (python.shell, python.environment) == (b"pytest", EnvironmentSpec(extras=("test",)))
+    assert python.shell == b"python -m pytest"  # without a build system it is not installed
+    assert python.environment == EnvironmentSpec(extras=("test",))
     assert node.setup == SetupSpec(run="npm ci", key=("package.json", "package-lock.json"))
     assert not (here / "report.py").exists()
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -12,7 +14,9 @@ import click
 from titan.cli import output
 from titan.cli.text import Styled
 from titan.errors import InvalidSpec, UserError
+from titan.limits import BUNDLE_FILES_MAX
 from titan.project.environment import DECLARING_FILES, Declaration, find_declaration, table
+from titan.project.ignore import walk
 from titan.spec.environments import EnvironmentSpec
 
 FILE: Final = "pipeline.yaml"
@@ -55,9 +59,9 @@ _FILES: Final = {FILE: _TEXT, "report.py": _SCRIPT}
 def init(*, folder: Path) -> None:
     """Create a pipeline for a project, or an example.
 
-    Writes pipeline.yaml to FOLDER, by default the current folder. For a Python, conda or Node.js
-    project, the pipeline installs its dependencies and runs its tests. Elsewhere, it is an example
-    with a script, report.py.
+    Writes pipeline.yaml to FOLDER, by default the current folder. For a Python, conda, Node.js,
+    dbt or Make project, the pipeline installs its dependencies and runs its tests. Elsewhere, it is
+    an example with a script, report.py.
 
     \b
     Examples:
@@ -90,6 +94,21 @@ _NODE: Final = (  # lock file, program, install command
 )
 _TEST_NAMES: Final = ("test", "tests", "testing", "dev")
 _TEST_FILES: Final = ("*requirements*.txt", "requirements/*.txt", "test*/requirements.txt")
+_PYTEST_SETTINGS: Final = (  # a file, and what in it says where the tests are
+    ("pytest.ini", r"\[pytest\]"),
+    *(
+        (name, r"(?m)^\s*(?:ini_options\.)?(?:testpaths|python_files)\s*[=:]")
+        for name in ("pyproject.toml", "pytest.toml", "setup.cfg", "tox.ini")
+    ),
+)
+_COLLECTED: Final = re.compile(r"(?:^|/)(?:test_[^/]*|[^/]*_test)\.py$")  # by pytest's defaults
+_NOT_COLLECTED: Final = re.compile(r"(?:^|/)tests\.py$|^test\.py$|^tests?/(?!_|conftest)[^/]+$")
+_PLAIN_TESTS: Final = ("test_*.py", "tests/test_*.py", "test/test_*.py")
+_PACKAGE: Final = re.compile(r"(src/)?([A-Za-z_]\w*)/__init__\.py")
+_MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
+_RULE: Final = re.compile(r"^(\w[^:=#\n]*)::?(?![:=])", re.MULTILINE)
+_NO_NODE_TEST: Final = "no test specified"  # in the failing script that `npm init` writes
+_REPLACE: Final = "  # replace with your command"
 
 
 class Detected(NamedTuple):
@@ -106,7 +125,10 @@ class _Part(NamedTuple):
 
 def pipeline_for(folder: Path) -> Detected | None:
     """None if the folder is no known kind of project."""
-    parts = [part for part in (_python(folder), _node(folder)) if part is not None]
+    declaration = _declaration(folder)
+    dbt = _dbt(folder, declaration)
+    python = declaration and _python(folder, declaration, has_dbt=dbt is not None)
+    parts = [*filter(None, (python, dbt, _node(folder)))] or [*filter(None, [_undeclared(folder)])]
     if not parts:
         return None
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", folder.resolve().name).strip("-._")[:60] or "project"
@@ -124,34 +146,115 @@ def pipeline_for(folder: Path) -> Detected | None:
     return Detected(" and ".join(part.found for part in parts), "\n".join(lines) + "\n")
 
 
-def _python(folder: Path) -> _Part | None:
+def _declaration(folder: Path) -> Declaration | None:
     if not any((folder / name).is_file() for name in DECLARING_FILES):
         return None
     try:
-        declaration = find_declaration(folder, EnvironmentSpec())
+        return find_declaration(folder, EnvironmentSpec())
     except InvalidSpec as error:
         if error.hint:  # a pyproject.toml that only configures tools
             return None
         raise
-    has_tests = any((folder / name).is_dir() for name in ("tests", "test")) or any(
-        folder.glob("test_*.py")
-    )
-    if not has_tests:
-        command = "ls $CONDA_PREFIX/conda-meta" if declaration.kind == "conda" else "pip list"
-        job = ["id: main", "environment: auto", f"command: {command}  # replace with your command"]
-        return _Part(declaration.label, job)
-    return _Part(
-        declaration.label, ["id: test", *_with_pytest(folder, declaration), "command: pytest"]
-    )
+
+
+def _python(folder: Path, declaration: Declaration, *, has_dbt: bool) -> _Part | None:
+    names = (name for name, _ in islice(walk(folder), BUNDLE_FILES_MAX))
+    sources = [name for name in names if name.endswith(".py") and "/." not in f"/{name}"]
+    is_configured = any(re.search(mark, _text(folder / name)) for name, mark in _PYTEST_SETTINGS)
+    tests = [] if is_configured else _tests_among(sources)
+    environment = _environment(declaration)
+    if "manage.py" in sources and not is_configured and "pytest" not in str(declaration.files):
+        job = ["id: test", environment, "command: python manage.py test"]
+    elif tests is not None:
+        # Only `python -m` lets the tests import a project that is not installed.
+        words = ["pytest"] if declaration.is_package else ["python", "-m", "pytest"]
+        command = _scalar(shlex.join([*words, *tests]))
+        job = ["id: test", *_with_pytest(folder, declaration), f"command: {command}"]
+    elif has_dbt:
+        return None
+    elif target := _test_target(folder):
+        job = ["id: test", environment, f"command: make {target}"]
+    else:
+        job = ["id: main", environment, f"command: {_check(sources, declaration)}{_REPLACE}"]
+    return _Part(declaration.label, job)
+
+
+def _tests_among(sources: list[str]) -> list[str] | None:
+    """The arguments with which pytest finds the tests; None if there are none."""
+    if any(map(_COLLECTED.search, sources)):
+        return []
+    return sorted(filter(_NOT_COLLECTED.search, sources)) or None
+
+
+def _check(sources: list[str], declaration: Declaration) -> str:
+    """For a project without tests: a command that fails if its code cannot be loaded."""
+    if not sources:
+        return "ls $CONDA_PREFIX/conda-meta" if declaration.kind == "conda" else "pip list"
+    found = filter(None, map(_PACKAGE.fullmatch, sources))
+    packages = sorted(one[2] for one in found if declaration.is_package or not one[1])
+    imports = f" && python -c 'import {', '.join(packages)}'" if packages else ""
+    return f"python -m compileall -q -x '/[.]' .{imports}"
+
+
+def _environment(declaration: Declaration, *selection: str) -> str:
+    """The field that installs the project, and at a workspace's root also its members."""
+    if declaration.kind != "poetry" and table(declaration.pyproject, "tool", "uv", "workspace"):
+        selection = (*selection, "all_packages: true")
+    return f"environment: {{{', '.join(selection)}}}" if selection else "environment: auto"
+
+
+def _dbt(folder: Path, declaration: Declaration | None) -> _Part | None:
+    if not (folder / "dbt_project.yml").is_file():
+        return None
+    profile = re.search(r"\btype: *[\"']?(\w+)", _text(folder / "profiles.yml"))
+    job = ["id: dbt", *([] if declaration is None else [_environment(declaration)])]
+    if declaration is None or "dbt-" not in str(declaration.files):
+        adapter = f"[dbt-{profile[1]}]" if profile else "[dbt-core]  # add your adapter"
+        job.append(f"requirements: {adapter}")
+    has_packages = any((folder / name).is_file() for name in ("packages.yml", "dependencies.yml"))
+    advice = "" if profile else "  # needs a profiles.yml in this folder"
+    command = "dbt deps && dbt build" if has_packages else "dbt build"
+    return _Part("dbt_project.yml", [*job, f"command: {command}{advice}"])
+
+
+def _undeclared(folder: Path) -> _Part | None:
+    """A project that declares no dependencies: a Makefile, or Python tests."""
+    makefile, target = _makefile(folder), _test_target(folder)
+    tests = next((one for pattern in _PLAIN_TESTS for one in sorted(folder.glob(pattern))), None)
+    if tests is not None and not target:
+        job = ["id: test", "requirements: [pytest]", "command: python -m pytest"]
+        return _Part(str(tests.relative_to(folder)), job)
+    if makefile is None:
+        return None
+    return _Part(makefile.name, [f"id: {target or 'build'}", f"command: make {target}".strip()])
+
+
+def _makefile(folder: Path) -> Path | None:
+    return next((folder / name for name in _MAKEFILES if (folder / name).is_file()), None)
+
+
+def _test_target(folder: Path) -> str:
+    makefile = _makefile(folder)
+    targets = " ".join(_RULE.findall("" if makefile is None else _text(makefile))).split()
+    return next((name for name in ("test", "tests", "check") if name in targets), "")
+
+
+def _text(file: Path) -> str:
+    return file.read_text(errors="replace") if file.is_file() else ""
+
+
+def _scalar(text: str) -> str:
+    """The text as YAML reads it back."""
+    return text if re.fullmatch(r"[\w ./-]+", text) else json.dumps(text)
 
 
 def _with_pytest(folder: Path, declaration: Declaration) -> list[str]:
     """The fields that install the project together with what its tests need."""
-    pyproject = declaration.pyproject
+    pyproject, auto = declaration.pyproject, _environment(declaration)
     if declaration.kind not in ("requirements", "conda"):
         poetry = table(pyproject, "tool", "poetry", "group")
         if "pytest" in table(pyproject, "tool", "poetry", "dev-dependencies"):
-            return ["environment: auto"]
+            return [auto]
         choices = {
             "groups": {**table(pyproject, "dependency-groups"), **poetry},
             "extras": table(pyproject, "project", "optional-dependencies"),
@@ -160,17 +263,17 @@ def _with_pytest(folder: Path, declaration: Declaration) -> list[str]:
             for name in _TEST_NAMES:
                 if "pytest" in str(known.get(name, "")):
                     is_default = (key, name) == ("groups", "dev")
-                    return [f"environment: {'auto' if is_default else f'{{{key}: [{name}]}}'}"]
+                    return [auto if is_default else _environment(declaration, f"{key}: [{name}]")]
     if any(b"pytest" in declaration.files.get(name, b"") for name in _own_lists(declaration)):
-        return ["environment: auto"]
+        return [auto]
     for file in (one for pattern in _TEST_FILES for one in sorted(folder.glob(pattern))):
         data = file.read_bytes()
         if re.search(rb"^pytest", data, re.MULTILINE):
             name = json.dumps(str(file.relative_to(folder)))
             if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
                 return [f"environment: {name}"]
-            return ["environment: auto", f"requirements: {name}"]
-    return ["environment: auto", "requirements: [pytest]"]
+            return [auto, f"requirements: {name}"]
+    return [auto, "requirements: [pytest]"]
 
 
 def _own_lists(declaration: Declaration) -> list[str]:
@@ -188,10 +291,9 @@ def _node(folder: Path) -> _Part | None:
     except ValueError as error:
         raise InvalidSpec(f"{folder / 'package.json'}: {error}") from None
     scripts = table(package, "scripts") if isinstance(package, dict) else {}
-    script = next((name for name in ("test", "build") if name in scripts), "")
+    real = [name for name, text in scripts.items() if _NO_NODE_TEST not in str(text)]
+    script = next((name for name in ("test", "build") if name in real), "")
     key = ", ".join(dict.fromkeys(("package.json", lock)))
-    command = (
-        f"{program} run {script}" if script else "ls node_modules  # replace with your command"
-    )
+    command = f"{program} run {script}" if script else f"ls node_modules{_REPLACE}"
     job = [f"id: {program}-{script or 'main'}", f"setup: {{run: {install}, key: [{key}]}}"]
     return _Part(lock, [*job, f"command: {command}"])

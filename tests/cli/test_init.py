@@ -1,0 +1,81 @@
+"""`titan init` writes the command that checks the project."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from titan.cli.submit.init import pipeline_for
+from titan.pipeline_file.loader import parse_pipeline
+from titan.spec.model import JobSpec
+
+PROJECT = '[project]\nname = "p"\nversion = "1"\n[build-system]\nrequires = []\n'
+TEST = "import lib\ndef test_it(): pass"
+DBT = {"dbt_project.yml": "", "tests/a.sql": "", "profiles.yml": "p:\n  a:\n    type: duckdb"}
+NO_NODE_TEST = (
+    '{"scripts": {"test": "echo \\"Error: no test specified\\" && exit 1", "build": "x"}}'
+)
+
+
+def jobs_for(folder: Path, files: dict[str, str]) -> tuple[JobSpec, ...]:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True, parents=True)
+        (folder / name).write_text(text)
+    detected = pipeline_for(folder)
+    assert detected is not None
+    return parse_pipeline(detected.text.encode(), path=folder / "pipeline.yaml").spec.jobs
+
+
+@pytest.mark.parametrize(
+    ("files", "commands"),
+    [
+        ({"pyproject.toml": PROJECT, "p/tests/test_a.py": ""}, ["pytest"]),
+        ({"pyproject.toml": PROJECT, "p/a_test.py": ""}, ["pytest"]),
+        ({"pyproject.toml": f'{PROJECT}[tool.pytest.ini_options]\ntestpaths = ["t"]'}, ["pytest"]),
+        ({"setup.py": "", "setup.cfg": "[tool:pytest]\ntestpaths = t"}, ["pytest"]),
+        ({"setup.py": "", "tests.py": ""}, ["pytest tests.py"]),
+        ({"setup.py": "", "tests/a b.py": "", "tests/__init__.py": ""}, ["pytest 'tests/a b.py'"]),
+        ({"requirements.txt": "", "manage.py": "", "a/tests.py": ""}, ["python manage.py test"]),
+        ({"requirements.txt": "", "Makefile": "test:\n\tx"}, ["make test"]),
+        ({"requirements.txt": "dbt-duckdb", **DBT}, ["dbt build"]),
+        ({"packages.yml": "", **DBT}, ["dbt deps && dbt build"]),
+        ({"Makefile": "all: a\ncheck lint: all\n\tx"}, ["make check"]),
+        ({"Makefile": "test := 1\nall:\n\tx"}, ["make"]),
+        ({"Makefile": "test:\n\tx", "test/test_a.py": ""}, ["make test"]),
+        ({"Makefile": "all:", "package.json": NO_NODE_TEST}, ["npm run build"]),
+    ],
+)
+def test_the_command_fits_the_project(
+    tmp_path: Path, files: dict[str, str], commands: list[str]
+) -> None:
+    assert [job.shell.decode() for job in jobs_for(tmp_path, files)] == commands
+
+
+def test_dbt_gets_the_adapter_of_its_profile(tmp_path: Path) -> None:
+    (job,) = jobs_for(tmp_path, DBT)
+    assert job.requirements == ("dbt-duckdb",)
+
+
+@pytest.mark.parametrize(
+    ("files", "broken"),
+    [
+        ({"requirements.txt": "", "checks/test_lib.py": TEST}, "raise RuntimeError"),
+        ({"requirements.txt": ""}, "raise RuntimeError"),
+        ({"requirements.txt": "", ".gitignore": "old", "old/test_a.py": "("}, "("),
+    ],
+)
+def test_the_command_fails_only_for_a_broken_source_file(
+    tmp_path: Path, files: dict[str, str], broken: str
+) -> None:
+    (job,) = jobs_for(tmp_path, {**files, "lib/__init__.py": ""})
+    (tmp_path / "old/test_a.py").unlink(missing_ok=True)  # it is not uploaded
+    env = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
+    env["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    for text in ("", broken):
+        (tmp_path / "lib/__init__.py").write_text(text)
+        done = subprocess.run(["bash", "-ec", job.shell], cwd=tmp_path, env=env, check=False)
+        assert bool(done.returncode) == bool(text)
