@@ -23,12 +23,13 @@ BENCH_ARGS ?=
 # What `make test-integrations` installs beside Titan's extras.
 FRAMEWORKS := scikit-learn 'dask[array]'
 
-.PHONY: help compiled demo test test-fast test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb screenshots bench clean
+.PHONY: help compiled demo test test-fast test-load test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
-	@echo "make test    all tests that need no special server (PYTEST_ARGS='-k word' to choose)"
+	@echo "make test    all tests that need no special server or idle machine (PYTEST_ARGS='-k word' to choose)"
 	@echo "make test-fast  the pure packages, without their long property tests"
+	@echo "make test-load  100,000 jobs and 2,000 connections do not move the leader; needs an idle machine"
 	@echo "make test-integrations  tests against real servers, joblib, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 FILE_SEEDS=30 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
@@ -75,6 +76,9 @@ test-fast: JOBS = $(shell nproc)
 test-fast: $(STAMP) compiled
 	$(PYTEST) -m 'not slow' --ignore tests/fsm/test_properties.py \
 		tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)
+
+test-load: $(STAMP) compiled
+	$(BIN)/python -m pytest tests/load $(PYTEST_ARGS)
 
 test-integrations: $(STAMP) compiled
 	@echo "These tests start real servers on loopback. They need these programs on the PATH:"

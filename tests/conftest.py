@@ -7,7 +7,6 @@ No example has a deadline, since a busy machine is no defect.
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import os
 import shutil
@@ -43,7 +42,6 @@ settings.load_profile("fuzz" if "TITAN_EXAMPLES" in os.environ else "test")
 
 # A parallel run starts these first, so that it does not end with one process working alone.
 LONGEST = ("tests/sim/test_sim.py", "tests/examples/", "tests/browser/", "tests/chaos/")
-ALONE = "tests/load/"  # these assert that the leader stays, so each has the machine to itself
 
 
 @pytest.fixture
@@ -102,28 +100,14 @@ def pytest_make_collect_report(collector):
 
 
 def pytest_collection_modifyitems(config, items):
-    """Orders the files of a parallel run. Those that run alone come last, when there is little to wait for.
+    """Orders the files of a parallel run, the longest first.
 
     Sorting the others by name mixes the folders, so files that compute run beside files that wait.
     """
 
     def rank(item):
         places = (n for n, prefix in enumerate(LONGEST) if item.nodeid.startswith(prefix))
-        return item.nodeid.startswith(ALONE), next(places, len(LONGEST)), item.path.name, item.path
+        return next(places, len(LONGEST)), item.path.name, item.path
 
     if hasattr(config, "workerinput"):
         items.sort(key=rank)
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_protocol(item):
-    """Gives the tests in `ALONE` the whole machine in a parallel run."""
-    if not hasattr(item.config, "workerinput"):
-        return (yield)
-    folder = Path(item.config.option.basetemp).parent
-    is_alone = item.nodeid.startswith(ALONE)
-    with open(folder / "machine.lock", "a") as machine:
-        with open(folder / "queue.lock", "a") as queue:  # nobody overtakes a test that waits
-            fcntl.flock(queue, fcntl.LOCK_EX)
-            fcntl.flock(machine, fcntl.LOCK_EX if is_alone else fcntl.LOCK_SH)
-        return (yield)

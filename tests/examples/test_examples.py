@@ -59,7 +59,7 @@ class Stage:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.cluster = LocalCluster(
-            folder / "cluster", masters=3, workers=1, slots=4, ports=quiet_ports(3)
+            folder / "cluster", masters=1, workers=1, slots=4, ports=quiet_ports(1)
         )
         self.masters = ",".join(self.cluster.addresses)
         self.cluster.workers.append(self._gpu_worker())

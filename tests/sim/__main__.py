@@ -21,7 +21,7 @@ def main() -> int:
     parser.add_argument("--at-once", type=int, default=os.cpu_count() or 1, help="[all cores]")
     parser.add_argument("--trace", type=Path, help="write everything that happens in one seed")
     parser.add_argument(
-        "--break", dest="broken", default="", help="one of tests/sim/breaks.py, or all"
+        "--break", dest="broken", default="", help="of tests/sim/breaks.py, comma separated, or all"
     )
     parser.add_argument("--faults", default="", help="only these, comma separated [as drawn]")
     parser.add_argument("--until-violated", action="store_true", help="stop at the first one")
@@ -30,12 +30,16 @@ def main() -> int:
     given = parser.parse_args()
     reexec(["-m", "tests.sim", *sys.argv[1:]])
     faults = tuple(filter(None, given.faults.split(",")))
-    if given.broken and not faults:
-        from tests.sim.breaks import FAULTS
-
-        faults = FAULTS.get(given.broken, ())
     if given.broken == "all":
         return _try_breaks(given)
+    return max([_simulate(given, broken, faults) for broken in given.broken.split(",")])
+
+
+def _simulate(given: argparse.Namespace, broken: str, faults: tuple[str, ...]) -> int:
+    if broken and not faults:
+        from tests.sim.breaks import FAULTS
+
+        faults = FAULTS.get(broken, ())
     if given.trace is not None:
         reports = [run_apart(given.first, seconds=given.seconds, trace=given.trace, faults=faults)]
     else:
@@ -44,7 +48,7 @@ def main() -> int:
         for report in run_many(
             seeds,
             seconds=given.seconds,
-            broken=given.broken,
+            broken=broken,
             faults=faults,
             at_once=given.at_once,
         ):
@@ -52,7 +56,7 @@ def main() -> int:
             if given.json:
                 print(as_json(report), flush=True)  # noqa: T201
             if report.violations:
-                _show(report, given)
+                _show(report, given, broken)
                 if given.until_violated:
                     break
     for name, value in summary(reports).items():
@@ -104,12 +108,12 @@ def _try_directed(name: str, test: str) -> str:
     return failed[0].split(" ")[1] if done.returncode == 1 and failed else "NOTHING"
 
 
-def _show(report: object, given: argparse.Namespace) -> None:
+def _show(report: object, given: argparse.Namespace, broken: str) -> None:
     seed, violations, recent = report.seed, report.violations, report.recent  # type: ignore[attr-defined]
     lines = [f"seed {seed}: {len(violations)} violations", *recent[-40:], *violations]
     again = f"--first {seed} --seeds 1 --seconds {given.seconds}"
     again += f" --faults {given.faults}" if given.faults else ""
-    again += f" --break {given.broken}" if given.broken else ""
+    again += f" --break {broken}" if broken else ""
     lines.append(f"again: .venv/bin/python -m tests.sim {again}")
     print("\n".join(lines), flush=True)  # noqa: T201
 

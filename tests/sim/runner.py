@@ -32,6 +32,7 @@ class Report(msgspec.Struct, kw_only=True):
     """What one seed came to."""
 
     seed: int
+    broken: str = ""
     digest: str = ""
     virtual_s: float = 0.0
     real_s: float = 0.0
@@ -99,6 +100,7 @@ def run_seed(
     guards, happened = world.counters()
     return Report(
         seed=seed,
+        broken=broken,
         digest=world.trace.digest,
         virtual_s=world.loop.now,
         healed_s=world.loop.now - healed_at,

@@ -53,32 +53,36 @@ def test_a_seed_repeats_itself_byte_for_byte_in_another_process() -> None:
     assert len({report["digest"] for report in again}) == 4
 
 
-@pytest.mark.timeout(400)
-@pytest.mark.parametrize(
-    ("name", "noticed_by"),
-    [
-        ("early-answers", ""),  # a key, or a run: what somebody asks for first
-        ("stale-reads", "I1"),
-        ("files-once", "I7"),
-        ("runs-again", ""),  # I4, or I3 when both of them commit
-        ("results-once", "I7"),
-        ("masters-differ", "I8"),
-        ("unfenced-writes", "I4"),
-        ("shared-names", "I12"),
-        ("crowded-locks", "I4"),
-        ("repeated-tokens", "I4"),
-        ("partial-commits", "I3"),
-        ("unfenced-commits", "I4"),
-        ("foreign-dispatch", "I5"),
-        ("stale-results", "I3"),
-        ("no-sync", ""),  # which invariant goes first depends on what the power cut took
-    ],
-)
-def test_a_product_broken_on_purpose_is_noticed(name: str, noticed_by: str) -> None:
-    """Those that a few seeds find; `make mutants` tries all."""
-    found = reports(
-        "--break", name, "--first", "1", "--seeds", "30", "--seconds", "5", "--until-violated"
-    )
-    violations = found[-1]["violations"]
-    assert violations, f"{len(found)} seeds did not notice {name}"
-    assert any(noticed_by in violation for violation in violations), violations
+# The breaks that a few seeds find, and the invariant that notices each; `make mutants` tries all.
+NOTICED_BY = {
+    "early-answers": "",  # a key, or a run: what somebody asks for first
+    "stale-reads": "I1",
+    "files-once": "I7",
+    "runs-again": "",  # I4, or I3 when both of them commit
+    "results-once": "I7",
+    "masters-differ": "I8",
+    "unfenced-writes": "I4",
+    "shared-names": "I12",
+    "crowded-locks": "I4",
+    "repeated-tokens": "I4",
+    "partial-commits": "I3",
+    "unfenced-commits": "I4",
+    "foreign-dispatch": "I5",
+    "stale-results": "I3",
+    "no-sync": "",  # which invariant goes first depends on what the power cut took
+}
+
+
+@pytest.fixture(scope="module")
+def last_violations() -> dict[str, list[str]]:
+    """One process tries all breaks, because its start costs as much as a seed."""
+    seeds = ("--first", "1", "--seeds", "30", "--seconds", "5", "--until-violated")
+    found = reports("--break", ",".join(NOTICED_BY), *seeds)
+    return {report["broken"]: report["violations"] for report in found}
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", NOTICED_BY)
+def test_a_product_broken_on_purpose_is_noticed(last_violations, name: str) -> None:
+    violations = last_violations[name]
+    assert any(NOTICED_BY[name] in violation for violation in violations), violations
