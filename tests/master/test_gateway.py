@@ -33,8 +33,7 @@ from titan.master.leader.proposer import Proposer
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
 from titan.master.wiring import Master
-from titan.security.permissions import MESSAGES
-from titan.wire.messages import Message, PutBlob, Read, ReadDone, Write, WriteDone
+from titan.wire.messages import KINDS, Enroll, Message, PutBlob, Read, ReadDone, Write, WriteDone
 
 WRITE = Write(client="c", request=1, floor=1, command=encode_command(KvPut(key="k", value=b"v")))
 READ = Read(query=msgspec.msgpack.encode(KvGet(key="k")))
@@ -210,7 +209,8 @@ async def test_a_request_at_the_new_leader_goes_on_as_soon_as_its_epoch_is_open(
 @pytest.mark.parametrize("tls", [False, True])
 async def test_every_request_has_a_route_whose_handler_takes_it(tmp_path: Path, tls: bool) -> None:
     gateway = Master(MasterConfig(data_dir=tmp_path, tls=tls)).connections.gateway
-    assert MESSAGES.keys() <= {kind.__name__ for kind in (*gateway.calls, *gateway.channels)}
+    declared = {kind for kind in KINDS if "rules" in vars(kind)}
+    assert declared == {*gateway.calls, *gateway.channels} - {Enroll, Read, Write}
     for table, arguments in ((gateway.calls, [None]), (gateway.channels, [None, None])):
         for kind, route in table.items():
             caller = {"caller": None} if route.takes_caller else {}

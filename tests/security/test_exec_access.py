@@ -10,7 +10,7 @@ from titan.errors import AccessDenied
 from titan.fsm.state.security import User
 from titan.master import rights
 from titan.master.exec_relay import authorize
-from titan.security.permissions import MESSAGES, ROLES, JobScope
+from titan.security.permissions import ROLES, JobScope
 from titan.spec.scopes import read_scopes
 from titan.wire.messages import Exec
 
@@ -56,7 +56,7 @@ def test_exec_needs_ownership_the_operator_role_or_a_grant(name, role, how, is_a
 
 
 def test_viewers_cannot_exec():
-    assert MESSAGES["Exec"] not in ROLES["viewer"]
+    assert Exec.rules.right not in ROLES["viewer"]
 
 
 def test_a_reconstruction_is_guarded_like_its_original():

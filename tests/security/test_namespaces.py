@@ -22,8 +22,8 @@ from tests.fsm.furniture import furniture
 from tests.security.samples import sample
 from tests.security.test_permissions import (
     COMMANDS,
-    MESSAGES,
     QUERIES,
+    REQUESTS,
     ROOT,
     ROUTES,
     Place,
@@ -115,9 +115,9 @@ def test_wrong_roles_are_refused(text: str) -> None:
 
 
 def test_every_message_of_a_submitter_has_a_namespace_or_needs_none() -> None:
-    for name, right in p.MESSAGES.items():
-        if right in p.ROLES["submitter"]:
-            assert issubclass(MESSAGES[name], Scoped) or name in p.ANYWHERE, name
+    for name, kind in REQUESTS.items():
+        if kind.rules.right in p.ROLES["submitter"]:
+            assert issubclass(kind, Scoped) or kind.rules.in_any_namespace, name
 
 
 @pytest.mark.parametrize(("owner", "other"), [("", "b"), ("a", "default")])
@@ -129,7 +129,9 @@ async def test_no_request_is_served_without_a_right_there(
     asked |= {
         name: Read(query=msgspec.msgpack.encode(sample(kind))) for name, kind in QUERIES.items()
     }
-    asked |= {name: sample(MESSAGES[name]) for name in p.MESSAGES if name not in p.ANYWHERE}
+    asked |= {
+        name: sample(kind) for name, kind in REQUESTS.items() if not kind.rules.in_any_namespace
+    }
     del asked["namespaces"]
     admin = await furnish(place, owner, other=other)
     stranger = await place.dial("client", "operator")

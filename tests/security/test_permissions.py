@@ -84,11 +84,12 @@ MESSAGES = {
     for name, kind in vars(messages).items()
     if isinstance(kind, type) and issubclass(kind, Message) and kind is not Message
 }
+REQUESTS = {name: kind for name, kind in MESSAGES.items() if "rules" in vars(kind)}
 ROUTES = {f"{one.method} {one.path}": one for one in ENDPOINTS if one.permission}
 
 
 def test_every_request_message_needs_a_right() -> None:
-    assert set(MESSAGES) - NO_QUESTIONS == set(p.MESSAGES)
+    assert set(MESSAGES) - NO_QUESTIONS == set(REQUESTS)
 
 
 def test_the_documentation_shows_the_table() -> None:
@@ -245,9 +246,9 @@ async def test_a_master_lets_each_role_do_what_the_table_says(place: Place) -> N
         for name, kind in QUERIES.items():
             query = msgspec.msgpack.encode(sample(kind))
             await ask(name, Read(query=query), may=kind.permission.right in rights)
-        for name in in_order(p.MESSAGES):
+        for name in in_order(REQUESTS):
             message = sample(MESSAGES[name], **known)
-            await ask(name, message, may=p.MESSAGES[name] in rights)
+            await ask(name, message, may=message.rules.right in rights)
         for name in in_order(COMMANDS):
             permission = COMMANDS[name].rules.permission
             may = bool(permission.job) if role == JOB else permission.right in rights

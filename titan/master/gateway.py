@@ -1,4 +1,4 @@
-"""Gets a request of a client or of another master to where it is served, as its `Route` says.
+"""Gets a request of a client or of another master to where it is served, as its `rules` say.
 
 The gateway knows no topic: `request_routes.py` has the table. The master that a client reaches checks
 its permissions, and the leader believes what another master forwards.
@@ -19,15 +19,7 @@ from titan.errors import AccessDenied, ProtocolError, TitanError, Unavailable
 from titan.master import namespaces, worker_access
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
-from titan.security.permissions import (
-    ACTIONS,
-    ANYWHERE,
-    EVERYBODY,
-    MESSAGES,
-    NOBODY,
-    Principal,
-    need,
-)
+from titan.security.permissions import EVERYBODY, Principal, need
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
@@ -65,13 +57,12 @@ class Feature(NamedTuple):
 class Route:
     """How one type of request is served. `serve` gets the request, and its channel if it has one.
 
-    It returns an awaitable. A call with neither `at_leader` nor `catches_up` may return the reply itself.
+    It returns an awaitable. A call that needs neither the leader nor `catches_up` may return the reply.
     """
 
     serve: Callable[..., Any]
     _: KW_ONLY
     takes_caller: bool = False  # `serve` also gets `caller`
-    at_leader: bool = False  # a follower forwards it
     catches_up: bool = False  # served here, once all that was committed before is applied
     is_signed: bool = False  # its `who` becomes the proved name, for the audit log
     only_masters: str = ""  # completes the refusal of others: "only masters can …"
@@ -90,17 +81,17 @@ class Gateway:
 
     def admit(self, message: Message, by: Principal) -> Message:
         """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
-        name = type(message).__name__
+        rules = message.rules
         if by.worker:
-            if name not in worker_access.REQUESTS:
+            if not rules.for_workers:
                 raise worker_access.denied(by)
             return message
-        if name in ANYWHERE:
+        if rules.in_any_namespace:
             by = by.anywhere() if by.namespaces else by
         elif isinstance(message, Scoped):
             message, by = namespaces.admit(self.replica.state, message, by, about=message)
         if by is not EVERYBODY:
-            need(by, MESSAGES.get(name, NOBODY), what=ACTIONS.get(name, f"request {name}"))
+            need(by, rules.right, what=rules.action or f"request {type(message).__name__}")
         return message
 
     def call(self, message: Message, caller: Caller = LOCAL) -> Reply:
@@ -112,7 +103,7 @@ class Gateway:
         serve: Callable[[Message], Awaitable[Message]] = route.serve
         if route.takes_caller:
             serve = partial(route.serve, caller=caller)
-        if route.at_leader:
+        if message.rules.at_leader:
             return self.forwarding.at_leader(message, serve, forwarded=caller.forwarded)
         return self._caught_up(message, serve, caller) if route.catches_up else serve(message)
 
@@ -141,7 +132,7 @@ class Gateway:
         serve: Callable[[Message, Stream], Awaitable[Message]] = route.serve
         if route.takes_caller:
             serve = partial(route.serve, caller=caller)
-        if route.at_leader:
+        if message.rules.at_leader:
             return await self.forwarding.relay(message, channel, serve, forwarded=caller.forwarded)
         if route.catches_up:
             await self.forwarding.catch_up(forwarded=caller.forwarded)

@@ -1,6 +1,6 @@
-"""The table of the gateway: who serves each request of a client or of another master, and where.
+"""The table of the gateway: which part serves each request of a client or of another master.
 
-`MESSAGES` in `titan/security/permissions.py` says who may send each.
+The `rules` of a request say who may send it, and whether the leader serves it.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
     blobs = BlobRequests(replica, forwarding, master.blobs, ledger, master.files, master.storage)
     security = master.security
     sign_ins = security.sign_ins if security else None
-    order = partial(Route, at_leader=True, is_signed=True)  # carried out by the leader, and audited
+    order = partial(Route, is_signed=True)  # audited
     change_secrets = order(master.secrets.serve, commits=FinishRotation(key=""))
     share_keys = Route(master.keys.serve, takes_caller=True, only_masters="request keys")
-    report_object = Route(ledger.record, at_leader=True, only_masters="report objects")
+    report_object = Route(ledger.record, only_masters="report objects")
     calls: Routes = {
         wire.Write: Route(master.writes.write, takes_caller=True),
         wire.Read: Route(reads.read, takes_caller=True),
-        wire.ExplainJob: Route(reads.explain, at_leader=True),
+        wire.ExplainJob: Route(reads.explain),
         wire.DescribeJob: Route(reads.describe, catches_up=True),
         wire.AskFleet: Route(reads.tell_fleet),
         wire.GetStorage: Route(reads.usage, takes_caller=True),
@@ -58,7 +58,7 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         ),
         wire.BlobMissing: Route(blobs.missing, takes_caller=True),
         wire.BlobOffset: Route(blobs.offset, takes_caller=True),
-        wire.BlobStored: Route(ledger.stored, at_leader=True, only_masters="report their blobs"),
+        wire.BlobStored: Route(ledger.stored, only_masters="report their blobs"),
         wire.StartObject: Route(blobs.put_object, takes_caller=True),
         wire.FinishObject: Route(blobs.put_object, takes_caller=True),
         wire.ProbeBucket: Route(partial(probe, master.blobs.objects), catches_up=True),
@@ -68,14 +68,14 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         wire.AddMaster: order(members.add),
         wire.RemoveMaster: order(members.remove),
         wire.TransferLeadership: order(members.transfer),
-        wire.TakeSnapshot: Route(members.take_snapshot, at_leader=True),
+        wire.TakeSnapshot: Route(members.take_snapshot),
         wire.PutSecret: change_secrets,
         wire.RotateSecrets: change_secrets,
         wire.GetRingKeys: share_keys,
         wire.KeepRingKeys: share_keys,
         wire.CheckKeyring: Route(master.secrets.check, takes_caller=True, catches_up=True),
         wire.WhoAmI: Route(who_am_i, takes_caller=True),
-        wire.PutSignIn: Route(lambda put: need_sign_ins(sign_ins).put(put), is_signed=True),
+        wire.PutSignIn: order(lambda put: need_sign_ins(sign_ins).put(put)),
         wire.ReplaceAuthority: Route(_without_authority),
     }
     if security is not None:
@@ -104,10 +104,10 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         wire.Follow: Route(reads.watches.follows.serve, catches_up=True),
         wire.GetBlob: Route(blobs.get, takes_caller=True),
         wire.PutBlob: Route(blobs.put, takes_caller=True),
-        wire.ReadLog: Route(logs.read, at_leader=True),
-        wire.GetSnapshot: Route(members.send_snapshot, at_leader=True),
+        wire.ReadLog: Route(logs.read),
+        wire.GetSnapshot: Route(members.send_snapshot),
         wire.Exec: Route(execs.exec, takes_caller=True),
-        wire.FetchLeftFiles: Route(execs.fetch_left_files, at_leader=True),
+        wire.FetchLeftFiles: Route(execs.fetch_left_files),
     }
     return Gateway(replica, forwarding, calls=calls, channels=channels)
 

@@ -32,16 +32,6 @@ from titan.wire.messages import AttemptEnded, GetBlob, Message, Register
 if TYPE_CHECKING:
     from titan.master.blobs.access import BlobAccess
 
-REQUESTS: Final = (
-    "GetCluster",
-    "WhoAmI",
-    "GetBlob",
-    "BlobMissing",
-    "BlobOffset",
-    "PutBlob",
-    "StartObject",
-    "FinishObject",
-)
 _DOCTOR_QUERIES: Final = (ListWorkers, ListChannels, ListBackupPlans, ListStorageLocations)
 
 

@@ -2,7 +2,8 @@
 
 A right is `view` (look), `submit` (start and change runs, write keys and files), `operate` (workers, pools,
 budgets, services of others), `admin` (who is let in, the masters themselves). A role has its own right and
-those before it. Commands, queries and endpoints declare their own permission (`titan/api/rules.py`).
+those before it. Commands, queries and endpoints declare their own permission (`titan/api/rules.py`), and so
+do wire requests (`RequestRules`).
 """
 
 from __future__ import annotations
@@ -34,57 +35,6 @@ ROLES: Final[dict[str, frozenset[str]]] = {
 OWN: Final = "own"  # what is its attempt's, and what all share
 OWN_RUN: Final = "own_run"  # to its own run, and to those that jobs of it have submitted
 START: Final = "start"  # if whoever has submitted its run may
-
-
-# The right that each wire request needs. For `Write` and `Read`, their command or query decides.
-MESSAGES: Final = {
-    **dict.fromkeys(("ExplainJob", "ReadLog", "GetBlob", "WatchRun", "Follow"), VIEW),
-    **dict.fromkeys(("WatchKeys", "GetCluster", "AskFleet", "GetStorage", "WhoAmI"), VIEW),
-    **dict.fromkeys(("BlobMissing", "BlobOffset", "PutBlob"), SUBMIT),
-    **dict.fromkeys(("StartObject", "FinishObject"), SUBMIT),
-    **dict.fromkeys(("Exec", "DescribeJob"), SUBMIT),  # see also `titan/master/exec_relay.py`
-    **dict.fromkeys(("PutSecret", "RotateSecrets", "AskEnvironments"), OPERATE),
-    **dict.fromkeys(("PutSignIn", "AddMaster", "RemoveMaster"), ADMIN),
-    **dict.fromkeys(("TransferLeadership", "ReplaceAuthority", "TakeSnapshot"), ADMIN),
-    **dict.fromkeys(("GetSnapshot", "ProbeBucket"), ADMIN),
-    **dict.fromkeys(("CheckKeyring", "FetchLeftFiles"), VIEW),
-    **dict.fromkeys(("BlobStored", "GetRingKeys", "KeepRingKeys"), NOBODY),
-    **dict.fromkeys(("ObjectStored", "ObjectDamaged"), NOBODY),
-}
-# What a refusal calls a request that a person's command sends.
-ACTIONS: Final = {
-    "Exec": "run commands in jobs",
-    "DescribeJob": "check out jobs",
-    "ExplainJob": "see why jobs wait",
-    "ReadLog": "read logs",
-    "GetBlob": "download files",
-    "WatchKeys": "watch the store",
-    "GetStorage": "see storage usage",
-    "PutSecret": "set secrets",
-    "RotateSecrets": "rotate secrets",
-    "AskEnvironments": "manage environments",
-    "PutSignIn": "configure SSO",
-    "ReplaceAuthority": "rotate the certificate authority",
-    "ProbeBucket": "configure object storage",
-    **dict.fromkeys(("WatchRun", "Follow"), "follow runs"),
-    **dict.fromkeys(("GetCluster", "AskFleet"), "see the cluster"),
-    **dict.fromkeys(("BlobMissing", "BlobOffset", "PutBlob"), "upload files"),
-    **dict.fromkeys(("StartObject", "FinishObject"), "upload files"),
-    **dict.fromkeys(("AddMaster", "RemoveMaster", "TransferLeadership"), "manage masters"),
-    **dict.fromkeys(("TakeSnapshot", "GetSnapshot"), "take snapshots"),
-}
-# A role in any namespace is enough for these: they reveal no namespace.
-ANYWHERE: Final = (
-    "CheckKeyring",
-    "GetCluster",
-    "WhoAmI",
-    "GetBlob",
-    "BlobMissing",
-    "BlobOffset",
-    "PutBlob",
-    "StartObject",
-    "FinishObject",
-)
 
 
 class JobScope(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import ClassVar, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -15,8 +15,21 @@ ROLE_MASTER: Final = "master"  # requests forwarded by another master
 ROLE_JOINER: Final = "joiner"  # has a token and no certificate yet
 
 
+class RequestRules(NamedTuple):
+    """Who may send a request to a master, and where it is served. Enforced by `titan/master/gateway.py`."""
+
+    right: Literal["view", "submit", "operate", "admin", "nobody"]  # of `security/permissions.py`
+    action: str = ""  # completes a refusal: "alice may not …"
+    at_leader: bool = False  # a follower forwards it
+    in_any_namespace: bool = False  # a role in any namespace is enough: it reveals none
+    for_workers: bool = False  # a worker's certificate, which has no role, is enough
+
+
 class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="."):
     """Base of everything that travels."""
+
+    # Closed unless a request says otherwise. For `Write` and `Read`, their command or query decides.
+    rules: ClassVar[RequestRules] = RequestRules("nobody")
 
 
 class Scoped(Message, frozen=True, kw_only=True, omit_defaults=True):

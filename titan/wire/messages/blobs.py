@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from titan.ids import Digest
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, RequestRules
 
 
 class BlobMissing(Message, frozen=True, kw_only=True, tag="blob.missing"):
     """Call → `BlobList` of those digests that the cluster does not hold."""
+
+    rules = RequestRules("submit", "upload files", in_any_namespace=True, for_workers=True)
 
     digests: tuple[Digest, ...]
 
@@ -20,6 +22,8 @@ class BlobList(Message, frozen=True, kw_only=True, tag="blob.list"):
 
 class BlobOffset(Message, frozen=True, kw_only=True, tag="blob.offset"):
     """Call → `BlobAt`: from where on this master needs the blob. `after` as in `PutBlob`."""
+
+    rules = RequestRules("submit", "upload files", in_any_namespace=True, for_workers=True)
 
     digest: Digest
     size: int
@@ -51,6 +55,8 @@ class PutBlob(Message, frozen=True, kw_only=True, tag="blob.put"):
     blobs of such a group are small, distinct and sent whole.
     """
 
+    rules = RequestRules("submit", "upload files", in_any_namespace=True, for_workers=True)
+
     digest: Digest
     size: int
     replica: bool = False
@@ -62,6 +68,8 @@ class PutBlob(Message, frozen=True, kw_only=True, tag="blob.put"):
 
 class BlobStored(Message, frozen=True, kw_only=True, tag="blob.stored"):
     """Call, of a master to the leader → `Ok`, once it is committed that these masters hold the blob."""
+
+    rules = RequestRules("nobody", at_leader=True)
 
     digest: Digest
     size: int
@@ -75,6 +83,8 @@ class GetBlob(Message, frozen=True, kw_only=True, tag="blob.get"):
 
     `direct`: if the blob is in object storage, send nothing and end with `ObjectSpan`.
     """
+
+    rules = RequestRules("view", "download files", in_any_namespace=True, for_workers=True)
 
     digest: Digest
     offset: int = 0

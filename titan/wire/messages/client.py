@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Message, Scoped
+from titan.wire.messages.base import Message, RequestRules, Scoped
 
 
 class Write(Scoped, frozen=True, kw_only=True, tag="write"):
@@ -57,6 +57,8 @@ class ReadDone(Message, frozen=True, kw_only=True, tag="read.done"):
 class ExplainJob(Scoped, frozen=True, kw_only=True, tag="job.explain"):
     """Call → `JobExplained`, by the leader, whose planner it asks. Without a run: of the newest one."""
 
+    rules = RequestRules("view", "see why jobs wait", at_leader=True)
+
     job: str
     run: RunId = RunId("")
 
@@ -74,6 +76,8 @@ class AskFleet(Scoped, frozen=True, kw_only=True, tag="fleet.ask"):
     Not for clusters of version 1: an older master does not know the question.
     """
 
+    rules = RequestRules("view", "see the cluster")
+
     whole: bool = False  # with the runs and the workers themselves; an older master leaves them out
     run: RunId = RunId("")  # whose jobs to tell as well
 
@@ -87,6 +91,8 @@ class FleetSeen(Message, frozen=True, kw_only=True, tag="fleet.seen"):
 class GetStorage(Scoped, frozen=True, kw_only=True, tag="storage.ask"):
     """Call → `ReadDone` with a list of `titan.api.storage.StorageView`."""
 
+    rules = RequestRules("view", "see storage usage")
+
     since: ClassVar[int] = 7
     is_fresh: bool = False  # measure again first
     stale: bool = False  # this master's own measurement, which needs no leader
@@ -94,6 +100,8 @@ class GetStorage(Scoped, frozen=True, kw_only=True, tag="storage.ask"):
 
 class WatchRun(Scoped, frozen=True, kw_only=True, tag="watch.run"):
     """Channel → `RunUpdate` pieces, the first at once with everything; ends with `Ok` when it is over."""
+
+    rules = RequestRules("view", "follow runs")
 
     run: RunId
     jobs: bool = True  # also tell which jobs changed
@@ -123,6 +131,8 @@ class WatchKeys(Scoped, frozen=True, kw_only=True, tag="watch.kv"):
     the changes after that log index, it sends those instead of what is there.
     """
 
+    rules = RequestRules("view", "watch the store")
+
     prefix: str
     after: int = -1
 
@@ -145,6 +155,8 @@ class KeysMark(Message, frozen=True, kw_only=True, tag="kv.mark"):
 
 class Follow(Scoped, frozen=True, kw_only=True, tag="follow"):
     """Channel → `FollowUpdate` pieces: the answer to a question now, and whenever it is another."""
+
+    rules = RequestRules("view", "follow runs")
 
     query: bytes  # KvGet, GetClaim, GetStream, CountReturns or PeekSignal of titan.api.queries, msgpack
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from titan.wire.messages.base import MasterInfo, Message
+from titan.wire.messages.base import MasterInfo, Message, RequestRules
 
 
 class GetCluster(Message, frozen=True, kw_only=True, tag="cluster.get"):
     """Call → `ClusterInfo`, as the asked master sees it."""
+
+    rules = RequestRules("view", "see the cluster", in_any_namespace=True, for_workers=True)
 
 
 class ClusterInfo(Message, frozen=True, kw_only=True, tag="cluster.info"):
@@ -22,12 +24,16 @@ class ClusterInfo(Message, frozen=True, kw_only=True, tag="cluster.info"):
 class AddMaster(Message, frozen=True, kw_only=True, tag="master.add"):
     """Call → `Ok` once a master that was started with --join is let in to learn; idempotent."""
 
+    rules = RequestRules("admin", "manage masters", at_leader=True)
+
     address: str
     who: str = ""  # who orders it, as declared
 
 
 class RemoveMaster(Message, frozen=True, kw_only=True, tag="master.remove"):
     """Call → `Ok` once the removal is committed; the leader hands over before it is removed."""
+
+    rules = RequestRules("admin", "manage masters", at_leader=True)
 
     address: str
     who: str = ""
@@ -36,12 +42,16 @@ class RemoveMaster(Message, frozen=True, kw_only=True, tag="master.remove"):
 class TransferLeadership(Message, frozen=True, kw_only=True, tag="leader.transfer"):
     """Call → `LeaderNamed`. To `address`, or to whoever has caught up most when it is ""."""
 
+    rules = RequestRules("admin", "manage masters", at_leader=True)
+
     address: str = ""
     who: str = ""
 
 
 class ReplaceAuthority(Message, frozen=True, kw_only=True, tag="master.authority"):
     """Call → `Ok` once another authority signs certificates; a repeat changes nothing."""
+
+    rules = RequestRules("admin", "rotate the certificate authority", at_leader=True)
 
     since: ClassVar[int] = 4
     replaces: str  # the digest of the one that signs
@@ -58,9 +68,13 @@ class LeaderNamed(Message, frozen=True, kw_only=True, tag="leader.named"):
 class TakeSnapshot(Message, frozen=True, kw_only=True, tag="snapshot.take"):
     """Call → `SnapshotTaken`: the leader writes one now."""
 
+    rules = RequestRules("admin", "take snapshots", at_leader=True)
+
 
 class GetSnapshot(Message, frozen=True, kw_only=True, tag="snapshot.get"):
     """Channel → the bytes of a snapshot that the leader takes now; ends with `SnapshotTaken`."""
+
+    rules = RequestRules("admin", "take snapshots", at_leader=True)
 
 
 class SnapshotTaken(Message, frozen=True, kw_only=True, tag="snapshot.taken"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, RequestRules
 
 
 class AskEnvironments(Message, frozen=True, kw_only=True, tag="environments.ask"):
@@ -13,6 +13,8 @@ class AskEnvironments(Message, frozen=True, kw_only=True, tag="environments.ask"
     With `remove`, workers delete the environments whose id starts with one of these prefixes, and the
     answer lists those. `worker`: an id or a name; "" for all.
     """
+
+    rules = RequestRules("operate", "manage environments", at_leader=True)
 
     since: ClassVar[int] = 7
     remove: tuple[str, ...] = ()

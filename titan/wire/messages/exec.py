@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Scoped
+from titan.wire.messages.base import RequestRules, Scoped
 
 
 class Terminal(msgspec.Struct, frozen=True):
@@ -25,6 +25,8 @@ class Exec(Scoped, frozen=True, kw_only=True, tag="exec"):
     the job. `attaches`: the session is the standard streams of an interactive job instead.
     The same `session` again continues it; with `is_resumed`, it is never started.
     """
+
+    rules = RequestRules("submit", "run commands in jobs")
 
     since: ClassVar[int] = 7
     run: RunId
@@ -51,6 +53,8 @@ class Exec(Scoped, frozen=True, kw_only=True, tag="exec"):
 
 class DescribeJob(Scoped, frozen=True, kw_only=True, tag="job.describe"):
     """Call → the `RunAttempt` that a worker got for `attempt` (0: would get now), without secrets."""
+
+    rules = RequestRules("submit", "check out jobs")
 
     since: ClassVar[int] = 7
     run: RunId

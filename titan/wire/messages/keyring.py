@@ -9,11 +9,13 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, RequestRules
 
 
 class GetRingKeys(Message, frozen=True, kw_only=True, tag="keyring.get"):
     """Call, of a master to another → `RingKeys` besides those in `known`, as `Keyring.labels`."""
+
+    rules = RequestRules("nobody")
 
     known: tuple[str, ...] = ()
 
@@ -30,6 +32,8 @@ class RingKeys(Message, frozen=True, kw_only=True, tag="keyring.keys"):
 class KeepRingKeys(Message, frozen=True, kw_only=True, tag="keyring.keep"):
     """Call, of a master to another → `Ok` once the keys are durable there."""
 
+    rules = RequestRules("nobody")
+
     keys: bytes
 
     def __repr__(self) -> str:
@@ -38,6 +42,8 @@ class KeepRingKeys(Message, frozen=True, kw_only=True, tag="keyring.keep"):
 
 class CheckKeyring(Message, frozen=True, kw_only=True, tag="keyring.check"):
     """Call, of a client → `KeyringChecked`. The master tries to decrypt every secret."""
+
+    rules = RequestRules("view", in_any_namespace=True)
 
     since: ClassVar[int] = 7
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar, NamedTuple
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Scoped
+from titan.wire.messages.base import RequestRules, Scoped
 
 
 class LeftFile(NamedTuple):
@@ -23,6 +23,8 @@ class FetchLeftFiles(Scoped, frozen=True, kw_only=True, tag="files.left"):
     Streams the listing (msgpack of `LeftFile`), or with `is_content` the contents of its files one after
     another, both from `offset`.
     """
+
+    rules = RequestRules("view", at_leader=True)
 
     since: ClassVar[int] = 7
     run: RunId

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from titan.ids import AttemptId, JobId, RunId
-from titan.wire.messages.base import Message, Scoped
+from titan.wire.messages.base import Message, RequestRules, Scoped
 
 
 class ReadLog(Scoped, frozen=True, kw_only=True, tag="log.read"):
@@ -16,6 +16,8 @@ class ReadLog(Scoped, frozen=True, kw_only=True, tag="log.read"):
     `log_streams.py`. `may_have_marks`: of the log, as the master knows. With `times_from` no bytes are
     sent, and the end has the time index from that byte of the log on.
     """
+
+    rules = RequestRules("view", "read logs", at_leader=True)
 
     run: RunId
     job: JobId

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from titan.ids import Digest
 from titan.spec.objects import BucketSettings, StoredObject
-from titan.wire.messages.base import Message
+from titan.wire.messages.base import Message, RequestRules
 
 
 class ObjectSpan(Message, frozen=True, kw_only=True, tag="object.span"):
@@ -31,6 +31,8 @@ class StartObject(Message, frozen=True, kw_only=True, tag="object.start"):
     `ticket`: of an upload to continue, at any master.
     """
 
+    rules = RequestRules("submit", "upload files", in_any_namespace=True, for_workers=True)
+
     digest: Digest
     size: int
     ticket: str = ""
@@ -53,6 +55,8 @@ class ObjectUpload(Message, frozen=True, kw_only=True, tag="object.upload"):
 class FinishObject(Message, frozen=True, kw_only=True, tag="object.finish"):
     """Call → `Ok`, once the uploaded parts are verified and the blob is published."""
 
+    rules = RequestRules("submit", "upload files", in_any_namespace=True, for_workers=True)
+
     digest: Digest
     size: int
     ticket: str
@@ -61,6 +65,8 @@ class FinishObject(Message, frozen=True, kw_only=True, tag="object.finish"):
 
 class ObjectStored(Message, frozen=True, kw_only=True, tag="object.stored"):
     """Call, of a master to the leader → `Ok`, once `PublishObject` is committed."""
+
+    rules = RequestRules("nobody", at_leader=True)
 
     digest: Digest
     size: int
@@ -72,6 +78,8 @@ class ObjectStored(Message, frozen=True, kw_only=True, tag="object.stored"):
 class ObjectDamaged(Message, frozen=True, kw_only=True, tag="object.damaged"):
     """Call, of a master to the leader → `Ok`, once `NoteDamagedObject` is committed."""
 
+    rules = RequestRules("nobody", at_leader=True)
+
     digest: Digest
     name: str
 
@@ -81,6 +89,8 @@ class ProbeBucket(Message, frozen=True, kw_only=True, tag="object.probe"):
 
     `adopt`: take over the folder of the cluster that this one was restored from.
     """
+
+    rules = RequestRules("admin", "configure object storage")
 
     since: ClassVar[int] = 7
     bucket: BucketSettings

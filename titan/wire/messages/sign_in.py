@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from titan.wire.messages.base import Message, Scoped
+from titan.wire.messages.base import Message, RequestRules, Scoped
 
 
 class PutSignIn(Message, frozen=True, kw_only=True, tag="sign_in.put"):
     """Call of an admin → `WriteDone`. `provider` as `titan.api.sign_in.Provider` in msgpack, b"" for none;
     `secret` None keeps the one there is."""
+
+    rules = RequestRules("admin", "configure SSO")
 
     since: ClassVar[int] = 4
     provider: bytes
@@ -53,6 +55,8 @@ class SignInPending(Message, frozen=True, kw_only=True, tag="sign_in.pending"):
 
 class WhoAmI(Scoped, frozen=True, kw_only=True, tag="sign_in.who"):
     """Call → `YouAre`."""
+
+    rules = RequestRules("view", in_any_namespace=True, for_workers=True)
 
     since: ClassVar[int] = 4
 
