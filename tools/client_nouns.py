@@ -24,11 +24,12 @@ _TABLE: Final = {
     "skip reroute exec steps=job_steps artifacts=job_artifacts",
     "gates": "list=pending_gates get=get_gate approve reject",
     "notes": "list=list_notes create=add_note delete=remove_note",
-    "dlq": "list=dead_letters replay replay_all",
+    "dlq": "list=dead_letters get=get_job replay replay_all",
     "pipelines": "list=list_saved_dags get=get_saved_dag delete=delete_saved_dag "
     "run=submit_saved_dag save=save_dag",
     "schedules": "list=list_schedules get=get_schedule set=set_schedule delete=delete_schedule "
-    "pause=pause_schedule resume=resume_schedule run=run_schedule backfill=backfill_schedule",
+    "pause=pause_schedule resume=resume_schedule run=run_schedule backfill=_backfill "
+    "explain=_explain",
     "triggers": "list=list_triggers get=get_trigger set=set_triggers delete=delete_trigger "
     "pause=pause_trigger resume=resume_trigger test=test_trigger",
     "services": "list=list_services get=get_service status=service_status deploy=deploy_services "
@@ -36,7 +37,7 @@ _TABLE: Final = {
     "history=service_history stop=stop_service",
     "agents": "list=agent_runs get=agent_run",
     "budgets": "list=list_budgets get=get_budget set=set_budget",
-    "channels": "list=list_channels set=set_channel delete=delete_channel test=test_channel "
+    "channels": "list=list_channels set=_set_channel delete=delete_channel test=test_channel "
     "messages=list_notices",
     "secrets": "list=list_secrets set=set_secret delete=delete_secret rotate=rotate_secrets",
     "artifacts": "list=list_artifacts get=get_artifact delete=delete_artifact "
@@ -46,19 +47,22 @@ _TABLE: Final = {
     "cas=store_cas incr=store_incr sadd=store_sadd srem=store_srem smembers=store_smembers",
     "locks": "list=list_locks hold=lock",
     "volumes": "list=list_volumes delete=delete_volume snapshot=snapshot_volume "
-    "restore=restore_volume",
+    "snapshots=_volume_snapshots restore=restore_volume",
     "workers": "list=list_workers launch=launch_workers cordon=_cordon uncordon=_uncordon "
-    "drain=_drain bar",
+    "drain=_drain shutdown=_shutdown bar=_bar_worker unbar=_unbar_worker",
     "pools": "list=list_pools set=set_pool delete=remove_pool",
     "environments": "list=list_environments delete=remove_environments",
     "namespaces": "list=list_namespaces set=set_team delete=remove_namespace reset=remove_team "
     "usage=list_teams limits=list_limits",
-    "users": "set=set_user delete=remove_user invite=invite_user revoke=revoke_logins "
-    "logout=end_sessions owned=list_owned hand_over",
-    "tokens": "create=create_access_token create_join=create_join_token delete=revoke_token",
-    "cluster": "status=cluster_info",
+    "users": "list=_list_users set=set_user delete=remove_user invite=invite_user "
+    "revoke=revoke_logins logout=end_sessions owned=list_owned hand_over",
+    "tokens": "list=_list_tokens create=create_access_token create_join=create_join_token "
+    "delete=revoke_token",
+    "cluster": "status=cluster_info add=_add_master remove=_remove_master transfer=_transfer",
     "cluster.backups": "get=list_backup_plans set=plan_backups disable=drop_backups",
     "cluster.ca": "get=list_authorities rotate=rotate_authority",
+    "cluster.recovery_key": "get=check_keyring create=_create_recovery_key "
+    "delete=_delete_recovery_key",
     "cluster.retention": "get=get_retention set=set_retention",
     "cluster.sso": "get=sign_in set=set_sign_in delete=remove_sign_in",
     "cluster.storage": "get=storage_usage set=set_storage_budget locations=storage_locations "
@@ -76,7 +80,33 @@ _NAMES: Final = {  # where dropping the unit does not give the canonical name
     "run_id": "run",
     "capabilities": "tags",
     "requirement": "worker_tags",
+    "everything": "all",
+    "note": "reason",
+    "save_path": "to",
+    "quiet": "quiet_hours",
+    "idle_s": "idle_timeout",
+    "register_s": "register_timeout",
+    "files_s": "files_for",
+    "groups": "approver_roles",
+    "about": "description",
 }
+_OWN_NAMES: Final[dict[str, dict[str, str]]] = {  # by flat method
+    "list_runs": {"name": "pipeline"},
+    "graph": {"at": "revision"},
+    **dict.fromkeys(("approve", "reject"), {"role": "approver_role"}),  # noqa: RUF024
+    **dict.fromkeys(("dead_letters", "replay_all"), {"name": "pipeline", "reason": "error"}),  # noqa: RUF024
+    "test_trigger": {"kind": "event_type"},
+    "set_pool": {"secret": "secret_value", "namespaces": "worker_namespaces"},
+    **dict.fromkeys(("remove_user", "hand_over"), {"to": "new_owner"}),  # noqa: RUF024
+    **dict.fromkeys(  # noqa: RUF024
+        ("set_user", "invite_user", "create_access_token", "create_join_token"),
+        {"namespaces": "in_namespaces"},
+    ),
+    "rotate_authority": {"keep_s": "keep_old_for"},
+    "set_retention": {"keep_s": "for_"},
+    "use_storage": {"secret": "secret_name"},
+}
+_IGNORED: Final = "poll_interval"  # only released programs pass it
 _PATHS: Final = {
     flat: f"{noun}.{verb}" for noun in reversed(NOUNS) for verb, flat in NOUNS[noun].items()
 }
@@ -84,12 +114,12 @@ _PATHS: Final = {
 
 def class_name(noun: str) -> str:
     """The name of a noun's class for code without asyncio."""
-    return noun.title().replace(".", "")
+    return re.sub("[._]", "", noun.title())
 
 
-def canonical(name: str) -> str:
+def canonical(name: str, flat: str) -> str:
     """The canonical name of a flat method's argument."""
-    return _NAMES.get(name) or re.sub(r"_m?s$", "", name)
+    return (_NAMES | _OWN_NAMES.get(flat, {})).get(name) or re.sub(r"_m?s$", "", name)
 
 
 def verb_of(verb: str, flat: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDef, str]:
@@ -98,9 +128,12 @@ def verb_of(verb: str, flat: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDe
     function = ast.parse(f"if 1:\n{inspect.getsource(method)}").body[0].body[0]  # type: ignore[attr-defined]
     assert isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
     parameters, passed = function.args, []
+    for at, one in enumerate(parameters.args):
+        if one.arg == _IGNORED:
+            del parameters.defaults[at - len(parameters.args)], parameters.args[at]
     names = {one.arg for one in (*parameters.args, *parameters.kwonlyargs)}
     for one in (*parameters.args[1:], *parameters.kwonlyargs):
-        passed.append(f"{one.arg}={_renamed(one, parameters)}")
+        passed.append(f"{one.arg}={_renamed(one, parameters, flat)}")
     if parameters.kwarg:
         passed.append(f"**{parameters.kwarg.arg}")
     is_awaited = inspect.iscoroutinefunction(method)
@@ -114,13 +147,13 @@ def verb_of(verb: str, flat: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDe
     )
     made = ast.parse(re.sub(r"\b(list|set)\[", r"builtins.\1[", text)).body[0]
     assert isinstance(made, ast.FunctionDef | ast.AsyncFunctionDef)
-    made.body[0] = ast.Expr(ast.Constant(_docstring(method.__doc__ or "", names)))
+    made.body[0] = ast.Expr(ast.Constant(_docstring(method.__doc__ or "", names, flat)))
     return made, method.__module__
 
 
-def _renamed(one: ast.arg, parameters: ast.arguments) -> str:
+def _renamed(one: ast.arg, parameters: ast.arguments, flat: str) -> str:
     """Gives the parameter its canonical name and type. Returns the flat method's argument."""
-    older, one.arg = one.arg, canonical(one.arg)
+    older, one.arg = one.arg, canonical(one.arg, flat)
     assert one.annotation is not None
     if older.endswith("_s"):
         text = ast.unparse(one.annotation).replace("float", "Duration")
@@ -133,13 +166,13 @@ def _renamed(one: ast.arg, parameters: ast.arguments) -> str:
     return one.arg
 
 
-def _docstring(text: str, arguments: set[str]) -> str:
+def _docstring(text: str, arguments: set[str], flat: str) -> str:
     def named(found: re.Match[str]) -> str:
         name = found[1]
         if name in arguments and name.endswith("_s"):
-            return f"`{canonical(name)}`"
+            return f"`{canonical(name, flat)}`"
         if name in arguments:
-            return f"`{canonical(name)}`{found[2] or ''}"
+            return f"`{canonical(name, flat)}`{found[2] or ''}"
         return f"`{_PATHS.get(name, name) if '_' in name else name}`{found[2] or ''}"
 
     return re.sub(r"`(\w+)`( seconds)?", named, text).replace("\n    ", "\n")

@@ -367,7 +367,7 @@ def generate_nouns() -> dict[Path, str]:
 
 
 def _about(noun: str) -> str:
-    return f"The operations of `titan {noun.replace('.', ' ')}`."
+    return f"The operations of `titan {noun.replace('.', ' ').replace('_', '-')}`."
 
 
 def _nouns(prefix: str) -> list[str]:
@@ -418,8 +418,9 @@ def _sync_verb(function: Function, flat: str) -> Function:
     """It calls `TitanClient`'s own method, because v1's subclass returns other types."""
     call = next(one for one in ast.walk(function.body[1]) if isinstance(one, ast.Call))
     if flat.startswith("_"):
+        is_result = isinstance(function.body[1], ast.Return)
         text = ast.unparse(call).replace("self._client.", "self._client._there().")
-        function.body[1:] = ast.parse(f"self._client._call({text})").body
+        function.body[1:] = ast.parse(f"{'return ' * is_result}self._client._call({text})").body
     else:
         call.func, call.args = ast.Name(f"TitanClient.{flat}"), [ast.Name("self._client")]
     return cast(Function, Plain().visit(function))

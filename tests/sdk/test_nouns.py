@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 
+import click
 import pytest
 
-from titan.errors import UserError
+from tests.cli.test_conventions import ROOT, walk
+from tests.cluster.cluster import wait_until
+from titan.errors import NotFound, UserError
 from titan.sdk import AsyncClient, TitanClient, TitanJob
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.json_schema import json_schema
@@ -18,6 +21,15 @@ from tools import generate_sync
 from tools.client_nouns import NOUNS
 
 UNIT = re.compile(r"_(s|ms|seconds|mb|bytes)$")
+# Arguments without an option: objects that only a program has, or a second command's work.
+PYTHON_ONLY = {
+    "agent_run_id", "base_version", "budget", "ca", "concurrency", "idempotency_key", "if_lock",
+    "notify", "reconstruct", "source", "wait",
+    "jobs.rerun:job", "runs.signal:job", "pipelines.run:timeout",
+    "pipelines.save:parameters", "runs.wait:timeout", "jobs.wait:timeout", "jobs.wait:run",
+    "store.list:after", "store.list:limit", "channels.test:timeout", "volumes.snapshot:timeout",
+    "services.list:run", "channels.messages:channel", "artifacts.list:prefix",
+}  # fmt: skip
 
 
 def offered(schema):
@@ -30,15 +42,75 @@ def offered(schema):
         yield from offered(list(schema.values()))
 
 
+def methods():
+    with TitanClient("127.0.0.1:1") as client:
+        paths = [f"{noun}.{verb}" for noun in NOUNS for verb in NOUNS[noun]]
+        return {path: inspect.signature(attrgetter(path)(client)).parameters for path in paths}
+
+
+def commands():
+    """By the path of their methods. A verb without a noun belongs to each noun that has it."""
+    found = {}
+    for path, command in walk():
+        if " " in path and not isinstance(command, click.Group):
+            found[path.replace(" ", ".").replace("-", "_")] = command
+        for noun in ("runs", "jobs", "gates"):
+            verb = "get" if path == "status" else path
+            if verb in NOUNS[noun] and not isinstance(command, click.Group):
+                found[f"{noun}.{verb}"] = command
+    return found
+
+
+def test_every_command_of_a_noun_has_its_method():
+    page = (ROOT / "docs/reference/conventions.md").read_text()
+    terminal = re.findall("`(.+?)`", page.partition("Only commands")[2].partition("\n\n")[0])
+    assert commands().keys() - methods().keys() == {one.replace(" ", ".") for one in terminal}
+    assert NOUNS.keys() == {
+        path.replace(" ", ".").replace("-", "_")
+        for path, one in walk()
+        if path and isinstance(one, click.Group)
+    }
+
+
+def test_optional_arguments_have_the_names_of_the_options():
+    wrong, signatures = [], methods()
+    for path, command in commands().items():
+        flags = [max(one.opts, key=len) for one in command.params if not getattr(one, "hidden", 0)]
+        names = {flag.lstrip("-").replace("-", "_") for flag in flags}
+        names |= {f"{name}{end}" for name in names for end in "s_"}  # repeated, or a keyword
+        names |= {"parameters"} if "param" in names else set()  # as in YAML
+        wrong += [
+            f"{path}:{name}"
+            for name, one in signatures.get(path, {}).items()
+            if one.default is not one.empty
+            and name not in names
+            and PYTHON_ONLY.isdisjoint((name, f"{path}:{name}"))
+        ]
+    assert wrong == []
+
+
+def test_durations_sizes_and_times_take_their_one_syntax():
+    kinds = {
+        "Duration": r"timeout|ttl|every|cooldown|digest|interval|older_than|for_?$|_time$|^time_|^on$",
+        "Moment": "^(since|until|start|end)$",
+        "int | str": "size|memory|disk",
+    }
+    assert [
+        f"{path}:{name}"
+        for path, parameters in methods().items()
+        for name, one in parameters.items()
+        for kind, names in kinds.items()
+        if re.search(names, name) and kind not in one.annotation
+    ] == []
+
+
 def test_the_nouns_are_what_the_flat_methods_make_of_them():
     for path, text in generate_sync.generate_nouns().items():
         assert path.read_text() == text, f"run: {generate_sync.COMMAND}"
 
 
 def test_no_canonical_name_has_a_unit():
-    with TitanClient("127.0.0.1:1") as client:
-        methods = [attrgetter(f"{noun}.{verb}")(client) for noun in NOUNS for verb in NOUNS[noun]]
-    names = {name for method in methods for name in inspect.signature(method).parameters}
+    names = {name for parameters in methods().values() for name in parameters}
     names |= set(offered(json_schema()))
     assert {"ttl", "memory", "wall_time"} <= names
     assert [name for name in names if UNIT.search(name)] == []
@@ -75,3 +147,33 @@ def test_the_nouns_work_in_both_clients(shared):
         with pytest.raises(UserError):
             client.store.set("key", "other", ttl="soon")
         asyncio.run(later(run.id))
+
+
+@pytest.mark.cluster
+def test_the_nouns_read_numbers_and_times_as_the_commands_do(shared):
+    with TitanClient(shared.addresses) as client:
+        client.channels.set("a", "http://127.0.0.1:1/", on={"late": 90}, digest=900)
+        client.set_channel("b", "http://127.0.0.1:1/", on={"late": 90})
+        assert [one.on for one in client.channels.list()] == [{"late": 90_000}, {"late": 90}]
+        for name in "ab":
+            client.channels.delete(name)
+
+        client.pipelines.save("daily", [TitanJob("a", command="true")])
+        client.schedules.set("daily", "30 0 * * *", timezone="Europe/Berlin", paused=True)
+        with pytest.raises(UserError, match="until"):
+            client.schedules.backfill("daily", since="2020-01-02", until="2020-01-01")
+        client.schedules.backfill("daily", since="2020-01-01", until="2020-01-02")
+        (run,) = asyncio.run(
+            wait_until(lambda: asyncio.to_thread(client.runs.list), bool, timeout_s=30)
+        )
+        first = datetime(2019, 12, 31, 23, 30, tzinfo=UTC)
+        assert run.parameters == {"scheduled_time_ms": first.timestamp() * 1000}
+        assert [one.minute for one in client.schedules.explain("7 * * * *", count=2)] == [7, 7]
+
+        assert client.dlq.get("a", run.id).id == "a"
+        assert (client.users.list(), client.tokens.list()) == ([], [])
+        assert client.cluster.recovery_key.get().recovery_key == ""
+        client.workers.uncordon(client.workers.list()[0].name)
+        for method in (client.workers.shutdown, client.workers.unbar, client.volumes.snapshots):
+            with pytest.raises(NotFound):
+                method("nobody")

@@ -7,7 +7,6 @@ is up to the resolver, `titan/sdk/names.py`.
 from __future__ import annotations
 
 import asyncio
-import difflib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
@@ -18,7 +17,7 @@ from titan.api.names import abbreviates
 from titan.cli import ask
 from titan.errors import NotFound, TitanError, UserError
 from titan.ids import is_run_id
-from titan.sdk.names import Pick, Target, is_settled, resolve
+from titan.sdk.names import Pick, Target, is_settled, like, meant, resolve
 
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
@@ -179,18 +178,6 @@ async def _jobs_of(client: ReadingClient, runs: Sequence[RunView]) -> list[JobVi
         if left >= 0:
             asked.append(client.list_jobs(one.id))
     return [job for jobs in await asyncio.gather(*asked) for job in jobs]
-
-
-def like(text: str, known: Iterable[str]) -> list[str]:
-    """The known names that are most like the text, the best one first."""
-    by_fold = {name.casefold(): name for name in known}
-    found = difflib.get_close_matches(text.casefold(), by_fold, n=3, cutoff=0.7)
-    return [by_fold[name] for name in found]
-
-
-def meant(names: Sequence[str]) -> str:
-    """`did you mean …?`, or nothing."""
-    return f"did you mean {' or '.join(names)}?" if names else ""
 
 
 # --- completion in the shell ----------------------------------------------------------------------

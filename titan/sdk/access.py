@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
 from titan.api.security import (
+    AccessTokenView,
     AddAccessToken,
     AddJoinToken,
     Bar,
@@ -14,6 +15,7 @@ from titan.api.security import (
     GetTrust,
     HandOver,
     InviteUser,
+    JoinTokenView,
     ListOwned,
     OwnedView,
     RemoveUser,
@@ -22,6 +24,7 @@ from titan.api.security import (
     RevokeLogins,
     SetUser,
     TrustView,
+    UserView,
 )
 from titan.errors import Conflict, UserError
 from titan.sdk.transport.session import ClientCore
@@ -40,6 +43,15 @@ class AccessApi(ClientCore):
     async def trust(self) -> TrustView:
         """Returns the CAs, users, tokens (without their secrets) and revoked machines."""
         return await self._read(GetTrust(), TrustView)
+
+    async def _list_users(self) -> list[UserView]:
+        """Returns the users."""
+        return (await self.trust()).users
+
+    async def _list_tokens(self) -> list[JoinTokenView | AccessTokenView]:
+        """Returns the join tokens and then the access tokens, without their secrets."""
+        found = await self.trust()
+        return [*found.tokens, *found.access]
 
     async def list_authorities(self) -> list[AuthorityView]:
         """Returns the cluster's CAs with their certificate counts, the signing CA first."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 from collections.abc import Mapping
+from pathlib import Path
 
 from titan.api.backups import (
     BackupPlanView,
@@ -11,7 +14,8 @@ from titan.api.backups import (
     PlanBackups,
     SetRecoveryKey,
 )
-from titan.errors import TimedOut, UserError
+from titan.atomic_files import sync_file, sync_folder
+from titan.errors import AccessDenied, Conflict, TimedOut, UserError
 from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.backups import why_not, why_not_times
@@ -76,3 +80,41 @@ class BackupsApi(ClientCore):
         while public_key and not (await self.check_keyring()).is_in_backups:
             if not await poll.again():
                 raise TimedOut("the recovery key is set, but the leader has not used it yet")
+
+    async def _create_recovery_key(
+        self, output: str | os.PathLike[str], *, replace: bool = False
+    ) -> str:
+        """Generates a recovery key into the new file `output`, and returns its public half.
+
+        New backups include the key ring, encrypted for it. Raises `Conflict` if the cluster has a
+        key, unless you `replace` it; older backups still need that one.
+        """
+        from titan.security import recovery
+
+        current = (await self.check_keyring()).recovery_key
+        if current and not replace:
+            why = f"the cluster already has recovery key {current[:12]}"
+            raise Conflict(why, hint="use --replace")
+        key, target = recovery.new_key(), Path(output)
+        public = recovery.public_key(key)
+        await asyncio.to_thread(_save, target, f"# Titan recovery key {public[:12]}\n{key}\n")
+        try:
+            await self.set_recovery_key(public)
+        except AccessDenied:
+            await asyncio.to_thread(target.unlink)  # after any other error the key may be in use
+            raise
+        return public
+
+    async def _delete_recovery_key(self) -> None:
+        """Stops including the key ring in backups."""
+        await self.set_recovery_key("")
+
+
+def _save(target: Path, text: str) -> None:
+    try:
+        with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+            file.write(text)
+            sync_file(file)
+        sync_folder(target.parent)
+    except OSError as error:
+        raise UserError(f"cannot create {target}: {error.strerror}") from None

@@ -44,11 +44,29 @@ class ChannelsApi(ClientCore):
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
+        """Like `channels.set`, except that a number in `on` is in milliseconds."""
+        delays = on and {
+            kind: one / 1000 if isinstance(one, int | float) else one for kind, one in on.items()
+        }
+        await self._set_channel(
+            name, address, on=delays, quiet=quiet, digest=digest, timezone=timezone, urgent=urgent
+        )
+
+    async def _set_channel(
+        self,
+        name: str,
+        address: str = "",
+        *,
+        on: Mapping[str, Duration] | None = None,
+        quiet: str | None = None,
+        digest: Duration | None = None,
+        timezone: str | None = None,
+        urgent: Sequence[str] | None = None,
+    ) -> None:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
         - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
-          A number is in milliseconds. None keeps the current setting, or subscribes a new
-          channel to all events.
+          None keeps the current setting, or subscribes a new channel to all events.
         - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
           they end. `""` disables them.
         - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
@@ -64,7 +82,7 @@ class ChannelsApi(ClientCore):
             address=address,
             on=None if on is None else {kind: _delay_ms(one) for kind, one in on.items()},
             quiet=quiet,
-            digest=f"{digest.total_seconds():g}s" if isinstance(digest, timedelta) else digest,
+            digest=digest if isinstance(digest, str | None) else f"{seconds_of(digest):.0f}s",
             timezone=timezone,
             urgent=None if urgent is None else tuple(urgent),
         )
@@ -100,4 +118,4 @@ class ChannelsApi(ClientCore):
 
 
 def _delay_ms(given: Duration) -> int:
-    return round(given if isinstance(given, int | float) else seconds_of(given, "on") * 1000)
+    return round(seconds_of(given, "on") * 1000)

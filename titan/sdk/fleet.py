@@ -11,6 +11,7 @@ from titan.api.cluster import GetRetention, Retention, SetRetention
 from titan.api.environments import EnvironmentList
 from titan.api.fleet import FleetStatus
 from titan.api.retention import size_limit
+from titan.api.security import Bar, GetTrust, TrustView
 from titan.api.workers import (
     ListPools,
     ListWorkers,
@@ -22,19 +23,26 @@ from titan.api.workers import (
     WorkerView,
     option_texts,
 )
+from titan.config import split_address
+from titan.errors import NotFound, UserError
 from titan.ids import RunId, WorkerId, new_launch_id
-from titan.limits import DURATION_MS_MAX
+from titan.limits import DURATION_MS_MAX, WORKER_SHUTDOWN_TIMEOUT_S
 from titan.sched.explain_types import Why
+from titan.sdk.names import like, meant
 from titan.sdk.transport.session import ClientCore
 from titan.spec.values import resources as resources_of
 from titan.spec.worker_policy import worker_policy
 from titan.wire.messages import (
+    AddMaster,
     AskEnvironments,
     AskFleet,
     EnvironmentsSeen,
     ExplainJob,
     FleetSeen,
     JobExplained,
+    LeaderNamed,
+    RemoveMaster,
+    TransferLeadership,
 )
 
 
@@ -73,17 +81,61 @@ class FleetApi(ClientCore):
         timeout_ms = None if timeout_s is None else int(timeout_s * 1000)
         await self._write(SetWorkerMode(worker=WorkerId(worker), mode=mode, timeout_ms=timeout_ms))
 
+    async def _set_mode(
+        self, wanted: str, mode: str, *, timeout_s: float | None = None
+    ) -> WorkerView:
+        found = _named(await self.list_workers(), wanted)
+        await self.set_worker_mode(found.id, mode, timeout_s=timeout_s)
+        return found
+
     async def _cordon(self, worker: str) -> None:
-        """Stops giving new jobs to a worker. Its running jobs continue."""
-        await self.set_worker_mode(worker, "cordoned")
+        """Stops giving new jobs to a worker, given its ID or name. Its running jobs continue."""
+        await self._set_mode(worker, "cordoned")
 
     async def _uncordon(self, worker: str) -> None:
         """Lets a cordoned worker accept jobs again."""
-        await self.set_worker_mode(worker, "open")
+        await self._set_mode(worker, "open")
 
     async def _drain(self, worker: str, *, timeout_s: float | None = None) -> None:
         """Lets a worker finish its jobs and exit. Jobs that outlast `timeout_s` run elsewhere."""
-        await self.set_worker_mode(worker, "draining", timeout_s=timeout_s)
+        await self._set_mode(worker, "draining", timeout_s=timeout_s)
+
+    async def _shutdown(
+        self, worker: str, *, now: bool = False, timeout_s: float = WORKER_SHUTDOWN_TIMEOUT_S
+    ) -> None:
+        """Drains a worker for at most `timeout_s`, or stops it `now`. Its jobs then run elsewhere."""
+        await self._set_mode(worker, "draining", timeout_s=0 if now else timeout_s)
+
+    async def _bar_worker(self, worker: str) -> str:
+        """Revokes a worker's access immediately, and reschedules its jobs. Returns its ID."""
+        return await self._set_barred(worker, lift=False)
+
+    async def _unbar_worker(self, worker: str) -> str:
+        """Restores a barred worker's access; you must then restart it. Returns its ID."""
+        return await self._set_barred(worker, lift=True)
+
+    async def _set_barred(self, wanted: str, *, lift: bool) -> str:
+        is_barred = f"worker/{wanted}" in (await self._read(GetTrust(), TrustView)).barred
+        known = await self.list_workers()
+        is_known = any(wanted in (one.id, one.name) for one in known)
+        found = wanted if is_barred and not is_known else _named(known, wanted).id
+        await self._write(Bar(holder=f"worker/{found}", lift=lift))
+        return found
+
+    async def _add_master(self, address: str) -> None:
+        """Adds a master that was started with `--join`. It counts once it has caught up."""
+        split_address(address)
+        await self._transport.call(AddMaster(address=address, who=self._who))
+
+    async def _remove_master(self, address: str) -> None:
+        """Removes a master permanently. Its process exits."""
+        split_address(address)
+        await self._transport.call(RemoveMaster(address=address, who=self._who))
+
+    async def _transfer(self, address: str = "") -> str:
+        """Transfers leadership, by default to the most up-to-date master. Returns its address."""
+        order = TransferLeadership(address=address, who=self._who)
+        return (await self._ask(order, LeaderNamed)).address
 
     async def list_environments(self, *, worker: str = "") -> EnvironmentList:
         """Returns the environments cached on all connected workers, or on one by its id or name."""
@@ -118,7 +170,7 @@ class FleetApi(ClientCore):
         provider: str = "local",
         capabilities: Iterable[str] = (),
         slots: int = 1,
-        resources: Mapping[str, float] | None = None,
+        resources: Mapping[str, float | str] | None = None,
         min: int = 0,  # noqa: A002
         max: int = 1,  # noqa: A002
         idle_s: float = 300,
@@ -188,8 +240,8 @@ class FleetApi(ClientCore):
         """Updates and returns the retention policy. Omitted settings are unchanged.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
-        - `keep_s`: seconds to keep a run after it finishes.
-        - `files_s`: seconds to keep an unreferenced file after its upload.
+        - `keep_s`: how long to keep a run after it finishes.
+        - `files_s`: how long to keep an unreferenced file after its upload.
         - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
 
         Expired data is deleted in the background.
@@ -212,6 +264,21 @@ class FleetApi(ClientCore):
         in_run = RunId("" if run_id is None else str(run_id))
         answer = await self._ask(ExplainJob(job=str(job), run=in_run), JobExplained)
         return msgspec.msgpack.decode(answer.why, type=Why)
+
+
+def _named(found: list[WorkerView], wanted: str) -> WorkerView:
+    by_id = [worker for worker in found if worker.id == wanted]
+    matching = by_id or [worker for worker in found if worker.name == wanted]
+    if len(matching) > 1:  # one that was started anew under another id: the dead ones are not meant
+        matching = [worker for worker in matching if worker.state != "lost"] or matching
+    if not matching:
+        near = like(wanted, [worker.name for worker in found if worker.name])
+        raise NotFound(f"no worker {wanted}", hint=meant(near) or "titan workers lists them")
+    if len(matching) > 1:
+        raise UserError(
+            f"{len(matching)} workers are named {wanted}", hint="use the worker ID instead"
+        )
+    return matching[0]
 
 
 def _ms(seconds: float | None) -> int | None:

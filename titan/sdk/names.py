@@ -7,9 +7,10 @@ unchanged, and the request that uses it is refused.
 
 from __future__ import annotations
 
+import difflib
 import enum
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -203,3 +204,15 @@ def _of_run(run: RunView) -> Candidate:
 
 def _of_gate(gate: GateView) -> Candidate:
     return Candidate(gate.run, gate.run_name, gate.state, is_active=True)
+
+
+def like(text: str, known: Iterable[str]) -> list[str]:
+    """The known names that are most like the text, the best one first."""
+    by_fold = {name.casefold(): name for name in known}
+    found = difflib.get_close_matches(text.casefold(), by_fold, n=3, cutoff=0.7)
+    return [by_fold[name] for name in found]
+
+
+def meant(names: Sequence[str]) -> str:
+    """`did you mean …?`, or nothing."""
+    return f"did you mean {' or '.join(names)}?" if names else ""

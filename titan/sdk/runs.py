@@ -188,7 +188,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         path: str | os.PathLike[str],
         agent_run_id: str | None = None,
         wait: bool = False,
-        poll_interval: float = 2,
+        poll_interval: float = 2,  # ignored, because the master pushes updates
         timeout: Duration = 300,
         *,
         parameters: Mapping[str, Parameter] | None = None,
@@ -200,8 +200,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         """Submits a pipeline YAML file and returns the run's handle.
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
-        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
-        updates. `idempotency_key` is as in `submit_dag`.
+        jobs even if their results are cached. `idempotency_key` is as in `submit_dag`.
 
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from itertools import islice
 from typing import Any
 
 from titan.api.schedules import (
@@ -16,8 +18,9 @@ from titan.api.schedules import (
     SetSchedule,
     TriggerSchedule,
 )
-from titan.errors import InvalidSpec
+from titan.errors import InvalidSpec, UserError
 from titan.limits import LIST_PAGE_MAX
+from titan.moments import Moment, timestamp_of
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.pipelines import PipelinesApi
@@ -41,7 +44,7 @@ class SchedulesApi(PipelinesApi):
         """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
         The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
-        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` and
         `paused`.
 
         Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
@@ -97,6 +100,32 @@ class SchedulesApi(PipelinesApi):
         """
         command = BackfillSchedule(name=name, from_ms=_ms(start), until_ms=_ms(end))
         await self._write(command)
+
+    async def _backfill(self, name: str, since: Moment, until: Moment) -> None:
+        """Runs the scheduled times from `since` until before `until`, oldest first, four at a time.
+
+        Times without a zone, such as `"2026-12-01"`, are in the schedule's. Raises `NotFound`, or
+        `Conflict` if a backfill is in progress.
+        """
+        from titan.spec.cron import zone_of
+
+        zone = zone_of((await self.get_schedule(name)).spec.timezone)
+        from_ms = round(timestamp_of(since, "since", zone=zone) * 1000)
+        until_ms = round(timestamp_of(until, "until", zone=zone) * 1000)
+        if until_ms <= from_ms:
+            raise UserError("until must be later than since")
+        await self._write(BackfillSchedule(name=name, from_ms=from_ms, until_ms=until_ms))
+
+    async def _explain(
+        self, cron: str, *, timezone: str = "UTC", count: int = 10
+    ) -> list[datetime]:
+        """Returns the next times of a cron expression. Raises `InvalidSpec`."""
+        from titan.spec.cron import Calendar, zone_of
+
+        spec = read_schedule({"cron": cron, "timezone": timezone})
+        times = Calendar(spec.cron, timezone=spec.timezone).firings(int(time.time() * 1000))
+        zone = zone_of(spec.timezone)
+        return [datetime.fromtimestamp(at_ms / 1000, zone) for at_ms in islice(times, count)]
 
     async def delete_schedule(self, name: str) -> bool:
         """Deletes a schedule. Returns whether it existed. Runs that it started continue."""

@@ -564,7 +564,7 @@ class TitanClient(ClientBase):
         """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
         The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
-        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` and
         `paused`.
 
         Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
@@ -1068,8 +1068,7 @@ class TitanClient(ClientBase):
         """Submits a pipeline YAML file and returns the run's handle.
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
-        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
-        updates. `idempotency_key` is as in `submit_dag`.
+        jobs even if their results are cached. `idempotency_key` is as in `submit_dag`.
 
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
@@ -1650,7 +1649,7 @@ class TitanClient(ClientBase):
         provider: str = "local",
         capabilities: Iterable[str] = (),
         slots: int = 1,
-        resources: Mapping[str, float] | None = None,
+        resources: Mapping[str, float | str] | None = None,
         min: int = 0,
         max: int = 1,
         idle_s: float = 300,
@@ -1718,8 +1717,8 @@ class TitanClient(ClientBase):
         """Updates and returns the retention policy. Omitted settings are unchanged.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
-        - `keep_s`: seconds to keep a run after it finishes.
-        - `files_s`: seconds to keep an unreferenced file after its upload.
+        - `keep_s`: how long to keep a run after it finishes.
+        - `files_s`: how long to keep an unreferenced file after its upload.
         - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
 
         Expired data is deleted in the background.
@@ -2052,17 +2051,7 @@ class TitanClient(ClientBase):
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
-        """Creates or updates a notification channel. Raises `UserError` for invalid settings.
-
-        - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
-          A number is in milliseconds. None keeps the current setting, or subscribes a new
-          channel to all events.
-        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
-          they end. `""` disables them.
-        - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
-          (`"08:00"`). `""` disables batching.
-        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
-        """
+        """Like `channels.set`, except that a number in `on` is in milliseconds."""
         self._call(
             self._there().set_channel(
                 name, address, on=on, quiet=quiet, digest=digest, timezone=timezone, urgent=urgent
@@ -2263,7 +2252,11 @@ class TitanClient(ClientBase):
     # --- teams.py ---------------------------------------------------------------------------------
 
     def set_team(
-        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+        self,
+        name: str,
+        *,
+        share: int | None = None,
+        quota: Mapping[str, float | str] | str | None = None,
     ) -> None:
         """Sets the fair-share weight and quotas of the namespace `name`.
 

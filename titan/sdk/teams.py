@@ -16,7 +16,11 @@ class TeamsApi(ClientCore):
     """Sharing a cluster: see `docs/operate/namespaces.md`."""
 
     async def set_team(
-        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+        self,
+        name: str,
+        *,
+        share: int | None = None,
+        quota: Mapping[str, float | str] | str | None = None,
     ) -> None:
         """Sets the fair-share weight and quotas of the namespace `name`.
 

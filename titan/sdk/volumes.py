@@ -12,7 +12,7 @@ from titan.api.volumes import (
     VolumeSnapshot,
     VolumeView,
 )
-from titan.errors import Conflict, TimedOut
+from titan.errors import Conflict, NotFound, TimedOut
 from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.durations import Duration, seconds_of
@@ -26,6 +26,13 @@ class VolumesApi(ClientCore):
     async def list_volumes(self) -> list[VolumeView]:
         """Returns the persistent volumes by name, each with its worker, its job and its snapshots."""
         return await self._read(ListVolumes(), list[VolumeView])
+
+    async def _volume_snapshots(self, name: str) -> list[VolumeSnapshot]:
+        """Returns a volume's snapshots, oldest first. Raises `NotFound`."""
+        for one in await self.list_volumes():
+            if one.name == name:
+                return list(one.snapshots)
+        raise NotFound(f"volume '{name}' not found")
 
     async def snapshot_volume(
         self, name: str, *, stop: bool = False, timeout: Duration | None = None

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from pathlib import Path
 
 import click
 
-from titan.atomic_files import sync_file, sync_folder
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import client_options
-from titan.errors import AccessDenied, Conflict, TitanError, UserError
+from titan.errors import TitanError
 
 CREATE = "titan cluster recovery-key create --output FILE"
 
@@ -35,31 +33,9 @@ def recovery_key() -> None:
 @client_options(namespace=False)
 def create(*, target: Path, replace: bool) -> None:
     """Generate a recovery key. The cluster gets only its public half."""
-    from titan.security import recovery
-
-    current = ask.run(lambda client: client.check_keyring()).recovery_key
-    if current and not replace:
-        raise Conflict(f"the cluster already has recovery key {current[:12]}", hint="use --replace")
-    key = recovery.new_key()
-    public = recovery.public_key(key)
-    _save(target, f"# Titan recovery key {public[:12]}\n{key}\n")
-    try:
-        ask.run(lambda client: client.set_recovery_key(public))
-    except AccessDenied:
-        target.unlink()  # after any other error the key may be in use
-        raise
+    public = ask.run(lambda client: client.cluster.recovery_key.create(target, replace=replace))
     output.say(f"new backups include the key ring, encrypted for recovery key {public[:12]}")
     output.say(f"store {target} apart from the masters and the backups")
-
-
-def _save(target: Path, text: str) -> None:
-    try:
-        with open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-            file.write(text)
-            sync_file(file)
-        sync_folder(target.parent)
-    except OSError as error:
-        raise UserError(f"cannot create {target}: {error.strerror}") from None
 
 
 @recovery_key.command("get")

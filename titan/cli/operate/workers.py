@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,19 +13,16 @@ from titan.api.workers import PoolView, WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import client_options, seconds_option
-from titan.cli.targets import like, meant
 from titan.cli.text import Styled
 from titan.cli.units import Duration
 from titan.errors import NotFound, TitanError, UserError
-from titan.limits import LAUNCHES_PER_COMMAND_MAX
+from titan.limits import LAUNCHES_PER_COMMAND_MAX, WORKER_SHUTDOWN_TIMEOUT_S
 from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.api.fleet import FleetStatus
     from titan.sdk import AsyncClient
     from titan.sdk.reading import ReadingClient
-
-SHUTDOWN_TIMEOUT_S: Final = 60.0
 
 
 @click.group(cls=Group)
@@ -146,28 +143,8 @@ def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:
         output.print_table(("worker", "gpu", "#memory", "jobs"), rows, empty="")
 
 
-def _by_id_or_name(found: list[WorkerView], wanted: str) -> WorkerView:
-    by_id = [worker for worker in found if worker.id == wanted]
-    matching = by_id or [worker for worker in found if worker.name == wanted]
-    if len(matching) > 1:  # one that was started anew under another id: the dead ones are not meant
-        matching = [worker for worker in matching if worker.state != "lost"] or matching
-    if not matching:
-        near = like(wanted, [worker.name for worker in found if worker.name])
-        raise NotFound(f"no worker {wanted}", hint=meant(near) or "titan workers lists them")
-    if len(matching) > 1:
-        raise UserError(
-            f"{len(matching)} workers are named {wanted}", hint="use the worker ID instead"
-        )
-    return matching[0]
-
-
 def _set_mode(wanted: str, mode: str, *, timeout_s: float | None = None) -> WorkerView:
-    async def work(client: AsyncClient) -> WorkerView:
-        found = _by_id_or_name(await client.list_workers(), wanted)
-        await client.set_worker_mode(found.id, mode, timeout_s=timeout_s)
-        return found
-
-    return ask.run(work)
+    return ask.run(lambda client: client._set_mode(wanted, mode, timeout_s=timeout_s))
 
 
 @workers.command()
@@ -190,7 +167,7 @@ def drain(*, worker: str, timeout_s: float | None) -> None:
 @click.option(
     "--now", is_flag=True, help="Kill running jobs and reschedule them without using a retry."
 )
-@seconds_option("--timeout", "timeout_s", default=SHUTDOWN_TIMEOUT_S,
+@seconds_option("--timeout", "timeout_s", default=WORKER_SHUTDOWN_TIMEOUT_S,
                 about="How long running jobs have to finish.")  # fmt: skip
 @client_options()
 def shutdown(*, worker: str, now: bool, timeout_s: float) -> None:
@@ -212,18 +189,6 @@ def cordon(*, worker: str) -> None:
     output.say(f"worker {_set_mode(worker, 'cordoned').id} is cordoned now")
 
 
-def _bar(wanted: str, *, lift: bool) -> str:
-    async def work(client: AsyncClient) -> str:
-        barred = [one.removeprefix("worker/") for one in (await client.trust()).barred]
-        known = await client.list_workers()
-        named = any(wanted in (one.id, one.name) for one in known)
-        found = wanted if wanted in barred and not named else _by_id_or_name(known, wanted).id
-        await client.bar(f"worker/{found}", lift=lift)
-        return found
-
-    return ask.run(work)
-
-
 @workers.command()
 @click.argument("worker", metavar="ID")
 @client_options()
@@ -232,7 +197,7 @@ def bar(*, worker: str) -> None:
 
     Applies even if its certificate is valid. Its jobs are rescheduled.
     """
-    found = _bar(worker, lift=False)
+    found = ask.run(lambda client: client.workers.bar(worker))
     output.say(f"revoked access for worker {found}; to undo: titan workers unbar {found}")
 
 
@@ -244,7 +209,7 @@ def unbar(*, worker: str) -> None:
 
     You must then restart the worker.
     """
-    found = _bar(worker, lift=True)
+    found = ask.run(lambda client: client.workers.unbar(worker))
     output.say(f"restored access for worker {found}")
 
 

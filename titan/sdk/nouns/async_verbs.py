@@ -9,6 +9,7 @@ from __future__ import annotations
 import builtins
 from typing import TYPE_CHECKING
 
+from titan.limits import WORKER_SHUTDOWN_TIMEOUT_S
 from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.store_arguments import ANY
 from titan.spec.durations import Duration, seconds_of
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     import os
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
-    from datetime import datetime, timedelta
+    from datetime import datetime
     from pathlib import Path
     from typing import Any
 
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from titan.api.runs import RunView
     from titan.api.schedules import ScheduleView
     from titan.api.secrets import SecretView
-    from titan.api.security import OwnedView
+    from titan.api.security import AccessTokenView, JoinTokenView, OwnedView, UserView
     from titan.api.services import ServiceChange, ServiceRevision, ServiceStatus, ServiceView
     from titan.api.sign_in import Grant, SignInView
     from titan.api.steps import StepView
@@ -68,7 +69,7 @@ if TYPE_CHECKING:
     from titan.sdk.transport.key_watch import KeyChange
     from titan.sdk.views import RunChange
     from titan.spec.model import GitSource, Scalar
-    from titan.wire.messages import ClusterInfo
+    from titan.wire.messages import ClusterInfo, KeyringStatus
 
 
 class AsyncRuns:
@@ -81,7 +82,7 @@ class AsyncRuns:
         self,
         limit: int = 100,
         *,
-        name: str = "",
+        pipeline: str = "",
         state: str = "",
         agent_run_id: str = "",
         labels: Mapping[str, str | None] | Iterable[str] = (),
@@ -102,7 +103,7 @@ class AsyncRuns:
         """
         return await self._client.list_runs(
             limit=limit,
-            name=name,
+            name=pipeline,
             state=state,
             agent_run_id=agent_run_id,
             labels=labels,
@@ -178,7 +179,6 @@ class AsyncRuns:
         path: str | os.PathLike[str],
         agent_run_id: str | None = None,
         wait: bool = False,
-        poll_interval: float = 2,
         timeout: Duration = 300,
         *,
         parameters: Mapping[str, Parameter] | None = None,
@@ -190,8 +190,7 @@ class AsyncRuns:
         """Submits a pipeline YAML file and returns the run's handle.
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
-        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
-        updates. `idempotency_key` is as in `runs.submit`.
+        jobs even if their results are cached. `idempotency_key` is as in `runs.submit`.
 
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
@@ -200,7 +199,6 @@ class AsyncRuns:
             path=path,
             agent_run_id=agent_run_id,
             wait=wait,
-            poll_interval=poll_interval,
             timeout=timeout,
             parameters=parameters,
             budget=budget,
@@ -267,31 +265,24 @@ class AsyncRuns:
         await self._client.cancel(target=target, run=run)
 
     async def pause(
-        self,
-        run: object | None = None,
-        *,
-        pipeline: str = "",
-        everything: bool = False,
-        reason: str = "",
+        self, run: object | None = None, *, pipeline: str = "", all: bool = False, reason: str = ""
     ) -> bool:
         """Pauses a run and its sub-runs, all runs of a pipeline, or everything. Returns True.
 
         Running jobs continue, but no new jobs start. Pausing again replaces the reason. Raises
         `NotFound`, or `UserError` unless exactly one target is given.
         """
-        return await self._client.pause(
-            run=run, pipeline=pipeline, everything=everything, reason=reason
-        )
+        return await self._client.pause(run=run, pipeline=pipeline, everything=all, reason=reason)
 
     async def resume(
-        self, run: object | None = None, *, pipeline: str = "", everything: bool = False
+        self, run: object | None = None, *, pipeline: str = "", all: bool = False
     ) -> bool:
         """Removes a pause. Returns whether the target was paused.
 
         Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
         given.
         """
-        return await self._client.resume(run=run, pipeline=pipeline, everything=everything)
+        return await self._client.resume(run=run, pipeline=pipeline, everything=all)
 
     async def pauses(self) -> builtins.list[PauseView]:
         """Returns the active pauses, oldest first."""
@@ -319,9 +310,9 @@ class AsyncRuns:
         """
         return await self._client.signal(run=run, name=name, payload=payload, job=job)
 
-    async def graph(self, run: object, at: int = 0) -> Graph:
+    async def graph(self, run: object, revision: int = 0) -> Graph:
         """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
-        return await self._client.graph(run=run, at=at)
+        return await self._client.graph(run=run, at=revision)
 
     async def revisions(self, run: object) -> builtins.list[RevisionView]:
         """Returns a run's edit history, newest first."""
@@ -337,29 +328,29 @@ class AsyncRuns:
         edits: RunEdits | Iterable[AnyEdit],
         *,
         if_revision: int = 0,
-        note: str = "",
+        reason: str = "",
     ) -> int:
         """Atomically applies edits to an active run. Returns the new revision.
 
         Raises `Conflict` (`revision_changed`) if `if_revision` is set and is not the run's revision,
         and `Conflict` or `InvalidSpec` if the edits cannot be applied.
         """
-        return await self._client.mutate(run=run, edits=edits, if_revision=if_revision, note=note)
+        return await self._client.mutate(run=run, edits=edits, if_revision=if_revision, note=reason)
 
     def changing(
-        self, run: object, *, if_revision: int = 0, note: str = ""
+        self, run: object, *, if_revision: int = 0, reason: str = ""
     ) -> AbstractAsyncContextManager[RunEdits]:
         """Collects edits in a block and applies them atomically on exit, unless the block raises."""
-        return self._client.changing(run=run, if_revision=if_revision, note=note)
+        return self._client.changing(run=run, if_revision=if_revision, note=reason)
 
     async def add_yaml(
-        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, note: str = ""
+        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, reason: str = ""
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
         They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
         """
-        return await self._client.add_yaml(run=run, path=path, if_revision=if_revision, note=note)
+        return await self._client.add_yaml(run=run, path=path, if_revision=if_revision, note=reason)
 
     async def results(
         self,
@@ -540,12 +531,12 @@ class AsyncJobs:
         """
         return await self._client.rerun_from(run=run, job=job, code=code)
 
-    async def skip(self, run: object, job: str, *, note: str = "") -> int:
+    async def skip(self, run: object, job: str, *, reason: str = "") -> int:
         """Skips a job that has not started. Returns the run's new revision.
 
         The trigger rules of its children determine whether they run.
         """
-        return await self._client.skip(run=run, job=job, note=note)
+        return await self._client.skip(run=run, job=job, note=reason)
 
     async def reroute(
         self,
@@ -634,7 +625,7 @@ class AsyncGates:
         comment: str = "",
         answers: Mapping[str, Scalar] | None = None,
         by: str | None = None,
-        role: str = "",
+        approver_role: str = "",
         seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
         """Approves a gate and returns its new state. Repeating an approval has no effect.
@@ -655,7 +646,13 @@ class AsyncGates:
           waiting yet, or `gate_changed` if a value in `seen` has changed.
         """
         return await self._client.approve(
-            gate=gate, run=run, comment=comment, answers=answers, by=by, role=role, seen=seen
+            gate=gate,
+            run=run,
+            comment=comment,
+            answers=answers,
+            by=by,
+            role=approver_role,
+            seen=seen,
         )
 
     async def reject(
@@ -665,10 +662,12 @@ class AsyncGates:
         *,
         comment: str = "",
         by: str | None = None,
-        role: str = "",
+        approver_role: str = "",
     ) -> Decided:
         """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
-        return await self._client.reject(gate=gate, run=run, comment=comment, by=by, role=role)
+        return await self._client.reject(
+            gate=gate, run=run, comment=comment, by=by, role=approver_role
+        )
 
 
 class AsyncNotes:
@@ -704,9 +703,9 @@ class AsyncDlq:
         limit: int = 100,
         *,
         run: object = "",
-        name: str = "",
+        pipeline: str = "",
         since: Moment | None = None,
-        reason: str = "",
+        error: str = "",
         text: str = "",
     ) -> builtins.list[DeadView]:
         """Returns jobs that have exhausted their retries, newest first.
@@ -717,11 +716,18 @@ class AsyncDlq:
         return await self._client.dead_letters(
             limit=limit,
             run=run,
-            name=name,
+            name=pipeline,
             since_ms=timestamp_ms_of(since, "since"),
-            reason=reason,
+            reason=error,
             text=text,
         )
+
+    async def get(self, job: str, run: object | None = None) -> JobView:
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
+
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
+        """
+        return await self._client.get_job(job_id=job, run=run)
 
     async def replay(self, job: str, run: object | None = None) -> None:
         """Reruns a dead letter in its run, with the descendants that ended because of it."""
@@ -731,9 +737,9 @@ class AsyncDlq:
         self,
         *,
         run: object = "",
-        name: str = "",
+        pipeline: str = "",
         since: Moment | None = None,
-        reason: str = "",
+        error: str = "",
         text: str = "",
     ) -> int:
         """Reruns all dead letters that match the filters and returns their count.
@@ -742,7 +748,11 @@ class AsyncDlq:
         skipped.
         """
         return await self._client.replay_all(
-            run=run, name=name, since_ms=timestamp_ms_of(since, "since"), reason=reason, text=text
+            run=run,
+            name=pipeline,
+            since_ms=timestamp_ms_of(since, "since"),
+            reason=error,
+            text=text,
         )
 
 
@@ -869,7 +879,7 @@ class AsyncSchedules:
         """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
         The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
-        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` and
         `paused`.
 
         Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
@@ -894,13 +904,19 @@ class AsyncSchedules:
         """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`."""
         return await self._client.run_schedule(name=name)
 
-    async def backfill(self, name: str, start: datetime, end: datetime) -> None:
-        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
+    async def backfill(self, name: str, since: Moment, until: Moment) -> None:
+        """Runs the scheduled times from `since` until before `until`, oldest first, four at a time.
 
-        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
-        progress.
+        Times without a zone, such as `"2026-12-01"`, are in the schedule's. Raises `NotFound`, or
+        `Conflict` if a backfill is in progress.
         """
-        await self._client.backfill_schedule(name=name, start=start, end=end)
+        await self._client._backfill(name=name, since=since, until=until)
+
+    async def explain(
+        self, cron: str, *, timezone: str = "UTC", count: int = 10
+    ) -> builtins.list[datetime]:
+        """Returns the next times of a cron expression. Raises `InvalidSpec`."""
+        return await self._client._explain(cron=cron, timezone=timezone, count=count)
 
 
 class AsyncTriggers:
@@ -941,13 +957,13 @@ class AsyncTriggers:
         """Resumes a trigger for new events. Raises `NotFound`."""
         return await self._client.resume_trigger(name=name)
 
-    async def test(self, name: str, event: Any, *, kind: str = "") -> TrialView:
+    async def test(self, name: str, event: Any, *, event_type: str = "") -> TrialView:
         """Evaluates a sample event and returns the outcome, without starting a run.
 
-        `event` is a value or JSON bytes. `kind` is the sender's event type, such as "push". Raises
+        `event` is a value or JSON bytes. `event_type` is the sender's event type, such as "push". Raises
         `NotFound`.
         """
-        return await self._client.test_trigger(name=name, event=event, kind=kind)
+        return await self._client.test_trigger(name=name, event=event, kind=event_type)
 
 
 class AsyncServices:
@@ -1109,27 +1125,26 @@ class AsyncChannels:
         address: str = "",
         *,
         on: Mapping[str, Duration] | None = None,
-        quiet: str | None = None,
-        digest: str | timedelta | None = None,
+        quiet_hours: str | None = None,
+        digest: Duration | None = None,
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
         - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
-          A number is in milliseconds. None keeps the current setting, or subscribes a new
-          channel to all events.
-        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          None keeps the current setting, or subscribes a new channel to all events.
+        - `quiet_hours`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
           they end. `""` disables them.
         - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
           (`"08:00"`). `""` disables batching.
-        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
+        - `urgent`: the kinds of events that bypass `quiet_hours` and `digest`.
         """
-        await self._client.set_channel(
+        await self._client._set_channel(
             name=name,
             address=address,
             on=on,
-            quiet=quiet,
+            quiet=quiet_hours,
             digest=digest,
             timezone=timezone,
             urgent=urgent,
@@ -1189,12 +1204,12 @@ class AsyncArtifacts:
         """Returns the artifacts whose keys start with `prefix`, sorted by key."""
         return await self._client.list_artifacts(prefix=prefix)
 
-    async def get(self, key: str, save_path: str | os.PathLike[str] | None = None) -> Path | None:
+    async def get(self, key: str, to: str | os.PathLike[str] | None = None) -> Path | None:
         """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
 
-        `save_path` is the destination file or directory. It defaults to the temporary directory.
+        `to` is the destination file or directory. It defaults to the temporary directory.
         """
-        return await self._client.get_artifact(key=key, save_path=save_path)
+        return await self._client.get_artifact(key=key, save_path=to)
 
     async def delete(self, key: str) -> bool:
         """Deletes an artifact. Returns whether it existed."""
@@ -1227,14 +1242,14 @@ class AsyncArtifacts:
         return await self._client.upload_project_folder(folder=folder, name=name)
 
     async def fetch(
-        self, name: str, save_path: str | os.PathLike[str] | None = None, run: object | None = None
+        self, name: str, to: str | os.PathLike[str] | None = None, run: object | None = None
     ) -> Path | None:
         """Downloads a file. Returns its local path, or None if it does not exist.
 
         `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
         artifact. `run` defaults to the newest run that has the job.
         """
-        return await self._client.fetch_artifact(name=name, save_path=save_path, run=run)
+        return await self._client.fetch_artifact(name=name, save_path=to, run=run)
 
     async def download(
         self,
@@ -1409,6 +1424,10 @@ class AsyncVolumes:
         """
         return await self._client.snapshot_volume(name=name, stop=stop, timeout=timeout)
 
+    async def snapshots(self, name: str) -> builtins.list[VolumeSnapshot]:
+        """Returns a volume's snapshots, oldest first. Raises `NotFound`."""
+        return await self._client._volume_snapshots(name=name)
+
     async def restore(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
@@ -1433,7 +1452,7 @@ class AsyncWorkers:
         return await self._client.launch_workers(pool=pool, count=count)
 
     async def cordon(self, worker: str) -> None:
-        """Stops giving new jobs to a worker. Its running jobs continue."""
+        """Stops giving new jobs to a worker, given its ID or name. Its running jobs continue."""
         await self._client._cordon(worker=worker)
 
     async def uncordon(self, worker: str) -> None:
@@ -1444,12 +1463,21 @@ class AsyncWorkers:
         """Lets a worker finish its jobs and exit. Jobs that outlast `timeout` run elsewhere."""
         await self._client._drain(worker=worker, timeout_s=seconds_of(timeout, "timeout"))
 
-    async def bar(self, holder: str, *, lift: bool = False) -> None:
-        """Revokes a machine's access immediately, or restores it.
+    async def shutdown(
+        self, worker: str, *, now: bool = False, timeout: Duration = WORKER_SHUTDOWN_TIMEOUT_S
+    ) -> None:
+        """Drains a worker for at most `timeout`, or stops it `now`. Its jobs then run elsewhere."""
+        await self._client._shutdown(
+            worker=worker, now=now, timeout_s=seconds_of(timeout, "timeout")
+        )
 
-        `holder` is `worker/w-…` or `master/m-…`.
-        """
-        await self._client.bar(holder=holder, lift=lift)
+    async def bar(self, worker: str) -> str:
+        """Revokes a worker's access immediately, and reschedules its jobs. Returns its ID."""
+        return await self._client._bar_worker(worker=worker)
+
+    async def unbar(self, worker: str) -> str:
+        """Restores a barred worker's access; you must then restart it. Returns its ID."""
+        return await self._client._unbar_worker(worker=worker)
 
 
 class AsyncPools:
@@ -1469,25 +1497,25 @@ class AsyncPools:
         provider: str = "local",
         tags: Iterable[str] = (),
         slots: int = 1,
-        resources: Mapping[str, float] | None = None,
+        resources: Mapping[str, float | str] | None = None,
         min: int = 0,
         max: int = 1,
-        idle: Duration = 300,
+        idle_timeout: Duration = 300,
         cooldown: Duration = 5,
-        register: Duration = 60,
+        register_timeout: Duration = 60,
         url: str = "",
-        secret: str = "",
+        secret_value: str = "",
         permanent: bool = False,
         secret_name: str = "",
         options: Mapping[str, str | float | Sequence[str]] | None = None,
-        namespaces: Iterable[str] = (),
+        worker_namespaces: Iterable[str] = (),
         require_isolation: bool = False,
         time_limit: Duration = 0,
     ) -> str:
         """Creates or updates an autoscaling pool. Returns "made" or "changed".
 
         `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
-        `options`. `namespaces` and `require_isolation` restrict the jobs that its workers accept.
+        `options`. `worker_namespaces` and `require_isolation` restrict the jobs that its workers accept.
         With `time_limit`, each worker leaves after that time and gets only jobs that fit.
         """
         return await self._client.set_pool(
@@ -1498,15 +1526,15 @@ class AsyncPools:
             resources=resources,
             min=min,
             max=max,
-            idle_s=seconds_of(idle, "idle"),
+            idle_s=seconds_of(idle_timeout, "idle_timeout"),
             cooldown_s=seconds_of(cooldown, "cooldown"),
-            register_s=seconds_of(register, "register"),
+            register_s=seconds_of(register_timeout, "register_timeout"),
             url=url,
-            secret=secret,
+            secret=secret_value,
             permanent=permanent,
             secret_name=secret_name,
             options=options,
-            namespaces=namespaces,
+            namespaces=worker_namespaces,
             require_isolation=require_isolation,
             time_limit_s=seconds_of(time_limit, "time_limit"),
         )
@@ -1545,7 +1573,11 @@ class AsyncNamespaces:
         return await self._client.list_namespaces()
 
     async def set(
-        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+        self,
+        name: str,
+        *,
+        share: int | None = None,
+        quota: Mapping[str, float | str] | str | None = None,
     ) -> None:
         """Sets the fair-share weight and quotas of the namespace `name`.
 
@@ -1577,59 +1609,70 @@ class AsyncUsers:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
 
+    async def list(self) -> builtins.list[UserView]:
+        """Returns the users."""
+        return await self._client._list_users()
+
     async def set(
         self,
         name: str,
         *,
         role: str | None = None,
         password: str | None = None,
-        groups: Sequence[str] | None = None,
+        approver_roles: Sequence[str] | None = None,
         may: Iterable[str] | None = None,
         sso: bool | None = None,
-        namespaces: Iterable[str] | None = None,
+        in_namespaces: Iterable[str] | None = None,
     ) -> None:
         """Creates a user, or updates the given fields of an existing one.
 
         - `role`: viewer, submitter, operator or admin.
         - `may`: restricts a submitter, as in `tokens.create`. `()` removes the restriction.
         - `sso`: whether the identity provider's account of this name may sign in as this user.
-        - `namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+        - `in_namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
           `"*=viewer"`. `()` means only the default namespace.
         """
         await self._client.set_user(
             name=name,
             role=role,
             password=password,
-            groups=groups,
+            groups=approver_roles,
             may=may,
             sso=sso,
-            namespaces=namespaces,
+            namespaces=in_namespaces,
         )
 
     async def delete(
-        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+        self,
+        name: str,
+        *,
+        new_owner: str = "",
+        pause: bool = False,
+        keep_tokens: Sequence[str] = (),
     ) -> None:
         """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
 
-        `to` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
+        `new_owner` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
         """
-        await self._client.remove_user(name=name, to=to, pause=pause, keep_tokens=keep_tokens)
+        await self._client.remove_user(
+            name=name, to=new_owner, pause=pause, keep_tokens=keep_tokens
+        )
 
     async def invite(
         self,
         name: str,
         *,
         role: str | None = None,
-        namespaces: Iterable[str] | None = None,
+        in_namespaces: Iterable[str] | None = None,
         ttl: Duration = 604800,
     ) -> str:
         """Creates or updates a user, and returns a single-use login token valid for `ttl`.
 
-        `role` and `namespaces` work as in `users.set`. The token replaces the user's previous
+        `role` and `in_namespaces` work as in `users.set`. The token replaces the user's previous
         invitation.
         """
         return await self._client.invite_user(
-            name=name, role=role, namespaces=namespaces, valid_s=seconds_of(ttl, "ttl")
+            name=name, role=role, namespaces=in_namespaces, valid_s=seconds_of(ttl, "ttl")
         )
 
     async def revoke(self, name: str) -> None:
@@ -1644,12 +1687,12 @@ class AsyncUsers:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
         return await self._client.list_owned(name=name)
 
-    async def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
+    async def hand_over(self, name: str, *, new_owner: str = "", pause: bool = False) -> None:
         """Transfers the schedules, triggers and active runs of a current or removed user to another.
 
         `pause` pauses the schedules and triggers.
         """
-        await self._client.hand_over(name=name, to=to, pause=pause)
+        await self._client.hand_over(name=name, to=new_owner, pause=pause)
 
 
 class AsyncTokens:
@@ -1658,30 +1701,34 @@ class AsyncTokens:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
 
+    async def list(self) -> builtins.list[JoinTokenView | AccessTokenView]:
+        """Returns the join tokens and then the access tokens, without their secrets."""
+        return await self._client._list_tokens()
+
     async def create(
         self,
         owner: str,
         *,
         role: str = "",
         ttl: Duration = 7776000,
-        about: str = "",
+        description: str = "",
         may: Iterable[str] = (),
-        namespaces: Iterable[str] = (),
+        in_namespaces: Iterable[str] = (),
     ) -> str:
         """Creates and returns an API access token for `owner`. It expires after `ttl`
         and cannot be retrieved later.
 
         The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
-        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
+        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `in_namespaces` restricts it to some
         of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
         """
         return await self._client.create_access_token(
             owner=owner,
             role=role,
             valid_s=seconds_of(ttl, "ttl"),
-            about=about,
+            about=description,
             may=may,
-            namespaces=namespaces,
+            namespaces=in_namespaces,
         )
 
     async def create_join(
@@ -1690,19 +1737,19 @@ class AsyncTokens:
         *,
         uses: int = 1,
         ttl: Duration = 86400,
-        namespaces: Iterable[str] = (),
+        in_namespaces: Iterable[str] = (),
         require_isolation: bool = False,
     ) -> str:
         """Creates and returns a join token for a `master`, `worker` or `admin`.
 
-        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
+        The token works `uses` times; 0 means unlimited. `in_namespaces` and `require_isolation` restrict
         the jobs of the workers that join with it. It expires after `ttl`.
         """
         return await self._client.create_join_token(
             role=role,
             uses=uses,
             valid_s=seconds_of(ttl, "ttl"),
-            namespaces=namespaces,
+            namespaces=in_namespaces,
             require_isolation=require_isolation,
         )
 
@@ -1728,6 +1775,11 @@ class AsyncCluster:
         return AsyncClusterCa(self._client)
 
     @property
+    def recovery_key(self) -> AsyncClusterRecoveryKey:
+        """The operations of `titan cluster recovery-key`."""
+        return AsyncClusterRecoveryKey(self._client)
+
+    @property
     def retention(self) -> AsyncClusterRetention:
         """The operations of `titan cluster retention`."""
         return AsyncClusterRetention(self._client)
@@ -1745,6 +1797,18 @@ class AsyncCluster:
     async def status(self) -> ClusterInfo:
         """Returns the masters and the current leader."""
         return await self._client.cluster_info()
+
+    async def add(self, address: str) -> None:
+        """Adds a master that was started with `--join`. It counts once it has caught up."""
+        await self._client._add_master(address=address)
+
+    async def remove(self, address: str) -> None:
+        """Removes a master permanently. Its process exits."""
+        await self._client._remove_master(address=address)
+
+    async def transfer(self, address: str = "") -> str:
+        """Transfers leadership, by default to the most up-to-date master. Returns its address."""
+        return await self._client._transfer(address=address)
 
 
 class AsyncClusterBackups:
@@ -1798,15 +1862,40 @@ class AsyncClusterCa:
         """Returns the cluster's CAs with their certificate counts, the signing CA first."""
         return await self._client.list_authorities()
 
-    async def rotate(self, *, keep: Duration = 86400, drop_old: bool = False) -> None:
+    async def rotate(self, *, keep_old_for: Duration = 86400, drop_old: bool = False) -> None:
         """Rotates the certificate authority. Machines and users renew their certificates
         automatically.
 
-        The old CA stays trusted while it is in use, and for at least `keep` for programs
+        The old CA stays trusted while it is in use, and for at least `keep_old_for` for programs
         that read it from a file. With `drop_old`, it is trusted only until every connected peer has a
         new certificate. `drop_old` also applies to a rotation in progress, without starting another.
         """
-        await self._client.rotate_authority(keep_s=seconds_of(keep, "keep"), drop_old=drop_old)
+        await self._client.rotate_authority(
+            keep_s=seconds_of(keep_old_for, "keep_old_for"), drop_old=drop_old
+        )
+
+
+class AsyncClusterRecoveryKey:
+    """The operations of `titan cluster recovery-key`."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def get(self) -> KeyringStatus:
+        """Returns whether the masters can decrypt every secret, and whether backups include the keys."""
+        return await self._client.check_keyring()
+
+    async def create(self, output: str | os.PathLike[str], *, replace: bool = False) -> str:
+        """Generates a recovery key into the new file `output`, and returns its public half.
+
+        New backups include the key ring, encrypted for it. Raises `Conflict` if the cluster has a
+        key, unless you `replace` it; older backups still need that one.
+        """
+        return await self._client._create_recovery_key(output=output, replace=replace)
+
+    async def delete(self) -> None:
+        """Stops including the key ring in backups."""
+        await self._client._delete_recovery_key()
 
 
 class AsyncClusterRetention:
@@ -1824,15 +1913,15 @@ class AsyncClusterRetention:
         *,
         runs: int | None = None,
         jobs: int | None = None,
-        keep: Duration | None = None,
-        files: Duration | None = None,
+        for_: Duration | None = None,
+        files_for: Duration | None = None,
         size: int | str | None = None,
     ) -> Retention:
         """Updates and returns the retention policy. Omitted settings are unchanged.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
-        - `keep`: seconds to keep a run after it finishes.
-        - `files`: seconds to keep an unreferenced file after its upload.
+        - `for_`: how long to keep a run after it finishes.
+        - `files_for`: how long to keep an unreferenced file after its upload.
         - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
 
         Expired data is deleted in the background.
@@ -1840,8 +1929,8 @@ class AsyncClusterRetention:
         return await self._client.set_retention(
             runs=runs,
             jobs=jobs,
-            keep_s=seconds_of(keep, "keep"),
-            files_s=seconds_of(files, "files"),
+            keep_s=seconds_of(for_, "for_"),
+            files_s=seconds_of(files_for, "files_for"),
             size=size,
         )
 
@@ -1913,7 +2002,7 @@ class AsyncClusterStorage:
         endpoint: str = "",
         region: str = "",
         access_key: str = "",
-        secret: str = "",
+        secret_name: str = "",
         ca: str = "",
         min_size: int | str = 0,
         migrate: bool = False,
@@ -1922,7 +2011,7 @@ class AsyncClusterStorage:
         """Stores new blobs in `s3://bucket/prefix`, or on the `"masters"`. Existing blobs stay readable.
 
         - `endpoint`, `ca`: the URL of an S3-compatible server, and PEM certificates to trust for it.
-        - `access_key`, `secret`: the key's ID, and the *name* of the secret that holds the key. Without
+        - `access_key`, `secret_name`: the key's ID, and the *name* of the secret that holds the key. Without
           them, the masters use the AWS credential chain.
         - `min_size`: smaller blobs stay on the masters.
         - `migrate`: also move existing blobs, in the background.
@@ -1935,7 +2024,7 @@ class AsyncClusterStorage:
             endpoint=endpoint,
             region=region,
             access_key=access_key,
-            secret=secret,
+            secret=secret_name,
             ca=ca,
             min_size=min_size,
             migrate=migrate,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import builtins
 from typing import TYPE_CHECKING
 
+from titan.limits import WORKER_SHUTDOWN_TIMEOUT_S
 from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.store_arguments import ANY
 from titan.sdk.sync_client import TitanClient
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from contextlib import AbstractContextManager
-    from datetime import datetime, timedelta
+    from datetime import datetime
     from pathlib import Path
     from typing import Any
 
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from titan.api.runs import RunView
     from titan.api.schedules import ScheduleView
     from titan.api.secrets import SecretView
-    from titan.api.security import OwnedView
+    from titan.api.security import AccessTokenView, JoinTokenView, OwnedView, UserView
     from titan.api.services import ServiceChange, ServiceRevision, ServiceStatus, ServiceView
     from titan.api.sign_in import Grant, SignInView
     from titan.api.steps import StepView
@@ -67,7 +68,7 @@ if TYPE_CHECKING:
     from titan.sdk.transport.key_watch import KeyChange
     from titan.sdk.views import RunChange
     from titan.spec.model import GitSource, Scalar
-    from titan.wire.messages import ClusterInfo
+    from titan.wire.messages import ClusterInfo, KeyringStatus
 
 
 class Runs:
@@ -80,7 +81,7 @@ class Runs:
         self,
         limit: int = 100,
         *,
-        name: str = "",
+        pipeline: str = "",
         state: str = "",
         agent_run_id: str = "",
         labels: Mapping[str, str | None] | Iterable[str] = (),
@@ -102,7 +103,7 @@ class Runs:
         return TitanClient.list_runs(
             self._client,
             limit=limit,
-            name=name,
+            name=pipeline,
             state=state,
             agent_run_id=agent_run_id,
             labels=labels,
@@ -179,7 +180,6 @@ class Runs:
         path: str | os.PathLike[str],
         agent_run_id: str | None = None,
         wait: bool = False,
-        poll_interval: float = 2,
         timeout: Duration = 300,
         *,
         parameters: Mapping[str, Parameter] | None = None,
@@ -191,8 +191,7 @@ class Runs:
         """Submits a pipeline YAML file and returns the run's handle.
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
-        jobs even if their results are cached. `poll_interval` is ignored, because the master pushes
-        updates. `idempotency_key` is as in `runs.submit`.
+        jobs even if their results are cached. `idempotency_key` is as in `runs.submit`.
 
         Raises `InvalidSpec` with all validation errors, or `TimedOut` after waiting `timeout`
         seconds; the run continues.
@@ -202,7 +201,6 @@ class Runs:
             path=path,
             agent_run_id=agent_run_id,
             wait=wait,
-            poll_interval=poll_interval,
             timeout=timeout,
             parameters=parameters,
             budget=budget,
@@ -276,12 +274,7 @@ class Runs:
         TitanClient.cancel(self._client, target=target, run=run)
 
     def pause(
-        self,
-        run: object | None = None,
-        *,
-        pipeline: str = "",
-        everything: bool = False,
-        reason: str = "",
+        self, run: object | None = None, *, pipeline: str = "", all: bool = False, reason: str = ""
     ) -> bool:
         """Pauses a run and its sub-runs, all runs of a pipeline, or everything. Returns True.
 
@@ -289,18 +282,16 @@ class Runs:
         `NotFound`, or `UserError` unless exactly one target is given.
         """
         return TitanClient.pause(
-            self._client, run=run, pipeline=pipeline, everything=everything, reason=reason
+            self._client, run=run, pipeline=pipeline, everything=all, reason=reason
         )
 
-    def resume(
-        self, run: object | None = None, *, pipeline: str = "", everything: bool = False
-    ) -> bool:
+    def resume(self, run: object | None = None, *, pipeline: str = "", all: bool = False) -> bool:
         """Removes a pause. Returns whether the target was paused.
 
         Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
         given.
         """
-        return TitanClient.resume(self._client, run=run, pipeline=pipeline, everything=everything)
+        return TitanClient.resume(self._client, run=run, pipeline=pipeline, everything=all)
 
     def pauses(self) -> builtins.list[PauseView]:
         """Returns the active pauses, oldest first."""
@@ -326,9 +317,9 @@ class Runs:
         """
         return TitanClient.signal(self._client, run=run, name=name, payload=payload, job=job)
 
-    def graph(self, run: object, at: int = 0) -> Graph:
+    def graph(self, run: object, revision: int = 0) -> Graph:
         """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
-        return TitanClient.graph(self._client, run=run, at=at)
+        return TitanClient.graph(self._client, run=run, at=revision)
 
     def revisions(self, run: object) -> builtins.list[RevisionView]:
         """Returns a run's edit history, newest first."""
@@ -344,7 +335,7 @@ class Runs:
         edits: RunEdits | Iterable[AnyEdit],
         *,
         if_revision: int = 0,
-        note: str = "",
+        reason: str = "",
     ) -> int:
         """Atomically applies edits to an active run. Returns the new revision.
 
@@ -352,24 +343,24 @@ class Runs:
         and `Conflict` or `InvalidSpec` if the edits cannot be applied.
         """
         return TitanClient.mutate(
-            self._client, run=run, edits=edits, if_revision=if_revision, note=note
+            self._client, run=run, edits=edits, if_revision=if_revision, note=reason
         )
 
     def changing(
-        self, run: object, *, if_revision: int = 0, note: str = ""
+        self, run: object, *, if_revision: int = 0, reason: str = ""
     ) -> AbstractContextManager[RunEdits]:
         """Collects edits in a block and applies them atomically on exit, unless the block raises."""
-        return TitanClient.changing(self._client, run=run, if_revision=if_revision, note=note)
+        return TitanClient.changing(self._client, run=run, if_revision=if_revision, note=reason)
 
     def add_yaml(
-        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, note: str = ""
+        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, reason: str = ""
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
         They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
         """
         return TitanClient.add_yaml(
-            self._client, run=run, path=path, if_revision=if_revision, note=note
+            self._client, run=run, path=path, if_revision=if_revision, note=reason
         )
 
     def results(
@@ -557,12 +548,12 @@ class Jobs:
         """
         return TitanClient.rerun_from(self._client, run=run, job=job, code=code)
 
-    def skip(self, run: object, job: str, *, note: str = "") -> int:
+    def skip(self, run: object, job: str, *, reason: str = "") -> int:
         """Skips a job that has not started. Returns the run's new revision.
 
         The trigger rules of its children determine whether they run.
         """
-        return TitanClient.skip(self._client, run=run, job=job, note=note)
+        return TitanClient.skip(self._client, run=run, job=job, note=reason)
 
     def reroute(
         self,
@@ -657,7 +648,7 @@ class Gates:
         comment: str = "",
         answers: Mapping[str, Scalar] | None = None,
         by: str | None = None,
-        role: str = "",
+        approver_role: str = "",
         seen: Mapping[str, Scalar] | None = None,
     ) -> Decided:
         """Approves a gate and returns its new state. Repeating an approval has no effect.
@@ -684,7 +675,7 @@ class Gates:
             comment=comment,
             answers=answers,
             by=by,
-            role=role,
+            role=approver_role,
             seen=seen,
         )
 
@@ -695,11 +686,11 @@ class Gates:
         *,
         comment: str = "",
         by: str | None = None,
-        role: str = "",
+        approver_role: str = "",
     ) -> Decided:
         """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
         return TitanClient.reject(
-            self._client, gate=gate, run=run, comment=comment, by=by, role=role
+            self._client, gate=gate, run=run, comment=comment, by=by, role=approver_role
         )
 
 
@@ -736,9 +727,9 @@ class Dlq:
         limit: int = 100,
         *,
         run: object = "",
-        name: str = "",
+        pipeline: str = "",
         since: Moment | None = None,
-        reason: str = "",
+        error: str = "",
         text: str = "",
     ) -> builtins.list[DeadView]:
         """Returns jobs that have exhausted their retries, newest first.
@@ -750,11 +741,18 @@ class Dlq:
             self._client,
             limit=limit,
             run=run,
-            name=name,
+            name=pipeline,
             since_ms=timestamp_ms_of(since, "since"),
-            reason=reason,
+            reason=error,
             text=text,
         )
+
+    def get(self, job: str, run: object | None = None) -> JobView:
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
+
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
+        """
+        return TitanClient.get_job(self._client, job_id=job, run=run)
 
     def replay(self, job: str, run: object | None = None) -> None:
         """Reruns a dead letter in its run, with the descendants that ended because of it."""
@@ -764,9 +762,9 @@ class Dlq:
         self,
         *,
         run: object = "",
-        name: str = "",
+        pipeline: str = "",
         since: Moment | None = None,
-        reason: str = "",
+        error: str = "",
         text: str = "",
     ) -> int:
         """Reruns all dead letters that match the filters and returns their count.
@@ -777,9 +775,9 @@ class Dlq:
         return TitanClient.replay_all(
             self._client,
             run=run,
-            name=name,
+            name=pipeline,
             since_ms=timestamp_ms_of(since, "since"),
-            reason=reason,
+            reason=error,
             text=text,
         )
 
@@ -909,7 +907,7 @@ class Schedules:
         """Creates or replaces a cron schedule for a saved pipeline. Returns the schedule's revision.
 
         The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
-        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` (seconds) and
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter` and
         `paused`.
 
         Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
@@ -940,13 +938,21 @@ class Schedules:
         """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`."""
         return TitanClient.run_schedule(self._client, name=name)
 
-    def backfill(self, name: str, start: datetime, end: datetime) -> None:
-        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
+    def backfill(self, name: str, since: Moment, until: Moment) -> None:
+        """Runs the scheduled times from `since` until before `until`, oldest first, four at a time.
 
-        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
-        progress.
+        Times without a zone, such as `"2026-12-01"`, are in the schedule's. Raises `NotFound`, or
+        `Conflict` if a backfill is in progress.
         """
-        TitanClient.backfill_schedule(self._client, name=name, start=start, end=end)
+        self._client._call(self._client._there()._backfill(name=name, since=since, until=until))
+
+    def explain(
+        self, cron: str, *, timezone: str = "UTC", count: int = 10
+    ) -> builtins.list[datetime]:
+        """Returns the next times of a cron expression. Raises `InvalidSpec`."""
+        return self._client._call(
+            self._client._there()._explain(cron=cron, timezone=timezone, count=count)
+        )
 
 
 class Triggers:
@@ -987,13 +993,13 @@ class Triggers:
         """Resumes a trigger for new events. Raises `NotFound`."""
         return TitanClient.resume_trigger(self._client, name=name)
 
-    def test(self, name: str, event: Any, *, kind: str = "") -> TrialView:
+    def test(self, name: str, event: Any, *, event_type: str = "") -> TrialView:
         """Evaluates a sample event and returns the outcome, without starting a run.
 
-        `event` is a value or JSON bytes. `kind` is the sender's event type, such as "push". Raises
+        `event` is a value or JSON bytes. `event_type` is the sender's event type, such as "push". Raises
         `NotFound`.
         """
-        return TitanClient.test_trigger(self._client, name=name, event=event, kind=kind)
+        return TitanClient.test_trigger(self._client, name=name, event=event, kind=event_type)
 
 
 class Services:
@@ -1158,31 +1164,31 @@ class Channels:
         address: str = "",
         *,
         on: Mapping[str, Duration] | None = None,
-        quiet: str | None = None,
-        digest: str | timedelta | None = None,
+        quiet_hours: str | None = None,
+        digest: Duration | None = None,
         timezone: str | None = None,
         urgent: Sequence[str] | None = None,
     ) -> None:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
         - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`.
-          A number is in milliseconds. None keeps the current setting, or subscribes a new
-          channel to all events.
-        - `quiet`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          None keeps the current setting, or subscribes a new channel to all events.
+        - `quiet_hours`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
           they end. `""` disables them.
         - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
           (`"08:00"`). `""` disables batching.
-        - `urgent`: the kinds of events that bypass `quiet` and `digest`.
+        - `urgent`: the kinds of events that bypass `quiet_hours` and `digest`.
         """
-        TitanClient.set_channel(
-            self._client,
-            name=name,
-            address=address,
-            on=on,
-            quiet=quiet,
-            digest=digest,
-            timezone=timezone,
-            urgent=urgent,
+        self._client._call(
+            self._client._there()._set_channel(
+                name=name,
+                address=address,
+                on=on,
+                quiet=quiet_hours,
+                digest=digest,
+                timezone=timezone,
+                urgent=urgent,
+            )
         )
 
     def delete(self, name: str) -> None:
@@ -1241,12 +1247,12 @@ class Artifacts:
         """Returns the artifacts whose keys start with `prefix`, sorted by key."""
         return TitanClient.list_artifacts(self._client, prefix=prefix)
 
-    def get(self, key: str, save_path: str | os.PathLike[str] | None = None) -> Path | None:
+    def get(self, key: str, to: str | os.PathLike[str] | None = None) -> Path | None:
         """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
 
-        `save_path` is the destination file or directory. It defaults to the temporary directory.
+        `to` is the destination file or directory. It defaults to the temporary directory.
         """
-        return TitanClient.get_artifact(self._client, key=key, save_path=save_path)
+        return TitanClient.get_artifact(self._client, key=key, save_path=to)
 
     def delete(self, key: str) -> bool:
         """Deletes an artifact. Returns whether it existed."""
@@ -1279,14 +1285,14 @@ class Artifacts:
         return TitanClient.upload_project_folder(self._client, folder=folder, name=name)
 
     def fetch(
-        self, name: str, save_path: str | os.PathLike[str] | None = None, run: object | None = None
+        self, name: str, to: str | os.PathLike[str] | None = None, run: object | None = None
     ) -> Path | None:
         """Downloads a file. Returns its local path, or None if it does not exist.
 
         `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
         artifact. `run` defaults to the newest run that has the job.
         """
-        return TitanClient.fetch_artifact(self._client, name=name, save_path=save_path, run=run)
+        return TitanClient.fetch_artifact(self._client, name=name, save_path=to, run=run)
 
     def download(
         self,
@@ -1471,6 +1477,10 @@ class Volumes:
         """
         return TitanClient.snapshot_volume(self._client, name=name, stop=stop, timeout=timeout)
 
+    def snapshots(self, name: str) -> builtins.list[VolumeSnapshot]:
+        """Returns a volume's snapshots, oldest first. Raises `NotFound`."""
+        return self._client._call(self._client._there()._volume_snapshots(name=name))
+
     def restore(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
@@ -1495,7 +1505,7 @@ class Workers:
         return TitanClient.launch_workers(self._client, pool=pool, count=count)
 
     def cordon(self, worker: str) -> None:
-        """Stops giving new jobs to a worker. Its running jobs continue."""
+        """Stops giving new jobs to a worker, given its ID or name. Its running jobs continue."""
         self._client._call(self._client._there()._cordon(worker=worker))
 
     def uncordon(self, worker: str) -> None:
@@ -1508,12 +1518,23 @@ class Workers:
             self._client._there()._drain(worker=worker, timeout_s=seconds_of(timeout, "timeout"))
         )
 
-    def bar(self, holder: str, *, lift: bool = False) -> None:
-        """Revokes a machine's access immediately, or restores it.
+    def shutdown(
+        self, worker: str, *, now: bool = False, timeout: Duration = WORKER_SHUTDOWN_TIMEOUT_S
+    ) -> None:
+        """Drains a worker for at most `timeout`, or stops it `now`. Its jobs then run elsewhere."""
+        self._client._call(
+            self._client._there()._shutdown(
+                worker=worker, now=now, timeout_s=seconds_of(timeout, "timeout")
+            )
+        )
 
-        `holder` is `worker/w-…` or `master/m-…`.
-        """
-        TitanClient.bar(self._client, holder=holder, lift=lift)
+    def bar(self, worker: str) -> str:
+        """Revokes a worker's access immediately, and reschedules its jobs. Returns its ID."""
+        return self._client._call(self._client._there()._bar_worker(worker=worker))
+
+    def unbar(self, worker: str) -> str:
+        """Restores a barred worker's access; you must then restart it. Returns its ID."""
+        return self._client._call(self._client._there()._unbar_worker(worker=worker))
 
 
 class Pools:
@@ -1533,25 +1554,25 @@ class Pools:
         provider: str = "local",
         tags: Iterable[str] = (),
         slots: int = 1,
-        resources: Mapping[str, float] | None = None,
+        resources: Mapping[str, float | str] | None = None,
         min: int = 0,
         max: int = 1,
-        idle: Duration = 300,
+        idle_timeout: Duration = 300,
         cooldown: Duration = 5,
-        register: Duration = 60,
+        register_timeout: Duration = 60,
         url: str = "",
-        secret: str = "",
+        secret_value: str = "",
         permanent: bool = False,
         secret_name: str = "",
         options: Mapping[str, str | float | Sequence[str]] | None = None,
-        namespaces: Iterable[str] = (),
+        worker_namespaces: Iterable[str] = (),
         require_isolation: bool = False,
         time_limit: Duration = 0,
     ) -> str:
         """Creates or updates an autoscaling pool. Returns "made" or "changed".
 
         `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
-        `options`. `namespaces` and `require_isolation` restrict the jobs that its workers accept.
+        `options`. `worker_namespaces` and `require_isolation` restrict the jobs that its workers accept.
         With `time_limit`, each worker leaves after that time and gets only jobs that fit.
         """
         return TitanClient.set_pool(
@@ -1563,15 +1584,15 @@ class Pools:
             resources=resources,
             min=min,
             max=max,
-            idle_s=seconds_of(idle, "idle"),
+            idle_s=seconds_of(idle_timeout, "idle_timeout"),
             cooldown_s=seconds_of(cooldown, "cooldown"),
-            register_s=seconds_of(register, "register"),
+            register_s=seconds_of(register_timeout, "register_timeout"),
             url=url,
-            secret=secret,
+            secret=secret_value,
             permanent=permanent,
             secret_name=secret_name,
             options=options,
-            namespaces=namespaces,
+            namespaces=worker_namespaces,
             require_isolation=require_isolation,
             time_limit_s=seconds_of(time_limit, "time_limit"),
         )
@@ -1610,7 +1631,11 @@ class Namespaces:
         return TitanClient.list_namespaces(self._client)
 
     def set(
-        self, name: str, *, share: int | None = None, quota: Mapping[str, float] | str | None = None
+        self,
+        name: str,
+        *,
+        share: int | None = None,
+        quota: Mapping[str, float | str] | str | None = None,
     ) -> None:
         """Sets the fair-share weight and quotas of the namespace `name`.
 
@@ -1642,23 +1667,27 @@ class Users:
     def __init__(self, client: TitanClient) -> None:
         self._client = client
 
+    def list(self) -> builtins.list[UserView]:
+        """Returns the users."""
+        return self._client._call(self._client._there()._list_users())
+
     def set(
         self,
         name: str,
         *,
         role: str | None = None,
         password: str | None = None,
-        groups: Sequence[str] | None = None,
+        approver_roles: Sequence[str] | None = None,
         may: Iterable[str] | None = None,
         sso: bool | None = None,
-        namespaces: Iterable[str] | None = None,
+        in_namespaces: Iterable[str] | None = None,
     ) -> None:
         """Creates a user, or updates the given fields of an existing one.
 
         - `role`: viewer, submitter, operator or admin.
         - `may`: restricts a submitter, as in `tokens.create`. `()` removes the restriction.
         - `sso`: whether the identity provider's account of this name may sign in as this user.
-        - `namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+        - `in_namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
           `"*=viewer"`. `()` means only the default namespace.
         """
         TitanClient.set_user(
@@ -1666,21 +1695,26 @@ class Users:
             name=name,
             role=role,
             password=password,
-            groups=groups,
+            groups=approver_roles,
             may=may,
             sso=sso,
-            namespaces=namespaces,
+            namespaces=in_namespaces,
         )
 
     def delete(
-        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+        self,
+        name: str,
+        *,
+        new_owner: str = "",
+        pause: bool = False,
+        keep_tokens: Sequence[str] = (),
     ) -> None:
         """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
 
-        `to` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
+        `new_owner` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
         """
         TitanClient.remove_user(
-            self._client, name=name, to=to, pause=pause, keep_tokens=keep_tokens
+            self._client, name=name, to=new_owner, pause=pause, keep_tokens=keep_tokens
         )
 
     def invite(
@@ -1688,19 +1722,19 @@ class Users:
         name: str,
         *,
         role: str | None = None,
-        namespaces: Iterable[str] | None = None,
+        in_namespaces: Iterable[str] | None = None,
         ttl: Duration = 604800,
     ) -> str:
         """Creates or updates a user, and returns a single-use login token valid for `ttl`.
 
-        `role` and `namespaces` work as in `users.set`. The token replaces the user's previous
+        `role` and `in_namespaces` work as in `users.set`. The token replaces the user's previous
         invitation.
         """
         return TitanClient.invite_user(
             self._client,
             name=name,
             role=role,
-            namespaces=namespaces,
+            namespaces=in_namespaces,
             valid_s=seconds_of(ttl, "ttl"),
         )
 
@@ -1716,12 +1750,12 @@ class Users:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
         return TitanClient.list_owned(self._client, name=name)
 
-    def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
+    def hand_over(self, name: str, *, new_owner: str = "", pause: bool = False) -> None:
         """Transfers the schedules, triggers and active runs of a current or removed user to another.
 
         `pause` pauses the schedules and triggers.
         """
-        TitanClient.hand_over(self._client, name=name, to=to, pause=pause)
+        TitanClient.hand_over(self._client, name=name, to=new_owner, pause=pause)
 
 
 class Tokens:
@@ -1730,21 +1764,25 @@ class Tokens:
     def __init__(self, client: TitanClient) -> None:
         self._client = client
 
+    def list(self) -> builtins.list[JoinTokenView | AccessTokenView]:
+        """Returns the join tokens and then the access tokens, without their secrets."""
+        return self._client._call(self._client._there()._list_tokens())
+
     def create(
         self,
         owner: str,
         *,
         role: str = "",
         ttl: Duration = 7776000,
-        about: str = "",
+        description: str = "",
         may: Iterable[str] = (),
-        namespaces: Iterable[str] = (),
+        in_namespaces: Iterable[str] = (),
     ) -> str:
         """Creates and returns an API access token for `owner`. It expires after `ttl`
         and cannot be retrieved later.
 
         The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
-        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
+        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `in_namespaces` restricts it to some
         of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
         """
         return TitanClient.create_access_token(
@@ -1752,9 +1790,9 @@ class Tokens:
             owner=owner,
             role=role,
             valid_s=seconds_of(ttl, "ttl"),
-            about=about,
+            about=description,
             may=may,
-            namespaces=namespaces,
+            namespaces=in_namespaces,
         )
 
     def create_join(
@@ -1763,12 +1801,12 @@ class Tokens:
         *,
         uses: int = 1,
         ttl: Duration = 86400,
-        namespaces: Iterable[str] = (),
+        in_namespaces: Iterable[str] = (),
         require_isolation: bool = False,
     ) -> str:
         """Creates and returns a join token for a `master`, `worker` or `admin`.
 
-        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
+        The token works `uses` times; 0 means unlimited. `in_namespaces` and `require_isolation` restrict
         the jobs of the workers that join with it. It expires after `ttl`.
         """
         return TitanClient.create_join_token(
@@ -1776,7 +1814,7 @@ class Tokens:
             role=role,
             uses=uses,
             valid_s=seconds_of(ttl, "ttl"),
-            namespaces=namespaces,
+            namespaces=in_namespaces,
             require_isolation=require_isolation,
         )
 
@@ -1802,6 +1840,11 @@ class Cluster:
         return ClusterCa(self._client)
 
     @property
+    def recovery_key(self) -> ClusterRecoveryKey:
+        """The operations of `titan cluster recovery-key`."""
+        return ClusterRecoveryKey(self._client)
+
+    @property
     def retention(self) -> ClusterRetention:
         """The operations of `titan cluster retention`."""
         return ClusterRetention(self._client)
@@ -1819,6 +1862,18 @@ class Cluster:
     def status(self) -> ClusterInfo:
         """Returns the masters and the current leader."""
         return TitanClient.cluster_info(self._client)
+
+    def add(self, address: str) -> None:
+        """Adds a master that was started with `--join`. It counts once it has caught up."""
+        self._client._call(self._client._there()._add_master(address=address))
+
+    def remove(self, address: str) -> None:
+        """Removes a master permanently. Its process exits."""
+        self._client._call(self._client._there()._remove_master(address=address))
+
+    def transfer(self, address: str = "") -> str:
+        """Transfers leadership, by default to the most up-to-date master. Returns its address."""
+        return self._client._call(self._client._there()._transfer(address=address))
 
 
 class ClusterBackups:
@@ -1873,17 +1928,42 @@ class ClusterCa:
         """Returns the cluster's CAs with their certificate counts, the signing CA first."""
         return TitanClient.list_authorities(self._client)
 
-    def rotate(self, *, keep: Duration = 86400, drop_old: bool = False) -> None:
+    def rotate(self, *, keep_old_for: Duration = 86400, drop_old: bool = False) -> None:
         """Rotates the certificate authority. Machines and users renew their certificates
         automatically.
 
-        The old CA stays trusted while it is in use, and for at least `keep` for programs
+        The old CA stays trusted while it is in use, and for at least `keep_old_for` for programs
         that read it from a file. With `drop_old`, it is trusted only until every connected peer has a
         new certificate. `drop_old` also applies to a rotation in progress, without starting another.
         """
         TitanClient.rotate_authority(
-            self._client, keep_s=seconds_of(keep, "keep"), drop_old=drop_old
+            self._client, keep_s=seconds_of(keep_old_for, "keep_old_for"), drop_old=drop_old
         )
+
+
+class ClusterRecoveryKey:
+    """The operations of `titan cluster recovery-key`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def get(self) -> KeyringStatus:
+        """Returns whether the masters can decrypt every secret, and whether backups include the keys."""
+        return TitanClient.check_keyring(self._client)
+
+    def create(self, output: str | os.PathLike[str], *, replace: bool = False) -> str:
+        """Generates a recovery key into the new file `output`, and returns its public half.
+
+        New backups include the key ring, encrypted for it. Raises `Conflict` if the cluster has a
+        key, unless you `replace` it; older backups still need that one.
+        """
+        return self._client._call(
+            self._client._there()._create_recovery_key(output=output, replace=replace)
+        )
+
+    def delete(self) -> None:
+        """Stops including the key ring in backups."""
+        self._client._call(self._client._there()._delete_recovery_key())
 
 
 class ClusterRetention:
@@ -1901,15 +1981,15 @@ class ClusterRetention:
         *,
         runs: int | None = None,
         jobs: int | None = None,
-        keep: Duration | None = None,
-        files: Duration | None = None,
+        for_: Duration | None = None,
+        files_for: Duration | None = None,
         size: int | str | None = None,
     ) -> Retention:
         """Updates and returns the retention policy. Omitted settings are unchanged.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
-        - `keep`: seconds to keep a run after it finishes.
-        - `files`: seconds to keep an unreferenced file after its upload.
+        - `for_`: how long to keep a run after it finishes.
+        - `files_for`: how long to keep an unreferenced file after its upload.
         - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
 
         Expired data is deleted in the background.
@@ -1918,8 +1998,8 @@ class ClusterRetention:
             self._client,
             runs=runs,
             jobs=jobs,
-            keep_s=seconds_of(keep, "keep"),
-            files_s=seconds_of(files, "files"),
+            keep_s=seconds_of(for_, "for_"),
+            files_s=seconds_of(files_for, "files_for"),
             size=size,
         )
 
@@ -1992,7 +2072,7 @@ class ClusterStorage:
         endpoint: str = "",
         region: str = "",
         access_key: str = "",
-        secret: str = "",
+        secret_name: str = "",
         ca: str = "",
         min_size: int | str = 0,
         migrate: bool = False,
@@ -2001,7 +2081,7 @@ class ClusterStorage:
         """Stores new blobs in `s3://bucket/prefix`, or on the `"masters"`. Existing blobs stay readable.
 
         - `endpoint`, `ca`: the URL of an S3-compatible server, and PEM certificates to trust for it.
-        - `access_key`, `secret`: the key's ID, and the *name* of the secret that holds the key. Without
+        - `access_key`, `secret_name`: the key's ID, and the *name* of the secret that holds the key. Without
           them, the masters use the AWS credential chain.
         - `min_size`: smaller blobs stay on the masters.
         - `migrate`: also move existing blobs, in the background.
@@ -2015,7 +2095,7 @@ class ClusterStorage:
             endpoint=endpoint,
             region=region,
             access_key=access_key,
-            secret=secret,
+            secret=secret_name,
             ca=ca,
             min_size=min_size,
             migrate=migrate,
