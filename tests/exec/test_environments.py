@@ -52,10 +52,30 @@ async def test_requirements_are_built_once_and_shared_by_all_who_ask(
         last = log_text(running, attempt).splitlines()[-1]
         (root,) = built(running)
         assert last == f"42 {root / 'venv'}"
-        assert "+ titan-tiny==1.0" in log_text(running, attempt)
+        assert "Successfully installed titan_tiny-1.0" in log_text(running, attempt)
     master.say(order(5, file="a.py", bundle=digest, env=env, requirements=lines))
     await result(master, 5)
     assert log_text(running, 5) == f"42 {root / 'venv'}\n"
+
+
+async def test_requirements_get_what_pip_installs(
+    master: FakeMaster, start: StartWorker, wheels: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """uv would stop at the dead index, take the source, and refuse a dependency's pre-release."""
+    make_wheel(wheels, "titan_top", needs="titan_early>=1.0a1")
+    make_wheel(wheels, "titan_early", version="1.0a1")
+    (wheels / "titan_top-2.0.tar.gz").write_text("no archive")
+    (wheels / "pip.conf").write_text("[global]\nprefer-binary = true\nretries = 0\n")
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(wheels / "pip.conf"))
+    running = await start()
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        dead = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        env = {"PIP_INDEX_URL": wheels.as_uri(), "PIP_EXTRA_INDEX_URL": dead}
+        env |= {"PIP_FIND_LINKS": str(wheels), "UV_OFFLINE": "nonsense"}
+        master.say(order(1, shell=b"python -m pip freeze", env=env, requirements=("titan_top",)))
+        assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
+    assert log_text(running, 1).replace("-", "_").endswith("titan_early==1.0a1\ntitan_top==1.0\n")
 
 
 async def test_a_warm_python_of_the_environment_serves_the_next_jobs(

@@ -133,8 +133,8 @@ def why_not(spec: JobSpec) -> str:
             spec.requirements or spec.requirements_file or spec.environment
         ):
             return (
-                f"{variable[:100]} cannot contain a secret; use UV_DEFAULT_INDEX or UV_INDEX, or "
-                "write ${NAME} in the URL of a requirements file"
+                f"{variable[:100]} cannot contain a secret; write ${{NAME}} in the URL of an "
+                "--index-url line among the requirements"
             )
     return ""
 

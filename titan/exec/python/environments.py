@@ -337,6 +337,7 @@ async def _recipe_for(
             texts=[*lines, *texts],
             secrets=order.secrets.values(),
             is_sandboxed=is_sandboxed,
+            is_for_pip=declaration is None and not is_version,
         )
         return ProjectRecipe(
             declaration,

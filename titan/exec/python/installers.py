@@ -1,4 +1,4 @@
-"""How uv, Poetry and micromamba are called: their programs, their settings and the choice of Python."""
+"""How uv, pip, Poetry and micromamba are called: programs, settings and the choice of Python."""
 
 from __future__ import annotations
 
@@ -28,19 +28,8 @@ _INDEXES: Final = {
     "PIP_FIND_LINKS": "UV_FIND_LINKS",
     "PIP_TRUSTED_HOST": "UV_INSECURE_HOST",
 }
-_PIP_VARIABLES: Final = {
-    "PIP_RETRIES": "UV_HTTP_RETRIES",
-    "PIP_TIMEOUT": "UV_HTTP_TIMEOUT",
-    "PIP_DEFAULT_TIMEOUT": "UV_HTTP_TIMEOUT",
-    "PIP_CONSTRAINT": "UV_CONSTRAINT",
-    "PIP_CERT": "SSL_CERT_FILE",
-    "PIP_CLIENT_CERT": "SSL_CLIENT_CERT",
-    "PIP_PROXY": "ALL_PROXY",
-}
-_PIP_FLAGS: Final = ("pre", "no-deps", "require-hashes", "no-build-isolation")
 _TRUE: Final = ("1", "true", "yes", "on")
 _INDEX_SETTINGS: Final = (
-    *("PIP_PRE", "PIP_NO_BINARY", "PIP_ONLY_BINARY", "PIP_RETRIES", "PIP_TIMEOUT"),
     *_INDEXES,
     *_INDEXES.values(),
     "PIP_NO_INDEX",
@@ -48,6 +37,12 @@ _INDEX_SETTINGS: Final = (
     "UV_INDEX_STRATEGY",
     "UV_INDEX_URL",
     "UV_EXTRA_INDEX_URL",
+)
+# What a job may tell pip: where packages are, and which. Its other settings name files of the worker.
+_PIP_SETTINGS: Final = (
+    *_INDEXES,
+    *("PIP_NO_INDEX", "PIP_NO_BINARY", "PIP_ONLY_BINARY", "PIP_PREFER_BINARY", "PIP_PRE"),
+    *("PIP_RETRIES", "PIP_TIMEOUT"),
 )
 _LOGINS: Final = re.compile(
     r"(?:UV_INDEX|POETRY_HTTP_BASIC|PDM_PYPI)_(?:\w+_)?(?:USERNAME|PASSWORD)"
@@ -64,18 +59,7 @@ _NO_GIT: Final = dict.fromkeys(
     UNKNOWN_VERSION,
 )
 _POETRY_RANGE: Final = re.compile(r"([\^~])(?!=) *(\d+)\.(\d+)(\.\d+)?")
-_OPTIONS: Final = (
-    *(
-        "index-url",
-        "extra-index-url",
-        "find-links",
-        "trusted-host",
-        "no-index",
-        "cert",
-        "client-cert",
-    ),
-    *("proxy", "timeout", "retries", "constraint", "no-binary", "only-binary", *_PIP_FLAGS),
-)
+_OPTIONS: Final = ("index-url", "extra-index-url", "find-links", "trusted-host", "no-index", "cert")
 
 
 @functools.cache
@@ -107,34 +91,43 @@ class Settings(NamedTuple):
     @property
     def is_private(self) -> bool:
         """Whether they may hold credentials. What those fetch stays out of shared caches."""
+        public = (*_INDEX_SETTINGS, *_PIP_SETTINGS)
         return bool(self.secret) or any(
-            "@" in value or not (name in _INDEX_SETTINGS or _BUILD_SETTINGS.fullmatch(name))
+            "@" in value or not (name in public or _BUILD_SETTINGS.fullmatch(name))
             for name, value in self.variables.items()
         )
 
 
 def job_settings(
-    job_env: Mapping[str, str], *, texts: Iterable[str], secrets: Iterable[str], is_sandboxed: bool
+    job_env: Mapping[str, str],
+    *,
+    texts: Iterable[str],
+    secrets: Iterable[str],
+    is_sandboxed: bool,
+    is_for_pip: bool,
 ) -> Settings:
     """`texts` may refer to variables as `${NAME}`. `secrets` are the values of all of the job's.
 
     A sandboxed job must not choose variables such as `LD_PRELOAD` for a build outside its sandbox.
     """
     named = {name for text in texts for name in _REFERENCE.findall(text)}
-    variables = {
-        name: value
-        for name, value in sorted(job_env.items())
-        if name in _INDEX_SETTINGS
-        or _LOGINS.fullmatch(name)
-        or (not is_sandboxed and (name in named or _BUILD_SETTINGS.fullmatch(name)))
-    }
+
+    def applies(name: str) -> bool:
+        if name in named and not is_sandboxed:
+            return True
+        if is_for_pip:
+            return name in _PIP_SETTINGS
+        is_for_compiler = not is_sandboxed and _BUILD_SETTINGS.fullmatch(name)
+        return bool(name in _INDEX_SETTINGS or _LOGINS.fullmatch(name) or is_for_compiler)
+
+    variables = {name: value for name, value in sorted(job_env.items()) if applies(name)}
     return Settings(
         variables, [one for one in secrets if any(one in text for text in variables.values())]
     )
 
 
 def uv_env(builder: Builder, settings: Settings) -> dict[str, str]:
-    """The variables of every installer. From now on, the builder's log hides the secrets among them."""
+    """The variables of uv, Poetry and PDM. From now on, the builder's log hides the secrets among them."""
     builder.hidden = forms_of(settings.secret)
     with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
         configured = as_variables(builder.env)
@@ -147,14 +140,36 @@ def uv_env(builder: Builder, settings: Settings) -> dict[str, str]:
     if builder.user is not None or settings.is_private:  # jobs could write to a cache of their user
         env |= {"UV_NO_CACHE": "1", "PIP_NO_CACHE_DIR": "1"}
     # uv and Poetry would trust only the authorities that they come with.
-    system = (ssl.get_default_verify_paths().openssl_cafile, "/etc/ssl/certs/ca-certificates.crt")
-    if (
-        bundle := env.get("SSL_CERT_FILE")
-        or env.get("PIP_CERT")
-        or next(filter(os.path.isfile, system), "")
-    ):
+    if bundle := env.get("SSL_CERT_FILE") or env.get("PIP_CERT") or _system_authorities():
         env = dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), bundle) | env
     return env
+
+
+def pip_env(
+    builder: Builder, settings: Settings, *, pip_folder: Path, scratch: Path, is_sandboxed: bool
+) -> dict[str, str]:
+    """The variables of pip, which reads its own files. Hides secrets as `uv_env` does."""
+    builder.hidden = forms_of(settings.secret)
+    env = {**builder.env, **settings.variables}
+    if is_sandboxed:
+        env.pop("PIP_NO_BINARY", None)
+        env["PIP_ONLY_BINARY"] = ":all:"
+    if builder.user is not None or settings.is_private:
+        env["PIP_NO_CACHE_DIR"] = "1"
+    with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
+        if not {"PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"} & {*env, *as_variables(env)}:
+            # Before 24.2, pip trusts only the authorities that it comes with.
+            own = pip_folder / "pip/_vendor/certifi/cacert.pem"
+            with contextlib.suppress(OSError):
+                system = Path(env.get("SSL_CERT_FILE") or _system_authorities())
+                (scratch / "ca.pem").write_bytes(system.read_bytes() + b"\n" + own.read_bytes())
+                env["PIP_CERT"] = str(scratch / "ca.pem")
+    return env
+
+
+def _system_authorities() -> str:
+    files = (ssl.get_default_verify_paths().openssl_cafile, "/etc/ssl/certs/ca-certificates.crt")
+    return next(filter(os.path.isfile, files), "")
 
 
 def without_editable_git(data: bytes) -> bytes:
@@ -197,33 +212,6 @@ def mirror_of(env: Mapping[str, str]) -> str:
 def index_options(env: Mapping[str, str]) -> list[str]:
     """What pip's variables mean for `uv pip install`, where uv has no variable for it."""
     return ["--no-index"] if env.get("PIP_NO_INDEX", "").lower() in _TRUE else []
-
-
-def as_pip(
-    env: Mapping[str, str], lines: Sequence[str], *, is_sandboxed: bool
-) -> tuple[dict[str, str], list[str]]:
-    """The variables and options with which `uv pip install` gives pip's result for these lines."""
-    env = {**env, **{uv: env[pip] for pip, uv in _PIP_VARIABLES.items() if env.get(pip)}}
-    if "UV_HTTP_TIMEOUT" in env:  # pip's may have a fraction
-        env["UV_HTTP_TIMEOUT"] = env["UV_HTTP_TIMEOUT"].partition(".")[0].lstrip("0") or "1"
-    has_extra = "PIP_EXTRA_INDEX_URL" in env or any(
-        one.startswith("--extra-index") for one in lines
-    )
-    if has_extra and "UV_INDEX" not in env:  # an index in uv's words keeps uv's protection
-        env.setdefault("UV_INDEX_STRATEGY", "unsafe-best-match")
-    if any(one.startswith(("-i", "--index-url")) for one in lines):
-        for name in ("PIP_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX_URL"):
-            env.pop(name, None)
-    options = ["--pre"] if "--pre" in lines else []
-    for flag in _PIP_FLAGS:
-        if env.get(f"PIP_{flag.upper().replace('-', '_')}", "").lower() in _TRUE:
-            options.append(f"--{flag}")
-    hosts = (re.fullmatch(r"--trusted-host[ =](\S+)", line) for line in lines)
-    options += [f"--allow-insecure-host={found[1]}" for found in hosts if found]
-    for option in () if is_sandboxed else ("no-binary", "only-binary"):
-        names = env.get(f"PIP_{option.upper().replace('-', '_')}", "").replace(",", " ").split()
-        options += [f"--{option}={name}" for name in names]
-    return env, list(dict.fromkeys(options))
 
 
 def with_pip_indexes(env: Mapping[str, str]) -> dict[str, str]:
