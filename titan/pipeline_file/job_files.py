@@ -95,6 +95,7 @@ class FilesReader:
                 read.attrs.get("file", ""),
                 tuple(read.attrs.get("requirements", ())),
                 bool(read.attrs.get("artifacts_in")),
+                read.attrs.get("isolation") == "sandbox",
             ): read
             for read in reversed(reads)
             if (wanted := environments.wanted(read.attrs.get("environment")))
@@ -106,10 +107,12 @@ class FilesReader:
         from titan.project.outside_packages import check_self_contained
 
         problems, notes = {}, {}
-        for (wanted, script, lines, has_inputs), read in users.items():
+        for (wanted, script, lines, has_inputs, is_sandboxed), read in users.items():
             found = None
             try:
-                found = find_declaration(self._folder, wanted, script=script)
+                found = find_declaration(
+                    self._folder, wanted, script=script, is_sandboxed=is_sandboxed
+                )
                 check_self_contained(self._folder, found, wanted=wanted, lines=lines)
                 if found.note:
                     notes[found.note] = read

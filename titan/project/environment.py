@@ -93,14 +93,16 @@ def table(document: Mapping[str, Any], *keys: str) -> Mapping[str, Any]:
     return document
 
 
-def find_declaration(root: Path, wanted: EnvironmentSpec, *, script: str = "") -> Declaration:
+def find_declaration(
+    root: Path, wanted: EnvironmentSpec, *, script: str = "", is_sandboxed: bool = False
+) -> Declaration:
     """What `wanted` means in the project at `root`, for a job that runs `script`. Raises `InvalidSpec`."""
     project = ProjectFiles(root)
     source, script = wanted.source, wanted.script or script
     if source == AUTO and script.endswith(".py") and project.script_block(script):
         found = project.declaration(script)
     elif source == AUTO or (root / source).is_dir():
-        found = project.detect("." if source == AUTO else source)
+        found = project.detect("." if source == AUTO else source, is_sandboxed=is_sandboxed)
     elif (root / source).is_file():
         found = project.declaration(source)
     else:
@@ -266,7 +268,7 @@ class ProjectFiles:
         found = _SCRIPT_BLOCK.search(text.replace("\r\n", "\n"))
         return f"{found[0]}\n" if found else ""
 
-    def detect(self, folder: str) -> Declaration:
+    def detect(self, folder: str, *, is_sandboxed: bool = False) -> Declaration:
         """The declaration that `auto` selects in the folder."""
         pyproject = self.pyproject(folder)
         project = table(pyproject, "project")
@@ -282,6 +284,8 @@ class ProjectFiles:
         order = (*_LOCKS, *own, REQUIREMENTS) if is_pip else (*_LOCKS, *_CONDA, *own)
         if including := [one for one in _CONDA if self._includes(_join(folder, one), pins)]:
             order = (*_LOCKS, *including)
+        if is_sandboxed:  # PDM may run the code of a project or package on the worker
+            order = tuple(name for name in order if name != "pdm.lock")
         for name in order:
             if self.has(file := _join(folder, name)):
                 found = self.declaration(file, pins=pins if name in own and self.has(pins) else "")

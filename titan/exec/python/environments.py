@@ -326,7 +326,11 @@ async def _recipe_for(
     def read() -> ProjectRecipe:
         script = spec.file or (spec.call.path if spec.call is not None else "")
         try:
-            declaration = None if wanted is None else find_declaration(cwd, wanted, script=script)
+            declaration = (
+                None
+                if wanted is None
+                else find_declaration(cwd, wanted, script=script, is_sandboxed=is_sandboxed)
+            )
         except InvalidSpec as error:
             raise CannotStart(str(error), hint=error.hint) from None
         files = declaration.files.items() if declaration else ()
