@@ -298,6 +298,14 @@ async def test_a_member_that_only_an_added_package_needs_comes_from_the_workspac
 
 
 @needs_bubblewrap
+async def test_a_sandboxed_job_names_the_lock_of_pdm_that_it_does_without(project):
+    project.write({"pdm.lock": ""})
+    how = {"isolation": "sandbox", "env": {"PIP_FIND_LINKS": str(project.folder / "wheels")}}
+    log = await project.run("python -c 'import tiny'", environment=AUTO, **how)
+    assert "not used: pdm.lock" in log
+
+
+@needs_bubblewrap
 async def test_a_sandboxed_job_gets_no_stranger_for_a_member(project):
     add_a_member(project, sources="sources.other.workspace = true")
     make_wheel(project.folder / "wheels", "plugin", needs="other")
@@ -405,6 +413,26 @@ async def test_a_setup_that_cannot_be_repeated_keeps_its_tool(project, tmp_path)
         assert (await project.run(f"cat {tmp_path}/tool/x", setup=setup)).endswith("ok\n")
     (tmp_path / "tool/x").unlink()
     assert (await project.fail(setup=setup)).cause == "start_failed"
+
+
+@pytest.mark.parametrize(
+    "once",
+    [
+        "git init -q a; git clone -q a ~/tool; rm -rf a",
+        "mkdir ~/tool",
+        ": sudo ; git init -q a; git clone -q a ~/tool; echo made > a/x",
+    ],
+)
+async def test_a_setup_that_succeeds_only_once_serves_later_jobs(project, tmp_path, once):
+    how = {"setup": SetupSpec(run=once), "env": {"HOME": str(tmp_path)}}
+    logs = [await project.run("echo found; ls -d ~/tool; cat a/x || true", **how) for _ in range(3)]
+    assert len({log.rpartition("found")[2] for log in logs}) == 1
+
+
+async def test_an_untraced_setup_that_loses_the_network_is_not_taken_for_done(project, tmp_path):
+    setup = SetupSpec(run=f": sudo ; mkdir {tmp_path}/x || (echo connection reset; exit 1)")
+    await project.run("true", setup=setup)
+    assert (await project.fail(setup=setup)).cause == "not_prepared"
 
 
 async def test_a_setup_that_cannot_run_while_traced_runs_for_every_attempt(project):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import signal
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from itertools import takewhile
@@ -37,6 +38,10 @@ _TRANSIENT: Final = re.compile(
 
 class BuildFailed(CannotStart):
     """A build that would fail in the same way again, so the job is not retried."""
+
+
+class FatalExit(HelperFailed):
+    """An exit code that no signal causes, such as Git's 128, without a sign of a network failure."""
 
 
 class Contents(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,9 +171,10 @@ class Builder:
         """Run a program that must succeed. Raises `BuildFailed`, or `HelperFailed` if a retry may help."""
         code, output = await self.call(argv, env=env, cwd=cwd, how=how)
         if code:
-            is_transient = not 0 < code < 128 or _TRANSIENT.search(output) is not None
-            error = HelperFailed if is_transient else BuildFailed
-            raise error(f"{failure}: {reason_in(output) or f'exit code {code}'}")
+            message = f"{failure}: {reason_in(output) or f'exit code {code}'}"
+            if code < 0 or 128 < code <= 128 + signal.SIGRTMAX or _TRANSIENT.search(output):
+                raise HelperFailed(message)
+            raise BuildFailed(message) if code < 128 else FatalExit(message)
 
 
 class Recipe(Protocol):

@@ -24,7 +24,7 @@ import msgspec
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.trees import below, remove_tree
 from titan.exec.python import installers, node_installs, setup_traces, snapshots
-from titan.exec.python.builds import Builder, BuildFailed, Contents, JobLog
+from titan.exec.python.builds import Builder, BuildFailed, Contents, FatalExit, JobLog
 from titan.exec.python.layers import Layer
 from titan.exec.python.setup_traces import Trace
 from titan.exec.python.toolbox import Toolbox
@@ -64,6 +64,18 @@ class SetupUse:
     """Running jobs rely on what a setup has left outside their folders."""
 
     trace: Trace
+
+
+@dataclass(frozen=True, slots=True)
+class _Saved:
+    """The snapshot of a setup that is not known to be outdated."""
+
+    found: Virtualenv
+    trace: Trace
+
+    @property
+    def clear(self) -> str:
+        return f"titan environments delete {self.found.short_id}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -245,14 +257,13 @@ class Provisioner:
                 if found is not None:
                     held.callback(self._setups.release, found)
                     trace = await self._trace_if_valid(found, target, keys=keys)
-                if found is None or trace is None or not found.contents.paths:
+                earlier = None if found is None or trace is None else _Saved(found, trace)
+                if earlier is None or earlier.trace.unknown or not earlier.found.contents.paths:
                     with self._setups.remembering(digest, order):
-                        return await self._renew(target, command, digest, keys, earlier=trace)
-            await self._restore(found, target)
-        target.workspace.provide(found.contents.paths)
-        clear = f"titan environments delete {found.short_id}"
-        target.log.say(f"setup is restored from the cache; to run it again: {clear}")
-        return SetupUse(trace)
+                        return await self._renew(target, command, digest, keys, earlier=earlier)
+            await self._restore(earlier.found, target)
+        target.log.say(f"setup is restored from the cache; to run it again: {earlier.clear}")
+        return SetupUse(earlier.trace)
 
     async def _trace_if_valid(
         self, found: Virtualenv, target: Target, *, keys: Mapping[str, str]
@@ -274,50 +285,70 @@ class Provisioner:
         digest: str,
         keys: Mapping[str, str],
         *,
-        earlier: Trace | None,
+        earlier: _Saved | None,
     ) -> SetupUse:
-        """Run the command. `earlier`: the valid trace of a run that saved no files."""
-        if earlier is not None and (use := self._uses.get(digest)) is not None:
+        """Run the command. `earlier`: a run that saved no files, or was not traced."""
+        is_known = earlier is not None and not earlier.trace.unknown
+        if is_known and (use := self._uses.get(digest)) is not None:
             # Installing again would replace the tool under the job that is using it.
             target.log.say("setup is shared with a job that is still running on this worker")
             return use
+        await undisturbed(target.hand_over)
+        before = await undisturbed(snapshots.list_tree, target.workspace.cwd)
         try:
-            use = SetupUse(await self._run_setup(target, command, digest=digest, keys=keys))
-        except BuildFailed:
-            # A command such as `git clone URL ~/tool` succeeds only once.
-            if earlier is None or not earlier.has_installed():
+            trace = await self._run_setup(
+                target, command, digest=digest, keys=keys, before=before, earlier=earlier
+            )
+        except (BuildFailed, HelperFailed) as error:
+            # A command such as `git clone URL ~/tool` succeeds only once. One that was cut off had
+            # work to do, and only a trace can tell that it had none.
+            is_refusal = isinstance(error, BuildFailed | FatalExit)
+            if earlier is None or not (is_known or is_refusal):
                 raise
-            if await undisturbed(earlier.why_outdated):
+            if await undisturbed(earlier.trace.why_outdated):
                 raise
-            target.log.say("setup failed, but what it installed earlier is unchanged, and is used")
-            use = SetupUse(earlier)
-        self._uses[digest] = use
+            if not await undisturbed(_undo, target.workspace, before, earlier.found.contents.paths):
+                raise
+            await self._restore(earlier.found, target)
+            target.log.say(
+                f"setup failed, so its earlier result is used; to clear that: {earlier.clear}"
+            )
+            trace = earlier.trace
+        use = self._uses[digest] = SetupUse(trace)
         return use
 
     async def _run_setup(
-        self, target: Target, command: Command, *, digest: str, keys: Mapping[str, str]
+        self,
+        target: Target,
+        command: Command,
+        *,
+        digest: str,
+        keys: Mapping[str, str],
+        before: snapshots.Listing,
+        earlier: _Saved | None,
     ) -> Trace:
         cwd, setup = target.workspace.cwd, target.order.spec.setup
         assert setup is not None
         target.report(f"running its setup: {setup.run}")
         target.log.say(f"running setup: {setup.run}")
-        await undisturbed(target.hand_over)
-        before = await undisturbed(snapshots.list_tree, cwd)
         meanwhile = self._meanwhile[digest] = []
         try:
             trace = await self._run_traced(target, command, digest=digest, before=before)
             changes = await undisturbed(snapshots.changes_in, cwd, before)
             paths = changes.created + changes.modified
             target.workspace.provide(paths)
-            self._discard(digest)
-            # A saved copy of a file outside the key would hide later edits of it.
-            edited = [name for name in changes.modified if keys and name not in keys]
-            if edited := edited + changes.removed:
-                reason = f"it changed {_shown(edited)}"
-            elif target.layer is not None and target.layer.has_installs():
-                reason = "it installed Python packages"
-            elif not (reason := trace.unknown):
-                reason = await self._save(target, trace, digest=digest, paths=paths)
+            if earlier is not None and earlier.trace.unknown and trace.unknown:
+                reason = trace.unknown  # the first snapshot stays in reserve
+            else:
+                self._discard(digest)
+                # A saved copy of a file outside the key would hide later edits of it.
+                edited = [name for name in changes.modified if keys and name not in keys]
+                if edited := edited + changes.removed:
+                    reason = f"it changed {_shown(edited)}"
+                elif target.layer is not None and target.layer.has_installs():
+                    reason = "it installed Python packages"
+                else:
+                    reason = await self._save(target, trace, digest=digest, paths=paths)
         finally:
             del self._meanwhile[digest]
         if self._has_collided(digest, trace, meanwhile):
@@ -357,7 +388,8 @@ class Provisioner:
         if len(self._untraceable) > SETUPS_UNTRACEABLE_MAX:
             del self._untraceable[next(iter(self._untraceable))]
         target.log.say(f"setup starts again without being traced, because {trace.unknown}")
-        await undisturbed(_undo, workspace, before)
+        if not await undisturbed(_undo, workspace, before, ()):
+            raise NotPrepared("its setup has to start again in a new folder, without being traced")
         return await self._run_traced(target, command, digest=digest, before=before)
 
     async def _why_untraceable(self, builder: Builder, setup: SetupSpec, digest: str) -> str:
@@ -384,9 +416,10 @@ class Provisioner:
             tmp=target.workspace.tmp,
         )
         found = await self._setups.acquire(capture, log=target.log)
-        self._make_spare(found)
+        if not trace.unknown:
+            self._make_spare(found)
         self._setups.release(found)
-        return "" if paths else "it left no files in the job's folder"
+        return trace.unknown or ("" if paths else "it left no files in the job's folder")
 
     def _has_collided(self, digest: str, trace: Trace, meanwhile: list[tuple[str, Trace]]) -> bool:
         """Of two setups that wrote one file at the same time, either may have recorded the other's."""
@@ -417,6 +450,7 @@ class Provisioner:
             await undisturbed(_restore_tmp, found, target.workspace.tmp, _places(target))
         finally:
             await asyncio.to_thread(remove_tree, mine)
+        target.workspace.provide(found.contents.paths)
         self._make_spare(found)
 
     def _make_spare(self, found: Virtualenv) -> None:
@@ -459,16 +493,19 @@ def _restore_tmp(found: Virtualenv, tmp: Path, places: Sequence[str]) -> None:
             snapshots.relocate(tmp / name.removeprefix(f"{_TMP}/"), moves)
 
 
-def _undo(workspace: Workspace, before: snapshots.Listing) -> None:
-    """Remove what a stopped setup has created. Raises `NotPrepared` if it has done more."""
+def _undo(workspace: Workspace, before: snapshots.Listing, replaced: Sequence[str]) -> bool:
+    """Remove what an unfinished setup has created. False if it has changed files besides `replaced`."""
+    refuse_link(workspace.cwd)
+    refuse_link(workspace.tmp)
     changes = snapshots.changes_in(workspace.cwd, before)
-    if changes.modified or changes.removed:
-        raise NotPrepared("its setup has to start again in a new folder, without being traced")
+    if {*changes.modified, *changes.removed} - {*replaced}:
+        return False
     for path in (*(workspace.cwd / name for name in changes.created), *workspace.tmp.iterdir()):
         if path.is_dir() and not path.is_symlink():
             remove_tree(path)
         else:
             path.unlink()
+    return True
 
 
 def _move_in(found: Virtualenv, copy: Path, cwd: Path, places: Sequence[str]) -> None:

@@ -43,15 +43,11 @@ class Trace(msgspec.Struct, frozen=True, kw_only=True):
     is_stopped: bool = False  # the command was killed, because it cannot run while it is traced
 
     def why_outdated(self) -> str:
-        """Why the command has to run again; "" if it need not."""
+        """Which of the known paths is no longer as the command left it; "" if none."""
         for path, status in self.paths.items():
             if (now := _status(path, is_listed=path in self.listed, like=status)) != status:
                 return f"{readable(os.fsdecode(path))} {'has changed' if now else 'is missing'}"
-        return self.unknown
-
-    def has_installed(self) -> bool:
-        """Whether a file that the command wrote outlasted it."""
-        return any(len(self.paths[path]) > 1 for path in self.written - self.listed)
+        return ""
 
     def overwrites(self, other: Trace) -> bool:
         """Whether this command wrote a file that the other one used."""
