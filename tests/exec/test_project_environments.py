@@ -332,7 +332,7 @@ async def test_setup_runs_once_for_a_key_and_jobs_get_copies(project):
     project.write({"README": "not in the key"})
     check = 'test -L deps/link && test "$(cat deps/home)" = "$PWD" && cat deps/link'
     said, read = (await project.run(check, setup=SETUP)).splitlines()
-    assert (said.split()[-4:-1], read) == (["titan", "environments", "remove"], "1")
+    assert (said.split()[-4:-1], read) == (["titan", "environments", "delete"], "1")
     assert await project.run("test ! -e deps") == ""
     project.write({"lock": "2\n"})
     assert (await project.run(check, setup=SETUP)).endswith("\n2\n")
