@@ -91,7 +91,7 @@ def test_what_this_worker_has_no_driver_for_is_refused(tmp_path: Path) -> None:
 
 def test_the_environment_is_clean_and_titans_own_names_win(tmp_path: Path) -> None:
     base = env_vars.base(
-        {"PATH": "/bin", "AWS_SECRET_ACCESS_KEY": "hush", "HOME": "/root"},
+        {"PATH": "/bin", "AWS_SECRET_ACCESS_KEY": "hush", "HOME": "/root", "SSL_CERT_FILE": "/ca"},
         worker="w-1",
         data_dir=tmp_path,
         capabilities=("GENERAL", "GPU"),
@@ -107,6 +107,7 @@ def test_the_environment_is_clean_and_titans_own_names_win(tmp_path: Path) -> No
         roots="PEM",
     )
     assert b"AWS_SECRET_ACCESS_KEY" not in env
+    assert env[b"SSL_CERT_FILE"] == b"/ca"
     assert env[b"A"] == b"job"
     assert env[b"PATH"] == b"/opt"
     assert env[b"TITAN_ATTEMPT"] == b"5"

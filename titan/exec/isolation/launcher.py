@@ -173,7 +173,9 @@ class IsolationLauncher:
             return Launch(self._engine().inside(context.key, ()), self._engine_env(), {})
         self.interpreter(context, env)
         how = _as_user(context) | self._limited(context)
-        return Launch([], _inside(spec, env) if spec.isolation == "sandbox" else env, how)
+        return Launch(
+            [], _inside(spec, env, handed=self._handed) if spec.isolation == "sandbox" else env, how
+        )
 
     async def is_container_running(self, context: ProcessContext) -> bool:
         """Whether commands can be run in the job's container yet."""
@@ -225,7 +227,7 @@ class IsolationLauncher:
             command_line.command(what, cwd=context.workspace.cwd, env=found_by, python=python),
             arguments=told,
             workspace=context.workspace,
-            env=_inside(spec, env),
+            env=_inside(spec, env, handed=self._handed),
             binds=binds,
             writable=writable,
             aliases=aliases,
@@ -244,7 +246,7 @@ class IsolationLauncher:
         handed = {os.fsencode(name) for name in self._handed} - declared
         inner = {
             name: value
-            for name, value in _inside(spec, env).items()
+            for name, value in _inside(spec, env, handed=self._handed).items()
             if name in declared | handed or name.startswith(b"TITAN_") or name in _CONTAINER_NAMES
         }
         private = {name for name in handed if not leads_engine(name)}
@@ -378,7 +380,9 @@ def _engine_error(log_file: Path) -> ExitCause:
     return _OWN_EXIT
 
 
-def _inside(spec: JobSpec, env: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+def _inside(
+    spec: JobSpec, env: Mapping[bytes, bytes], *, handed: Collection[str]
+) -> dict[bytes, bytes]:
     """The environment with the paths that are true inside."""
     moved = {
         b"TMPDIR": os.fsencode(TMP),
@@ -389,7 +393,12 @@ def _inside(spec: JobSpec, env: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         moved[b"HOME"] = os.fsencode(seen_at("cwd"))
     if "TMPDIR" in spec.env:
         del moved[b"TMPDIR"]
-    return {**env, **moved}
+    inner = {**env, **moved}
+    for name in env_vars.CERTIFICATES:
+        is_inherited = inner.get(key := os.fsencode(name)) == os.environb.get(key)
+        if is_inherited and name not in spec.env and name not in handed:
+            inner.pop(key, None)
+    return inner
 
 
 def _marks(env: Mapping[bytes, bytes]) -> dict[bytes, bytes]:

@@ -24,6 +24,8 @@ _INHERITED: Final = (
     "HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "SHELL", "TZ", "USER",
     gpus.CUDA, gpus.CUDA_ORDER, *gpus.AMD,  # what was kept from the worker is kept from its jobs
 )  # fmt: skip
+# Only for jobs that can read the worker's files: not for another user's, nor in a sandbox.
+CERTIFICATES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NODE_EXTRA_CA_CERTS")
 _FALLBACK: Final = {
     "HOME": "/",
     "LANG": "C.UTF-8",
@@ -71,7 +73,8 @@ def base(
 ) -> Base:
     """What every job of this worker gets; `source` is the worker's own environment, of which `handed` are
     for jobs too. `user`: what is told of another one than the worker's."""
-    inherited = {name: source[name] for name in _INHERITED if source.get(name)}
+    names = _INHERITED if user else (*_INHERITED, *CERTIFICATES)
+    inherited = {name: source[name] for name in names if source.get(name)}
     inherited |= {**user, **{name: source[name] for name in handed}}
     own = {
         "TITAN_LEND": "1",  # tasks that wait may lend their slots here
