@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterator
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -25,3 +25,17 @@ def titan_cluster(_titan_processes: SharedCluster) -> Iterator[TitanCluster]:
     """A local Titan cluster with an empty namespace. Clients and `titan` commands use it by default."""
     with _titan_processes.isolated() as cluster:
         yield cluster
+
+
+@pytest.hookimpl(hookwrapper=True)  # the older style, since this loads into any version of pytest
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the failed jobs to the report of a failed test."""
+    report = (yield).get_result()
+    cluster = getattr(item, "funcargs", {}).get("titan_cluster")
+    if report.when != "call" or not report.failed or cluster is None:
+        return
+    from titan.testing.cluster import TitanCluster
+
+    # A project may override the fixture.
+    if isinstance(cluster, TitanCluster) and (failures := cluster._failures()):
+        report.sections.append(("Titan jobs", failures))

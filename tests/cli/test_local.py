@@ -105,8 +105,8 @@ def test_ports_that_are_asked_for_are_taken_or_refused(tmp_path: Path) -> None:
 
 
 def test_up_waits_longer_for_masters_that_have_much_to_load(tmp_path: Path) -> None:
-    assert patience_s(tmp_path) == 30
+    assert patience_s(tmp_path) == 120
     (tmp_path / "master-1/raft").mkdir(parents=True)
     with (tmp_path / "master-1/raft/snapshot-1.titan").open("wb") as snapshot:
         snapshot.truncate(100_000_000)
-    assert patience_s(tmp_path) == 230
+    assert patience_s(tmp_path) == 320

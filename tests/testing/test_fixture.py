@@ -4,9 +4,11 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from titan import pytest_plugin
 from titan.sdk import TitanClient, pipeline, task
 
 pytestmark = pytest.mark.cluster
@@ -111,3 +113,15 @@ def test_an_imported_crontab_runs_as_under_cron(titan_cluster, tmp_path):
 
     titan("schedules", "import", "-", "--prune", cwd=tmp_path, stdin="@yearly true\n")
     assert [one.name.rpartition("-")[0] for one in client.list_schedules()] == ["crontab-true"]
+
+
+def test_the_report_of_a_failed_test_shows_the_failed_jobs(titan_cluster, tmp_path, request):
+    (tmp_path / "p.yaml").write_text("edition: 2\njobs: [{id: load, command: echo oops; exit 7}]")
+    run = titan_cluster.run(tmp_path / "p.yaml")
+    call = pytest.CallInfo.from_call(lambda: pytest.fail("the run failed"), "call")
+    hook = pytest_plugin.pytest_runtest_makereport(request.node)
+    next(hook)
+    report = pytest.TestReport.from_item_and_call(request.node, call)
+    with pytest.raises(StopIteration):
+        hook.send(SimpleNamespace(get_result=lambda: report))
+    assert dict(report.sections)["Titan jobs"] == f"run {run}: load FAILED: exit code 7\n  oops"

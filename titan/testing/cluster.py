@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator, Mapping
+from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final
@@ -20,7 +21,7 @@ from titan.cli.local import LocalCluster, quiet_ports
 from titan.cli.servers.process import require_linux
 from titan.cli.servers.up import wait_ready
 from titan.cli.submit.embedded import embedded_slots
-from titan.errors import Conflict, InvalidSpec, TitanError
+from titan.errors import Conflict, Fatal, InvalidSpec, TitanError
 from titan.limits import NAMESPACES_MAX
 from titan.sdk import RunHandle, TitanClient
 from titan.sdk.graph.pipeline import default_client
@@ -32,6 +33,8 @@ from titan.testing.stubs import Stub, Stubs, names_gate
 STUBS_VARIABLE: Final = "TITAN_TEST_STUBS"
 _CONNECTION: Final = ("MASTERS", "HOST", "PORT", "NAMESPACE", "TOKEN", "CREDENTIALS", "ATTEMPT")
 _GATES_POLL_S: Final = 0.02
+_FAILURES_SHOWN: Final = 5
+_LOG_LINES_SHOWN: Final = 20
 
 
 class TitanCluster:
@@ -119,6 +122,19 @@ class TitanCluster:
                 self.client.reject(gate, comment=self._problems[-1])
             return
 
+    def _failures(self) -> str:
+        """The first failed jobs of the test's runs, with their reasons and the ends of their logs."""
+        lines: list[str] = []
+        with contextlib.suppress(TitanError):  # the test's own failure must still be reported
+            jobs = (job for run in self.client.list_runs() for job in self.client.list_jobs(run.id))
+            failed = (job for job in jobs if job.state in ("FAILED", "DEAD"))
+            for job in islice(failed, _FAILURES_SHOWN):
+                lines.append(f"run {job.run}: {job.id} {job.state}: {job.reason}")
+                if job.history and job.history[-1].log_bytes:
+                    log = self.client.fetch_logs(job.id, job.run)
+                    lines += (f"  {line}" for line in log.splitlines()[-_LOG_LINES_SHOWN:])
+        return "\n".join(lines)
+
     def _close(self) -> list[str]:
         """Stop what the test has left running. Returns what was wrong with its stubs."""
         self._closed.set()
@@ -177,7 +193,12 @@ class SharedCluster:
             local.masters[0].module = "titan.testing.master"
             self._cluster, self._uses = local, 0
             local.start()
-            asyncio.run(wait_ready(local, stop=asyncio.Event()))
+            try:
+                asyncio.run(wait_ready(local, stop=asyncio.Event()))
+            except Fatal as error:  # its hint names logs that are deleted next
+                logs = [f"{one.name}:\n{one.last_words()}" for one in local.members]
+                self.stop()
+                raise Fatal("\n".join([str(error), *logs])) from None
         return self._cluster
 
     def stop(self) -> None:

@@ -39,7 +39,7 @@ from titan.files.text_files import read_text
 from titan.polling import Poll
 from titan.spec.secrets import why_not_name
 
-READY_TIMEOUT_S: Final = 30.0
+READY_TIMEOUT_S: Final = 120.0  # for a busy machine; a member that dies ends the wait at once
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
 WATCH_EVERY_S: Final = 0.2
 _MASTERS: Final = 3
