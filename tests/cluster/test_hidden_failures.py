@@ -86,3 +86,16 @@ async def test_a_job_reports_what_it_passed_over_or_left_running(
     assert not out
     assert killed in err
     assert "it left behind: b" in err
+
+
+async def test_a_rerun_with_new_code_names_a_default_that_it_does_not_use(
+    shared: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    file = tmp_path / "p.yaml"
+    text = "edition: 2\nparameters: {rate: %d, same: 1}\njobs: [{id: a, command: 'false'}]"
+    file.write_text(text % 1)
+    run = str(await shared.client.submit_yaml(file))
+    await shared.wait_over(run, timeout_s=60)
+    file.write_text(text % 2)
+    await shared.client.rerun(run, code=file)
+    assert [one.args for one in caplog.records if one.name == "titan.sdk.code"] == [("rate", 1, 2)]

@@ -179,6 +179,8 @@ class CodeApi(RunsApi):
         }
         if required := next((name for name, one in added.items() if one.required), ""):
             raise UserError(f"the run has no parameter '{required}'", hint="give it a default")
+        if loaded.source.digest != code.source_file:
+            _note_unused_defaults(loaded.spec, code.parameters)
         async with self._bundled(loaded) as (bundle, times):
             return UseCode(
                 bundle=bundle,
@@ -206,6 +208,18 @@ class CodeApi(RunsApi):
                 _log.warning("note: the new code lacks %s%s", ", ".join(gone[:3]), more)
             await self._put_bundle(bundle)
             return UseCode(bundle=bundle.digest, bundle_times=await self._times_of(bundle))
+
+
+def _note_unused_defaults(spec: PipelineSpec, values: Mapping[str, object]) -> None:
+    """Completed jobs have used the run's parameters, so new code cannot change them."""
+    for name, one in spec.inputs.items():
+        if one.default is not None and values.get(name, one.default) != one.default:
+            _log.warning(
+                "note: parameter '%s' keeps the run's value %r; for its default %r, start a new run",
+                name,
+                values[name],
+                one.default,
+            )
 
 
 def _changed_jobs(
