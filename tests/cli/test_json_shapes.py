@@ -39,6 +39,14 @@ VIEWS: dict[str, tuple[Any, dict[str, Any]]] = {
         ),
         {"worker": None, "subrun": None, "decisions": (), "history": [msgspec.structs.asdict(ENDED)]},
     ),
+    "retracted job": (
+        JobView(
+            run=RUN, id=JOB, state="PENDING", reason="", worker=WorkerId(""), attempts=2,
+            retries_used=0, exit_code=None, parents=(), started_ms=0, ended_ms=0,
+            live=AttemptId(0), history=(msgspec.structs.replace(ENDED, cause="retracted"), ENDED),
+        ),
+        {"attempts": 2, "attempts_started": 1},
+    ),
     "worker": (
         WorkerView(
             id=WorkerId("w-1"), name="", state="online", capabilities=(), slots=1, resources={},

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from titan.api.attempts import begun
+
 if TYPE_CHECKING:
     from titan.api.coordination import KvView
     from titan.api.gates import GateView
@@ -40,6 +42,7 @@ def _job(view: JobView) -> dict[str, Any]:
     return {
         "worker": view.worker or None,
         "subrun": view.subrun or None,
+        "attempts_started": begun(view),
         "history": [msgspec.to_builtins(msgspec.structs.asdict(one)) for one in view.history],
     }
 
