@@ -53,3 +53,15 @@ def test_a_folder_with_ignored_files_is_named(
 def test_a_failure_that_names_an_ignored_file_gets_a_hint(said: str, is_named: bool) -> None:
     hint = local_files.missing_file_hint(said, folder=Path.cwd(), is_sent=lambda _path: False)
     assert ("--in data/a.csv" in hint, bool(hint)) == (is_named, is_named)
+
+
+@pytest.mark.parametrize(("ignored", "count"), [(".env", 1), ("", 0)])
+def test_an_ignored_env_file_is_named(
+    ignored: str, count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path(".env").touch()
+    Path(".gitignore").write_text(ignored)
+    notes: list[str] = []
+    monkeypatch.setattr(local_files, "note", notes.append)
+    local_files.note_missing_arguments([], folder=Path.cwd(), out=())
+    assert ["--in .env" in one for one in notes] == [True] * count

@@ -69,9 +69,11 @@ def note_missing_arguments(
     """
     values = [word.partition("=")[2] if word.startswith("-") else word for word in words]
     has_targets = any(_BUILD_TOOLS.fullmatch(Path(one).name) for one in (program, *values))
+    # Programs load it without naming it, and go on with their defaults if it is missing.
+    settings = [".env"] if folder is not None and Path(".env").is_file() else []
     paths = [
         one
-        for one in dict.fromkeys((*values, *_placeholder_folders(script)))
+        for one in dict.fromkeys((*values, *_placeholder_folders(script), *settings))
         if _is_input(one, has_targets=has_targets)
         and not is_sent(one)
         and not globs.first_match(out, one)

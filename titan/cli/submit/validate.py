@@ -13,6 +13,7 @@ from titan.cli.paths import EXISTING_FILE
 from titan.cli.submit.work import is_script
 from titan.cli.text import Styled
 from titan.errors import InvalidSpec, TitanError, UserError
+from titan.limits import YAML_BYTES_MAX
 from titan.spec.problems import Problem, Problems
 
 
@@ -47,7 +48,9 @@ def _looked_at(file: Path) -> dict[str, Any]:
     problems, jobs = Problems(str(file)), 0
     more: list[str] = []  # what only packing its files tells
     try:
-        loaded = parse_pipeline(file.read_bytes(), path=file, problems=problems, notes_edition=True)
+        with file.open("rb") as stream:
+            data = stream.read(YAML_BYTES_MAX + 1)  # enough to refuse a larger one
+        loaded = parse_pipeline(data, path=file, problems=problems, notes_edition=True)
         jobs = len(loaded.spec.jobs)
         if (bundle := loaded.pack(split=True)) is not None:
             bundle.close()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import stat
 from collections.abc import Callable
@@ -41,6 +42,10 @@ _FIELD_OF: Final = {
     "--with": "requirements",
     "--secret": "secrets",
     "--sandbox": "isolation",
+}
+_OPTIONS_ELSEWHERE: Final = {  # those of `uv run`, whose nearest option here means something else
+    "--env-file": "use --env NAME=VALUE or --secret NAME, or upload the file with --in FILE",
+    "--with-requirements": "use --environment FILE",
 }
 _HERE: Final = ("", "0.0.0.0", "127.0.0.1", "localhost", "::", "::1")  # noqa: S104 - to listen on
 
@@ -197,10 +202,20 @@ class WorkCommand(click.Command):
         found = self._words(ctx, args)
         ctx.meta[__name__] = found
         ctx.allow_interspersed_args = found.pipeline is not None
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if hint := _as_program(ctx, found):
+                raise UserError(f"No such option {error.option_name!r}", hint=hint) from None
+            raise
 
     def _words(self, ctx: click.Context, args: list[str]) -> Words:
-        values, _, _ = self.make_parser(ctx).parse_args(list(args))
+        try:
+            values, _, _ = self.make_parser(ctx).parse_args(list(args))
+        except click.NoSuchOption as error:
+            if hint := _OPTIONS_ELSEWHERE.get(error.option_name):
+                raise UserError(f"No such option {error.option_name!r}", hint=hint) from None
+            raise
         found = values.get("file")
         words = tuple(found) if isinstance(found, tuple | list) else ()  # else a mark for nothing
         before = args[: len(args) - len(words)]
@@ -244,7 +259,7 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
     file = given.pipeline
     if file is None:
         return None
-    _must_exist(given.words[0])
+    _must_exist(given.words[0], hint=_as_program(ctx, given))
     if file.suffix not in PIPELINES and (by := _runs_by(file)):
         raise UserError(
             f"{file} is neither a pipeline nor a script with a shebang (#!)",
@@ -263,12 +278,20 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
     return file
 
 
-def _must_exist(name: str) -> None:
+def _as_program(ctx: click.Context, given: Words) -> str:
+    """A hint for a bare name that is neither a file nor a program here; "" for other words."""
+    file = given.pipeline
+    if file is None or file.suffix or "/" in given.words[0] or file.exists():
+        return ""
+    return f"for a program on the workers: {ctx.command_path} -- {shlex.join(given.words)}"
+
+
+def _must_exist(name: str, *, hint: str = "") -> None:
     """Raise `UserError` with the name that was probably meant."""
     try:
         EXISTING_FILE.convert(name, None, None)
     except click.BadParameter as error:
-        raise UserError(error.message) from None
+        raise UserError(error.message, hint=hint) from None
 
 
 def _runs_by(file: Path) -> str:
