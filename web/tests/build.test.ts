@@ -84,7 +84,7 @@ describe("YAML and the graph", () => {
 
   test("a first job turns the empty list into a block", () => {
     const text = edited(EMPTY, (editor) => editor.add({ id: "a", command: "line 1\nline 2\n" }));
-    expect(text).toBe("name: my-pipeline\njobs:\n  - id: a\n    command: |\n      line 1\n      line 2\n");
+    expect(text).toBe("edition: 2\nname: my-pipeline\njobs:\n  - id: a\n    command: |\n      line 1\n      line 2\n");
     expect(parse(edited("", (editor) => editor.add({ id: "a" }))).jobs.length).toBe(1);
   });
 
@@ -136,6 +136,11 @@ describe("undo and redo", () => {
 
 test("the SDK's script says what the YAML says", () => {
   const code = pythonOf(parse(TEXT));
+  it("keeps the defaults of edition 2", () => {
+    const second = pythonOf(parse("edition: 2\njobs: [{id: a, command: x}, {id: b, command: [x], retries: 2}]"));
+    expect(second).toContain('TitanJob("a", command="x", shell="strict", retries=0)');
+    expect(second).toContain('TitanJob("b", command=["x"], retries=2)');
+  });
   expect(code).toContain('TitanJob("fetch", "fetch.py", retries=1),');
   expect(code).toContain(`TitanJob("clean", retries=1, parents="fetch", command="echo 'a | b'"),`);
   expect(code).toContain('parents=["clean", "fetch"], args=["x", "y z"]');

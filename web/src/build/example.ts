@@ -1,6 +1,7 @@
 // What a new draft begins with. It runs as it is on any worker.
 
-export const EXAMPLE = `name: my-pipeline
+export const EXAMPLE = `edition: 2
+name: my-pipeline
 jobs:
   - id: fetch
     command: echo '42 rows'

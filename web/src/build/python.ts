@@ -12,6 +12,11 @@ export function pythonOf(pipeline: Pipeline): string {
   const jobs = pipeline.jobs.map((job) => {
     const fields = { ...defaults, ...job.fields };
     if (job.fields["command"] !== undefined) delete fields["file"];
+    // The SDK has the defaults of edition 1.
+    if (String(pipeline.root["edition"]) === "2") {
+      if (typeof fields["command"] === "string") fields["shell"] = "strict";
+      if (job.type === "run") fields["retries"] ??= 0;
+    }
     const words = [literal(String(fields["id"]))];
     if (fields["file"] !== undefined) words.push(literal(fields["file"]));
     for (const [name, value] of Object.entries(fields)) {
