@@ -127,8 +127,10 @@ def pipeline_for(folder: Path) -> Detected | None:
     """None if the folder is no known kind of project."""
     declaration = _declaration(folder)
     dbt = _dbt(folder, declaration)
-    python = declaration and _python(folder, declaration, has_dbt=dbt is not None)
-    parts = [*filter(None, (python, dbt, _node(folder)))] or [*filter(None, [_undeclared(folder)])]
+    python = None if declaration is None else _python(folder, declaration, has_dbt=dbt is not None)
+    parts = [part for part in (python, dbt, _node(folder)) if part is not None]
+    if not parts and (undeclared := _undeclared(folder)) is not None:
+        parts = [undeclared]
     if not parts:
         return None
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", folder.resolve().name).strip("-._")[:60] or "project"
