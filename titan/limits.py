@@ -367,6 +367,7 @@ WORKSPACES_FREE_BYTES_MAX: Final = 4 * GIB  # of the projects in all of them: tw
 WORKSPACES_FREE_FILES_MAX: Final = 400_000  # likewise; each takes about 500 bytes of memory
 WORKSPACE_SPARE_BYTES_MAX: Final = 64 * MIB  # of a project that is copied ahead for queued jobs
 WORKSPACE_SPARE_FILES_MAX: Final = 1024  # likewise
+OPENED_FILES_POLLED_MAX: Final = 32  # with more, reading a process's memory maps is quicker
 WORKSPACE_UNWATCHED_MAX: Final = 256  # files whose status is read after each job: under 1 ms
 INOTIFY_SHARE_MAX: Final = 0.5  # of the user's watches and instances; beyond, status is read
 PROJECTS_LOADED_MAX: Final = 8  # lists of files in a worker's memory, besides those of its copies

@@ -11,19 +11,24 @@ from tests.exec.support import order
 from tests.exec.test_functions import call
 from titan.calls.values import decode_result
 from titan.limits import WORKSPACE_UNWATCHED_MAX
-from titan.spec.model import CallSetup
+from titan.spec.model import CallSetup, SetupSpec
 
 CODE = """
+import mmap
 import os
 from pathlib import Path
 
 os.makedirs("out", exist_ok=True)
 
 def load():
-    Path("out/model").write_text("weights")
+    global weights
+    Path("out/model").write_text("-------")
+    with open("out/model", "r+b") as file:
+        weights = mmap.mmap(file.fileno(), 0)
+    weights[:] = b"weights"
 
 def do(code):
-    files = (one for one in Path().rglob("*") if "__pycache__" not in one.parts)
+    files = (one for one in Path().rglob("*") if one.suffix != ".pyc" and one.name != "__pycache__")
     seen = {str(one): one.is_file() and one.read_text() for one in files if one.suffix != ".py"}
     exec(code)
     return os.getpid(), seen
@@ -35,7 +40,9 @@ CHANGES = (
     "os.mkdir('empty')",
     "Path('out/monday.csv').touch()",
     "Path('rows.txt').rename('other.txt')",
+    "os.makedirs('__pycache__', exist_ok=True); Path('__pycache__/memo').touch()",
 )
+WARM_CHANGES = ("weights[:1] = b'W'", "Path('out/model').unlink()")
 
 
 @pytest.mark.parametrize(
@@ -58,7 +65,7 @@ async def test_a_run_sees_nothing_of_the_calls_of_another(
         master.say(replace(given, run=run))
         return decode_result((await result(master, given.attempt)).output)
 
-    for number, change in enumerate(CHANGES):
+    for number, change in enumerate(WARM_CHANGES + CHANGES[:1] if is_warm else CHANGES):
         pid, seen = await do(f"first-{number}")
         assert seen == clean, change
         # What its import and its setup have made does not cost the process.
@@ -66,3 +73,17 @@ async def test_a_run_sees_nothing_of_the_calls_of_another(
         same_pid, shared = await do(f"second-{number}")
         assert (same_pid, shared != clean) == (pid, True), change
     assert (await do("last"))[1] == clean
+
+
+async def test_a_run_gets_the_files_of_a_setup_command_unchanged(
+    master: FakeMaster, start: StartWorker
+) -> None:
+    await start(slots=1)
+    files = bundle(master, mod_py=CODE)
+    setup = SetupSpec(run="mkdir made && printf 1 > made/a")
+    changes = ("Path('made/a').write_text('2')", "Path('made/a').unlink()", "")
+    for number, change in enumerate(changes, 1):
+        given = order(number, call=call("do", change), bundle=files, setup=setup)
+        master.say(replace(given, run=f"run-{number}"))
+        _, seen = decode_result((await result(master, given.attempt)).output)
+        assert seen == {"made": False, "made/a": "1", "out": False}

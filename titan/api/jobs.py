@@ -156,3 +156,4 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     transient: bool = False  # clients cannot read `blob`
     raised: bytes = b""  # the exception that ended a call: see `titan/calls/exceptions.py`
     notes: bytes = b""  # of the output: see `titan/calls/notes.py`
+    finding: tuple[str, ...] = ()  # of its last attempt: see `titan/wire/attempt_details.py`

@@ -58,6 +58,7 @@ from titan.exec.warden.helpers import HelperPrograms
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.shared_folder import open_shared
+from titan.files.inotify import FolderEvents
 
 if TYPE_CHECKING:
     from titan.security.credentials import Credentials
@@ -251,6 +252,7 @@ class WorkerParts:
             logs=self.logs,
             wall_clock_ns=clock,
             kept=self._found.records,
+            events=FolderEvents(workspace.pool.budget),
         )
         calls = CallExecutor(
             resources=(*reservations, session, values, self.functions, output),

@@ -1,8 +1,8 @@
 """Which files have changed, from inotify: a check that does not grow with the project.
 
-`Events` is for a client's project. For jobs, every file is watched itself: its directory would not report a
-write through a hard link elsewhere. A write through a mapping shows when the file is closed. Each watch
-reports once, so a busy job causes no flood of events.
+`Events` is for a client's project, and `FolderEvents` for running calls. For jobs, every file is watched
+itself: its directory would not report a write through a hard link elsewhere. A write through a mapping
+shows when the file is closed. Each watch reports once, so a busy job causes no flood of events.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ _ONCE_NO_FOLLOW: Final = 0x8000_0000 | 0x0200_0000
 _OF_FILE: Final = _MODIFY | _ATTRIB | _CLOSE_WRITE | _SELF | _ONCE_NO_FOLLOW
 _OF_FOLDER: Final = _ATTRIB | _ENTRIES | _SELF | _ONCE_NO_FOLLOW
 _OPEN, _OVERFLOW, _IS_FOLDER = 0x20, 0x4000, 0x4000_0000
+_REMOVED: Final = 0x8000  # the watch has ended with its folder
+_TMPFS: Final = 0x01021994
 _IS_LINUX: Final = sys.platform == "linux"
 # ext2 to ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS, F2FS, bcachefs. On others, such as NFS and FUSE, files
 # can change without this kernel knowing.
@@ -218,6 +220,93 @@ class Events:
                     events.add(event._replace(kind="closed") if mask & _CLOSE_WRITE else event)
                 elif not mask & _IS_FOLDER:
                     events.add(_OPENED)
+
+
+class Inbox:
+    """The names in one tree that `FolderEvents` has reported."""
+
+    def __init__(self) -> None:
+        self.has_news = False
+        self.is_incomplete = False  # events were lost
+        self.written: set[str] = set()
+        self.opened: set[str] = set()
+        self.folders: set[str] = set()  # they were added, removed or changed themselves
+
+    def take(self) -> Inbox:
+        """Move its contents to a new one."""
+        taken = Inbox()
+        taken.__dict__, self.__dict__ = self.__dict__, taken.__dict__
+        return taken
+
+
+class FolderEvents:
+    """Lasting watches of many trees. They share one inotify instance, because a user has only few.
+
+    Thread-safe.
+    """
+
+    def __init__(self, budget: WatchBudget) -> None:
+        self._budget = budget
+        self._lock = threading.Lock()
+        self._watches: dict[int, tuple[str, Inbox]] = {}
+        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC) if _IS_LINUX else -1
+        if self._fd >= 0:
+            weakref.finalize(self, os.close, self._fd).atexit = False
+
+    def watch(self, path: str, prefix: str, inbox: Inbox) -> bool:
+        """Report the folder's entries with this prefix. Returns whether that is possible."""
+        mask = _MODIFY | _ATTRIB | _OPEN | _ENTRIES
+        with self._lock:
+            if self._fd < 0 or not self._budget.take(watches=1):
+                return False
+            watch = _libc.inotify_add_watch(self._fd, os.fsencode(path), mask)
+            if watch < 0 or watch in self._watches:
+                self._budget.take(watches=-1)
+            if watch >= 0:
+                self._watches[watch] = prefix, inbox
+            return bool(watch >= 0)
+
+    def forget(self, inbox: Inbox) -> None:
+        """Remove the watches of one tree."""
+        with self._lock:
+            for watch in [one for one, (_, to) in self._watches.items() if to is inbox]:
+                _libc.inotify_rm_watch(self._fd, watch)
+                self._drop(watch)
+
+    def deliver(self) -> None:
+        """Put the events so far into the inboxes of their trees."""
+        with self._lock:
+            while True:
+                try:
+                    data = os.read(self._fd, _READ_BYTES)
+                except BlockingIOError:
+                    return
+                at = 0
+                while at < len(data):
+                    watch, mask, _, length = _EVENT.unpack_from(data, at)
+                    at += _EVENT.size + length
+                    self._deliver(watch, mask, os.fsdecode(data[at - length : at].rstrip(b"\0")))
+
+    def _deliver(self, watch: int, mask: int, entry: str) -> None:
+        if mask & _OVERFLOW:
+            for _, inbox in self._watches.values():
+                inbox.has_news = inbox.is_incomplete = True
+        elif watch in self._watches and mask & _REMOVED:
+            self._drop(watch)
+        elif watch in self._watches and entry and ~mask & (_OPEN | _IS_FOLDER):
+            prefix, inbox = self._watches[watch]
+            files = inbox.opened if mask & _OPEN else inbox.written
+            (inbox.folders if mask & _IS_FOLDER else files).add(prefix + entry)
+            inbox.has_news = True
+
+    def _drop(self, watch: int) -> None:
+        del self._watches[watch]
+        self._budget.take(watches=-1)
+
+
+def is_in_memory(path: str) -> bool:
+    """Whether it is on a tmpfs."""
+    return _IS_LINUX and _file_system_of(path) == _TMPFS
 
 
 def _file_system_of(path: str) -> int:

@@ -375,9 +375,11 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
                 transient=held.is_transient(state, run, job.id),
                 raised=call_records.raised_by(job),
                 notes=job.output_notes,
+                finding=job.history[-1].finding if job.history else (),
             )
         )
         room -= len(job.output) + len(job.output_notes) + len(found[-1].raised) + len(job.reason)
+        room -= sum(map(len, found[-1].finding))
         if room <= 0:
             break
     return found

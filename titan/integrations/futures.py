@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
+from pathlib import Path
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -60,7 +61,12 @@ class TitanExecutor(Executor):
         call = Task[..., Any](operator.call, {}).options(**options)
         self._task_named = functools.lru_cache(maxsize=256)(functools.partial(_named, call))
         self._run = OpenRun(
-            name, client=client, project=project, labels=labels, calls_max=max_workers
+            name,
+            client=client,
+            project=project,
+            labels=labels,
+            calls_max=max_workers,
+            keep_files=True,
         )
 
     @property
@@ -114,6 +120,15 @@ class TitanExecutor(Executor):
         return chain.from_iterable(
             super().map(call_each, repeat(fn), chunks, timeout=timeout, **options)
         )
+
+    def download_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Downloads the files that finished calls wrote, also after `shutdown`. Returns their paths.
+
+        `to` defaults to the project's folder, where the files replace those of the same names. Raises
+        `Conflict`, before writing anything, if calls wrote different contents to one path, and `NotFound`
+        if files were not kept.
+        """
+        return self._run.download_files(to)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Closes the run. `cancel_futures` cancels the calls that have not been sent to the cluster."""

@@ -19,12 +19,23 @@ class ImportRoots(msgspec.Struct, frozen=True):
     aliases: tuple[bytes, ...]  # links to modules, for workers that do not read this file
 
 
-def enter(folder: str) -> str:
-    """Set up this process to import from the unpacked bundle. Returns the directory of its script."""
+def _read(folder: str) -> ImportRoots | None:
     try:
         with open(f"{folder}/{FILE_NAME}", "rb") as file:
-            roots = msgspec.msgpack.decode(file.read(), type=ImportRoots)
+            return msgspec.msgpack.decode(file.read(), type=ImportRoots)
     except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def aliases(folder: str) -> list[str]:
+    """The links that `enter` removes from the unpacked bundle."""
+    roots = _read(folder)
+    return [] if roots is None else [os.fsdecode(name) for name in roots.aliases]
+
+
+def enter(folder: str) -> str:
+    """Set up this process to import from the unpacked bundle. Returns the directory of its script."""
+    if (roots := _read(folder)) is None:
         sys.path.insert(0, folder)
         return folder
 

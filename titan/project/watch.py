@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from titan.files.inotify import Event, Events
+from titan.files.mappings import mapped_files, stamp_next_write
 from titan.project.ignore import is_left_out
 from titan.project.ignore_rules import IGNORE_FILES, Rules
 from titan.project.stat_index import TICK_S, Status, is_coarse_and_recent
@@ -57,9 +58,7 @@ class ProjectWatch:
         self._log_files = set(_own_logs())
         self._mapped = self._mapped_files()
         for path in self._mapped:
-            # Only the first write to a clean page changes the file's times.
-            with contextlib.suppress(OSError), open(path, "rb") as file:
-                os.fsync(file.fileno())  # noqa: TID251 - not for durability
+            stamp_next_write(path)
         self.depends_on(self._mapped)
 
     def depends_on(self, paths: Iterable[str | Path]) -> None:
@@ -161,12 +160,9 @@ class ProjectWatch:
     def _mapped_files(self) -> set[str]:
         """The files below the root that this process can write through memory."""
         try:
-            maps = Path("/proc/self/maps").read_bytes()
+            return {self._prefix + one for one in mapped_files(self._prefix, pid=os.getpid())}
         except OSError:
             return set()
-        prefix = os.fsencode(self._prefix)
-        rows = (line.split(maxsplit=5) for line in maps.splitlines() if b" rw-s " in line)
-        return {os.fsdecode(row[-1]) for row in rows if row[-1].startswith(prefix)}
 
 
 def _status(path: str, *, follow: bool = False) -> Status | None:

@@ -17,21 +17,22 @@ from titan.limits import METADATA_BYTES_MAX
 from titan.sdk.views import ViewsApi
 from titan.spec.file_names import to_name
 from titan.spec.manifest import is_inside
-from titan.wire.attempt_details import LEFT_FILES, ON_WORKER
+from titan.wire.attempt_details import CALL_FILES_ON_WORKER, LEFT_FILES, ON_WORKER
 from titan.wire.messages import FetchLeftFiles
 from titan.wire.messages.left_files import LeftFile
 
 
 def has_files_on_worker(job: JobView) -> bool:
     """Whether the worker of its last attempt kept any."""
-    return bool(job.history) and job.history[-1].finding == (LEFT_FILES, ON_WORKER)
+    finding = job.history[-1].finding if job.history else ()
+    return finding == (LEFT_FILES, ON_WORKER) or finding[:1] == (CALL_FILES_ON_WORKER,)
 
 
 class LeftFilesApi(ViewsApi):
     """See the module."""
 
-    async def _download_left_files(self, job: JobView, to: Path) -> list[Path]:
-        """Returns the paths written. Raises `NotFound` if the files have expired."""
+    async def _left_listing(self, job: JobView) -> list[LeftFile]:
+        """Raises `NotFound` if the files have expired."""
         asked = FetchLeftFiles(run=job.run, job=job.id, attempt=job.history[-1].attempt)
         listing = bytearray()
         async with contextlib.aclosing(self._left_pieces(asked)) as pieces:
@@ -42,7 +43,12 @@ class LeftFilesApi(ViewsApi):
         files = msgspec.msgpack.decode(listing, type=list[LeftFile])
         if not all(is_inside(to_name(one.path)) for one in files):
             raise Conflict("the worker lists a file outside the job's folder")
-        asked = msgspec.structs.replace(asked, is_content=True)
+        return files
+
+    async def _download_left_files(self, job: JobView, to: Path) -> list[Path]:
+        """Returns the paths written. Raises `NotFound` if the files have expired."""
+        files, attempt = await self._left_listing(job), job.history[-1].attempt
+        asked = FetchLeftFiles(run=job.run, job=job.id, attempt=attempt, is_content=True)
         async with contextlib.aclosing(self._left_pieces(asked)) as pieces:
             return [await _save(pieces, one, to / to_name(one.path)) for one in files]
 

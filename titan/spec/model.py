@@ -147,6 +147,10 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     keep_warm_ms: Annotated[Since7[int], IsInput(ALL & ~Fast.LOOKAHEAD, old_workers=True)] = 0
     # the types and shared objects that `args` leaves out: see `titan/calls/notes.py`
     notes: Annotated[Since8[bytes], IsInput(ALL)] = b""
+    # the files that it writes in its folder become artifacts, and a finding names them
+    keeps_files: Annotated[Since8[bool], IsInput(ALL & ~Fast.LOCAL_RESULT, old_workers=True)] = (
+        False
+    )
 
     def without_arguments(self, *, instead: bytes = b"") -> "Call":
         """The rest of it, for comparing calls whose arguments are pickled."""

@@ -123,6 +123,7 @@ class Since:
     RANK_CHECKPOINTS: Final = 8  # every rank of a multi-node job has its own checkpoint
     PREPARATION_RETRIES: Final = 8  # edition 2 retries a failed preparation without `retries`
     SAVED_RULES: Final = 8  # a saved pipeline keeps the rules that it was saved under
+    CALL_FILES: Final = 8  # the files that an executor's calls write are kept
     VALUE_NOTES: Final = 8  # arguments, results and items keep their types and shared objects
     SIZES: Final = 8  # an expression for `memory` or `output` can come to a size such as 4GiB
 

@@ -12,10 +12,18 @@ Finding = tuple[str, ...]
 
 LEFT_FILES: Final = "left_files"  # the job wrote files that it did not declare
 ON_WORKER: Final = "on_worker"  # after `LEFT_FILES`: its worker keeps large ones
+CALL_FILES: Final = "call_files"  # followed by what a call with `keeps_files` has changed
+CALL_FILES_ON_WORKER: Final = "call_files_on_worker"  # likewise, and its worker keeps large ones
+CALL_FILES_LOST: Final = "call_files_lost"  # likewise, and not all of them were kept
 NO_PROGRAM: Final = "no_program"  # followed by the name that is not in PATH
 
 LEFT_BEHIND: Final = "it left behind:"  # followed by the names of the files
 ONLY_RANK_0: Final = "only rank 0's files are kept"  # ends the remark of another rank
+
+
+def is_of_call(finding: Finding) -> bool:
+    """Whether it names the files that a call has changed."""
+    return bool(finding) and finding[0] in (CALL_FILES, CALL_FILES_ON_WORKER, CALL_FILES_LOST)
 
 
 def program_not_found(name: str, *, path: str) -> str:

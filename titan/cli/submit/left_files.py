@@ -1,4 +1,4 @@
-"""Downloading a run's artifacts together with the large files that its command left on a worker."""
+"""Downloading a run's artifacts together with the large files that its jobs left on a worker."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ async def download_run(
     from titan.sdk.left_files import has_files_on_worker
 
     written = await client.download_artifacts(run, to=to, together=together)
-    # Only the job of `titan run CMD` keeps such files, and it is the first of its run.
-    for job in await client._read(ListJobs(run=RunId(run), limit=1), list[JobView]):
-        if has_files_on_worker(job):
+    after = ""
+    while page := await client._read(ListJobs(run=RunId(run), after=after), list[JobView]):
+        after = page[-1].id
+        for job in filter(has_files_on_worker, page):
             try:
                 written += await client._download_left_files(job, to if together else to / job.id)
             except NotFound as error:

@@ -24,11 +24,13 @@ from titan.exec.attempt_errors import about, reason_of
 from titan.exec.blobs.cache import FileCache
 from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.files import inputs, ranks
+from titan.exec.files.call_folder import CallFolder, Written, copied
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
+from titan.exec.launch import secret_env
 from titan.exec.transient.results import ResultWriter, TransientResults
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
 from titan.files import fileset
@@ -51,7 +53,15 @@ from titan.spec.file_names import readable
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
-from titan.wire.attempt_details import LEFT_BEHIND, LEFT_FILES, ON_WORKER, Finding
+from titan.wire.attempt_details import (
+    CALL_FILES,
+    CALL_FILES_LOST,
+    CALL_FILES_ON_WORKER,
+    LEFT_BEHIND,
+    LEFT_FILES,
+    ON_WORKER,
+    Finding,
+)
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -185,6 +195,9 @@ class AttemptFiles:
                 ending = Ending()
                 if order.spec.artifacts_out:
                     ending = await self._store_declared(order, workspace, put, is_fast=is_fast)
+                elif _keeps_call_files(order):
+                    written = await asyncio.to_thread(_written_in, workspace)
+                    ending = await self._keep_written(order, written)
                 elif order.spec.keeps_files:
                     ending = await self._store_left_behind(order, workspace, say)
                 if went_well and not (ending.cause or order.rank) and workspace.has_large_output():
@@ -202,8 +215,10 @@ class AttemptFiles:
             ending = ending._replace(detail=dropped or ending.detail)
         return ending
 
-    async def finish_call(self, order: RunAttempt, value: Path, *, digest: str = "") -> Ending:
-        """Store what a call has returned, which lies in this file.
+    async def finish_call(
+        self, order: RunAttempt, value: Path, *, digest: str = "", written: Written | None = None
+    ) -> Ending:
+        """Store what a call has returned, which lies in this file, and the files that it keeps.
 
         `digest` is trusted: function processes run as the worker's user, who owns the cache.
         """
@@ -211,14 +226,45 @@ class AttemptFiles:
         self._free_last_inputs(order)
         async with self._slot(attempt, self._small_slots if is_small(value) else self._slots):
             try:
+                ending = await self._keep_written(order, written)
+                beside = ending.artifacts or Manifest()
                 left = await self._store_output(
-                    order, value, Manifest(), writer.put, is_final=True, known=digest
+                    order, value, beside, writer.put, is_final=True, known=digest
                 )
-                return await _finished(Ending(artifacts=left), writer)
+                return await _finished(ending._replace(artifacts=left), writer)
             except Exception as error:
                 return self._not_stored(attempt, error)
             finally:
                 self._waiting.pop(attempt, None)
+
+    async def keep_written(self, order: RunAttempt, written: Written) -> Ending:
+        """Store the files of a call whose result is small."""
+        async with self._slot(order.attempt, self._slots):
+            return await self._keep_written(order, written)
+
+    async def _keep_written(self, order: RunAttempt, written: Written | None) -> Ending:
+        """Upload small files, and keep large ones here. Never fails the call."""
+        if written is None:
+            return Ending()
+        small, large = _what_to_keep(written.files)
+        scratch, left, lost = self._scratch / f"written-{order.attempt}", None, ""
+        try:
+            copies = await undisturbed(partial(copied, small, to=scratch, mapped=written.mapped))
+            has_secret = await undisturbed(_has_secret, order, copies) if order.secrets else False
+            if has_secret:
+                lost = "one contains a secret"
+            elif copies:
+                left = await self._store(order, copies, self._put)
+            if large and not await self._left.keep(order.run, order.attempt, cwd=None, found=large):
+                lost = "too large"
+        except Exception as error:
+            lost = self._not_stored(order.attempt, error).detail
+        finally:
+            remove_tree(scratch)
+        _, names = call_finding(written)
+        if lost:
+            return Ending(left, finding=(CALL_FILES_LOST, f"{names} (not kept: {lost})"))
+        return Ending(left, finding=(CALL_FILES_ON_WORKER if large else CALL_FILES, names))
 
     def _free_last_inputs(self, order: RunAttempt) -> None:
         """The next result reuses their pages, and they displace nothing from the cache."""
@@ -454,6 +500,27 @@ def left_behind(names: list[str]) -> str:
     return f"{LEFT_BEHIND} {_named(names)}" if names else ""
 
 
+def call_finding(written: Written) -> Finding:
+    """The finding that makes the caller warn, as it is until the files are stored."""
+    return CALL_FILES_LOST, _named(written.names)
+
+
+def _has_secret(order: RunAttempt, found: Iterable[Found]) -> bool:
+    """Nobody has asked for these files, and viewers can read artifacts."""
+    return any(secret_env.is_in_output(order, b"", one.source) for one in found)
+
+
+def _written_in(workspace: Workspace) -> Written | None:
+    if workspace.mtimes is None or (workspace.copy is not None and workspace.copy.is_untouched()):
+        return None
+    refuse_link(workspace.cwd)
+    return CallFolder(workspace.cwd, events=None).written_in(workspace)
+
+
+def _keeps_call_files(order: RunAttempt) -> bool:
+    return order.spec.call is not None and order.spec.call.keeps_files
+
+
 def _named(names: Sequence[str]) -> str:
     more = f" and {len(names) - _NAMES_TOLD} more" if len(names) > _NAMES_TOLD else ""
     return f"{', '.join(map(readable, names[:_NAMES_TOLD]))}{more}"
@@ -481,7 +548,7 @@ def _top_names(found: Iterable[Found]) -> list[str]:
 
 
 def _has_artifacts(order: RunAttempt) -> bool:
-    return bool(order.spec.artifacts_out) or order.spec.keeps_files
+    return bool(order.spec.artifacts_out) or order.spec.keeps_files or _keeps_call_files(order)
 
 
 def _keeps_after_failure(order: RunAttempt) -> bool:

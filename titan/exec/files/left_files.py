@@ -68,8 +68,13 @@ class LeftFiles:
     def _folder(self, run: str, attempt: int) -> Path:
         return self._root / hashlib.sha256(f"{run}/{attempt}".encode()).hexdigest()[:32]
 
-    async def keep(self, run: str, attempt: int, *, cwd: Path, found: Sequence[Found]) -> bool:
-        """Take the files out of `cwd`. Returns False if they are too large. Raises `OSError`."""
+    async def keep(
+        self, run: str, attempt: int, *, cwd: Path | None, found: Sequence[Found]
+    ) -> bool:
+        """Take the files out of `cwd`, or without it link them, because their folder is still in use.
+
+        Returns False if they are too large. Raises `OSError`.
+        """
         size = sum(one.size for one in found)
         if size > LEFT_ON_WORKER_BYTES_MAX:
             return False
@@ -114,12 +119,19 @@ class LeftFiles:
         return Ok()
 
 
-def _move(cwd: Path, folder: Path, found: Sequence[Found]) -> None:
+def _move(cwd: Path | None, folder: Path, found: Sequence[Found]) -> None:
     """Only top-level entries are moved: a rename follows no link that the job could have put there."""
     try:
         (folder / _FILES).mkdir(parents=True)
-        for name in {to_name(one.path).partition("/")[0] for one in found}:
-            (cwd / name).rename(folder / _FILES / name)
+        if cwd is None:
+            for one in found:
+                (link := folder / _FILES / to_name(one.path)).parent.mkdir(
+                    parents=True, exist_ok=True
+                )
+                os.link(one.source, link, follow_symlinks=False)
+        else:
+            for name in {to_name(one.path).partition("/")[0] for one in found}:
+                (cwd / name).rename(folder / _FILES / name)
         listing = [LeftFile(one.path, one.size, one.mode, one.mtime_ns) for one in found]
         (folder / _LISTING).write_bytes(msgspec.msgpack.encode(listing))
     except OSError:

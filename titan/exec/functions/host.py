@@ -27,6 +27,7 @@ from titan.exec.functions.measuring import Use
 from titan.exec.functions.output import forget, notes_of, put_out_hashed
 from titan.exec.functions.protocol import (
     CALL_FAILED,
+    LOADED,
     SOCKET_FD,
     SPARE_ANSWER,
     CallEnd,
@@ -39,6 +40,7 @@ from titan.exec.functions.protocol import (
     take_frames,
     value_file,
 )
+from titan.files.mappings import mapped_files, stamp_next_write
 from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEXT_BYTES_MAX, MIB
 from titan.project import import_roots
 from titan.spec.call_buffers import Serialized
@@ -63,7 +65,8 @@ class Host:
         self._calls = 0
         self._pid = os.getpid()
         self._rss_first = 0
-        self._functions = Functions(import_roots.enter(os.getcwd()))  # noqa: PTH109
+        self._root = os.getcwd()  # noqa: PTH109 - few imports
+        self._functions = Functions(import_roots.enter(self._root))
         self._folder = os.getcwd()  # noqa: PTH109 - few imports
         self._tmp = os.environ["TMPDIR"]
         self._use = Use()
@@ -91,11 +94,12 @@ class Host:
         started_ns = time.perf_counter_ns()
         undo = _enter(order)
         exit_code, output, detail, cause, is_large = 0, b"", "", "", False
-        digest, loaded_ns, notes = "", 0, b""
+        digest, notes = "", b""
         before: set[threading.Thread] = set()
         try:
             target = self._functions.find(order)
-            loaded_ns = 0 if self._calls else _next_file_time_ns(self._tmp)
+            if not self._calls:
+                self._report_loaded()
             before = set(threading.enumerate())
             result = self._functions.call(target, order)
             notes = notes_of(result, self._value)
@@ -126,9 +130,21 @@ class Host:
             cpu_us=cpu_us,
             memory_kb=memory_kb,
             digest=digest,
-            loaded_ns=loaded_ns,
             notes=b"" if exit_code else notes,
         )
+
+    def _report_loaded(self) -> None:
+        """From here on, the worker counts changes to the folder as those of calls."""
+        with contextlib.suppress(OSError):
+            for name in mapped_files(self._root, pid=self._pid):
+                stamp_next_write(f"{self._root}/{name}")
+        _next_file_time_ns(self._tmp)
+        with contextlib.suppress(ConnectionError):
+            self._ask(LOADED)
+
+    def _ask(self, number: int) -> None:
+        self._link.sendall(frame(number), socket.MSG_NOSIGNAL)
+        self._link.recv(len(SPARE_ANSWER), socket.MSG_WAITALL)
 
     def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
         if os.getpid() != self._pid:
@@ -139,8 +155,7 @@ class Host:
     def _take_spare(self, size: int) -> None:
         """Overwriting a file's pages is faster than allocating new ones, and needs no more memory."""
         with contextlib.suppress(FileNotFoundError, ConnectionError):  # no spare, or no worker
-            self._link.sendall(frame(size), socket.MSG_NOSIGNAL)
-            self._link.recv(len(SPARE_ANSWER), socket.MSG_WAITALL)
+            self._ask(size)
             os.rename(spare_file(self._logs), self._value)  # noqa: PTH104 - few imports
 
     def _leave(self, order: CallOrder, undo: dict[str, str | None], *, is_large: bool) -> None:

@@ -5,6 +5,7 @@ Both ends are one version of Titan on one machine, except that an upgraded worke
 
 Before it writes a large result, a process can send that result's size as a bare integer. The worker moves
 an input that nobody needs any more to `spare_file`, if there is one, and answers with an empty frame.
+It answers `LOADED` in the same way, once it has noted what is in the process's folder.
 """
 
 from __future__ import annotations
@@ -80,9 +81,6 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     memory_kb: int = 0  # the most that the process had during the call
     digest: str = ""  # of the value file, if the process has written and closed that itself
     last_because: str = ""  # with `is_last`
-    loaded_ns: int = (
-        0  # of the first call: files changed before then are those of imports and `setup`
-    )
     notes: bytes = b""  # of its result
 
 
@@ -90,6 +88,7 @@ encode = msgspec.msgpack.Encoder().encode
 order_decoder = msgspec.msgpack.Decoder(CallOrder)
 end_decoder = msgspec.msgpack.Decoder(CallEnd)
 report_decoder: msgspec.msgpack.Decoder[CallEnd | int] = msgspec.msgpack.Decoder(CallEnd | int)
+LOADED: Final = -1  # imports and `setup` have run, and the first call is about to
 SPARE_ANSWER: Final = HEADER.pack(0)
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from titan.exec.core_events import Event, ProcessEnded, SlotPassed
-from titan.exec.files.attempts import NOT_STORED, AttemptFiles, is_small
+from titan.exec.files.attempts import NOT_STORED, AttemptFiles, call_finding, is_small
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import ENDED_MID_CALL, NO_RESULT, CallEnd, value_file
@@ -89,6 +89,8 @@ class CallExecutor:
     def on_started(self, key: AttemptId, pid: int) -> None:
         """A process runs, and with it its first call."""
         process = self.pool.processes[key]
+        if pid and process.folder is not None:
+            process.folder.changes.pid = pid
         if not process.is_up:
             process.is_up = True
             if process.execution is not None:
@@ -110,6 +112,8 @@ class CallExecutor:
         process.has_exited = True
         process.receive_last(on_end=self._on_end)
         self.pool.note_exit(process, exit_code=exit_code)
+        if process.is_storing:
+            return  # it is removed when its execution releases it
         if (execution := process.execution) is not None:
             end = ProcessEnded(
                 attempt=execution.key,
@@ -135,10 +139,15 @@ class CallExecutor:
     def conclude(
         self, execution: Execution, end: ProcessEnded
     ) -> tuple[ProcessEnded, Upload | None]:
-        """A large result is stored while the process already makes its next call."""
+        """A large result is stored while the process already makes its next call. Files are not: that
+        call could change them."""
         order, process = execution.order, process_of(execution)
+        written = process.take_written() if process.end and not execution.is_signalled else None
+        if written is not None:
+            end = replace(end, finding=call_finding(written))
         if process.end is None or not process.end.is_large:
-            return end, None
+            process.is_storing = written is not None
+            return end, written and partial(self.files.keep_written, order, written)
         if execution.is_signalled:
             return replace(end, cause=NOT_STORED, detail=KILLED_UNSTORED), None
         try:
@@ -147,6 +156,9 @@ class CallExecutor:
             detail = f"cannot read its result: {error.strerror}"
             return replace(end, cause=NOT_STORED, detail=detail), None
         upload = partial(self.files.finish_call, order, value, digest=process.end.digest)
+        if written is not None:
+            process.is_storing = True
+            return end, partial(upload, written=written)
         execution.end = end
         execution.release(down_to=self.pool)
         if is_small(value) and not order.spec.resources:

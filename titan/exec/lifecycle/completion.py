@@ -23,7 +23,7 @@ from titan.exec.lifecycle.execution import Execution, Executions, Stage, Upload
 from titan.exec.logs.store import LogStore
 from titan.limits import UPLOAD_RECONNECTS_MAX
 from titan.spec.call_marks import RAISED
-from titan.wire.attempt_details import ON_WORKER
+from titan.wire.attempt_details import ON_WORKER, is_of_call
 
 KILLED_UNSTORED: Final = "it was killed before its result was stored"
 
@@ -139,7 +139,7 @@ class Completion:
             if ending.detail and not (has_warning and ending.finding):
                 end = replace(end, detail=ending.detail, finding=ending.finding)
             end = replace(end, cause=ending.cause)
-        if ON_WORKER in ending.finding:  # also after a failure or a warning
+        if ON_WORKER in ending.finding or is_of_call(ending.finding):  # also after a failure
             end = replace(end, finding=ending.finding)
         end = replace(end, artifacts=ending.artifacts, store_ms=ending.store_ms)
         self._executions.on_ended(execution, end)

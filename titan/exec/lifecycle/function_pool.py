@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from titan.exec.files.call_folder import CallFolder
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import process_env
 from titan.exec.functions.protocol import next_output_file, value_file
@@ -27,7 +28,9 @@ from titan.exec.lifecycle.function_process import FunctionProcess, process_of
 from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.logs.store import LogStore
 from titan.exec.python.environments import takes_time
+from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
+from titan.wire.in_threads import undisturbed
 
 # Titan's part is imported before the bundle is in the way: a module `socket` of the user's is not ours.
 _PROGRAM: Final = (
@@ -56,12 +59,14 @@ class FunctionPool(Resource[Execution]):
         logs: LogStore,
         wall_clock_ns: Callable[[], int],
         kept: Sequence[Record],
+        events: FolderEvents,
     ) -> None:
         self.folder = folder
         self.processes: dict[AttemptId, FunctionProcess] = {}  # by the warden's key
         self.warm_starts = 0
         self._resources = resources  # of each process
         self._idle = idle
+        self._events = events
         self._wardens = wardens
         self._isolation = isolation
         self._variables = variables
@@ -100,8 +105,11 @@ class FunctionPool(Resource[Execution]):
             return
         process = process_of(execution)
         reason = "" if process.is_adopted else _why_retired(process, execution)
+        is_gone = process.is_storing and process.has_exited
         process.finish_call()
-        if reason:
+        if is_gone:
+            self.remove(process)
+        elif reason:
             self._idle.retire(process, reason)
         elif not (process.is_adopted or process.has_exited):
             self._idle.put(process)
@@ -119,6 +127,7 @@ class FunctionPool(Resource[Execution]):
             if takes_time(order.spec):  # a build prints to the log of the call that waits for it
                 process.log = self._logs.begin(order.run, order.spec.id, order.attempt)
             await process.acquire(iter(self._resources))
+            await undisturbed(self._watch_folder, process)
             process.log = output
             if reason:
                 output.touch(mode=0o640)
@@ -133,6 +142,9 @@ class FunctionPool(Resource[Execution]):
         self.warm_starts += process.is_warm
         process.serve(execution)
         self._idle.trim()
+
+    def _watch_folder(self, process: FunctionProcess) -> None:
+        process.folder = CallFolder(process.workspace.cwd, events=self._events)
 
     def _spawn(self, process: FunctionProcess, *, devices: dict[bytes, bytes]) -> None:
         order, stem = process.order, process.stem

@@ -7,12 +7,14 @@ import logging
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import msgspec
 
+from titan.exec.files.call_folder import CallFolder, Written
 from titan.exec.functions.orders import is_warm
 from titan.exec.functions.protocol import (
+    LOADED,
     SPARE_ANSWER,
     CallEnd,
     CallOrder,
@@ -27,7 +29,7 @@ from titan.exec.functions.protocol import (
     value_file,
 )
 from titan.exec.handover.records import CallRecord, ProcessRecord
-from titan.exec.lifecycle.execution import Execution, Holder
+from titan.exec.lifecycle.execution import Execution, Holder, Resource
 from titan.ids import AttemptId
 from titan.wire.messages import RunAttempt
 
@@ -51,7 +53,9 @@ class FunctionProcess(Holder):
         self.cluster: tuple[str, ...] = ()  # as its environment describes it
         self.cpu_us = 0  # of the calls that have ended
         self.run = order.run  # of its last call
-        self._loaded_ns = 0  # see `CallEnd`
+        self.folder: CallFolder | None = None  # None if it was adopted
+        self.is_storing = False  # its call has returned, and waits for its files to be stored
+        self._keeps_files = True  # as its last call asked
         self.idle_since_s = 0.0
         self.keep_warm_s = 0.0  # as its last call asked; 0: the default
         self.is_warm = is_warm(order.spec)
@@ -82,7 +86,7 @@ class FunctionProcess(Holder):
 
     def record(self) -> ProcessRecord | None:
         """What the next worker process needs; None until the whole call has been sent."""
-        if self._outbox:
+        if self._outbox or self.is_storing:
             return None
         return ProcessRecord(
             key=self.key,
@@ -103,6 +107,9 @@ class FunctionProcess(Holder):
         assert execution.order.spec.call is not None
         self.execution, self.run = execution, execution.order.run
         self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
+        if (keeps_files := execution.order.spec.call.keeps_files) != self._keeps_files:
+            self._keeps_files = keeps_files
+            self.take_written()  # by earlier calls
         execution.function_process, execution.workspace = self, self.workspace
 
     def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:
@@ -119,6 +126,7 @@ class FunctionProcess(Holder):
             self.log = Path(output_file(self.stem, self._printed))
         self.execution.function_process = None
         self.execution = self.end = self._lend = None
+        self.is_storing = False
 
     def receive_last(self, *, on_end: OnEnd) -> None:
         """The process has exited: read the end of its call, if there is one."""
@@ -136,7 +144,6 @@ class FunctionProcess(Holder):
         if self._on_end and self.execution is not None and end.attempt == self.execution.key:
             self.end = end
             self.cpu_us += end.cpu_us
-            self._loaded_ns = self._loaded_ns or end.loaded_ns
             self._on_end(self.execution, end)
 
     def receive(self) -> None:
@@ -159,12 +166,20 @@ class FunctionProcess(Holder):
                 self._hang_up()
                 return
             for report in reports:
-                if isinstance(report, int):
+                if report == LOADED:
+                    self._mark_loaded()
+                elif isinstance(report, int):
                     self._offer_spare(report)
                 else:
                     self._ended(report)
             if len(data) < _READ_BYTES:
                 return
+
+    def _mark_loaded(self) -> None:
+        if self.folder is not None:
+            self.folder.mark_loaded()
+        self._outbox += SPARE_ANSWER
+        self._send()
 
     def _offer_spare(self, size: int) -> None:
         if self._lend and self.execution is not None and not self.execution.is_signalled:
@@ -178,7 +193,11 @@ class FunctionProcess(Holder):
 
     def changed_path(self) -> str:
         """A path in its folder that a call has changed; "" if there is none, or it takes no more calls."""
-        return "" if self.is_closed else self.workspace.first_change(since_ns=self._loaded_ns)
+        return "" if self.is_closed or self.folder is None else self.folder.first_change()
+
+    def take_written(self) -> Written | None:
+        """What its call has changed in the folder, if the call keeps its files."""
+        return self.folder.take_written() if self._keeps_files and self.folder else None
 
     def why_setup_is_outdated(self) -> str:
         """What has changed of the things that its setup command used outside the folder."""
@@ -189,6 +208,12 @@ class FunctionProcess(Holder):
         assert self.end is not None
         value = Path(value_file(self.stem))
         return value.rename(value.with_name(f"{value.name}.{self.end.attempt}"))
+
+    def release(self, *, down_to: Resource[Any] | None = None) -> None:
+        """Stop watching its folder before another process can get it."""
+        if self.folder is not None:
+            self.folder.changes.close()
+        super().release(down_to=down_to)
 
     def remove_files(self) -> None:
         """Delete what the exited process has left in the folder of calls."""

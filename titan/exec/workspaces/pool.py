@@ -52,7 +52,7 @@ class WorkspacePool:
     ) -> None:
         self._root = root
         self._projects = Projects(bundles=bundles, files=files)
-        self._budget = WatchBudget()
+        self.budget = WatchBudget()
         self._free: Lru[Workspace] = Lru(
             bytes_max=WORKSPACES_FREE_BYTES_MAX, count_max=WORKSPACES_FREE_MAX
         )
@@ -118,7 +118,7 @@ class WorkspacePool:
         copy = workspace.copy or await self._reuse_copy(workspace, project, tenant)
         if copy is None:
             copy = WorkingCopy(
-                workspace.cwd, tenant=tenant, budget=self._budget, mappings=self._mappings
+                workspace.cwd, tenant=tenant, budget=self.budget, mappings=self._mappings
             )
             workspace.hold(copy)
         async with self._projects.contents(project, copy.lacks(project)) as contents:

@@ -13,12 +13,12 @@ import logging
 import os
 import stat
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan.exec.host.trees import below, remove_tree
-from titan.exec.workspaces.fingerprint import CLOCK_STEP_NS, MappingProbe, wait_for_tick
+from titan.exec.host.trees import remove_tree
+from titan.exec.workspaces.fingerprint import MappingProbe, wait_for_tick
 from titan.exec.workspaces.projects import FOLDER, Item, Project, Reader
 from titan.files.inotify import WatchBudget, Watcher
 from titan.limits import WORKSPACE_UNWATCHED_MAX
@@ -28,7 +28,6 @@ log = logging.getLogger(__name__)
 
 _CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 _TOP: Final = ""
-_BYTECODE: Final = "__pycache__"
 
 
 class Tenant(NamedTuple):
@@ -60,8 +59,6 @@ class WorkingCopy:
         self._is_settled = False  # every change from now on alters a stamp
         self._watcher: Watcher | None = None
         self._suspects: set[str] = set()
-        self._may_watch = True  # `first_change` has not tried it yet
-        self._listed: dict[str, int] = {}  # change times of folders that had only bytecode added
         self._touched = {_TOP}  # by this class, since the last `_seal`
 
     @property
@@ -86,38 +83,6 @@ class WorkingCopy:
         if self._watcher is not None or self._is_settled:
             self._suspects |= self._watcher.changed() if self._watcher else self._restamped()
         return bool(self._suspects)
-
-    def first_change(self, *, since_ns: int, provided: Collection[str]) -> str:
-        """A path that was added, changed or removed since then, as the file system counts time; else "".
-
-        For a process that still runs here, so it is cheap to repeat. Raises `OSError`.
-        """
-        if self._watcher is None and self._may_watch:
-            self._may_watch = False
-            try:
-                self._watch([])
-            except OSError:
-                self.close()
-            self._suspects |= self._restamped()
-        self._suspects |= self._watcher.changed() if self._watcher else self._restamped()
-        for name in self._suspects:
-            path, folder = self._path(name), self._folders.get(name)
-            inode, changed_ns = _stamp(path)
-            if folder is None:
-                if not inode or changed_ns >= since_ns:
-                    return name
-            elif self._listed.get(name) != changed_ns:
-                prefix = f"{name}/" if name else ""
-                found = {prefix + entry for entry in os.listdir(path)} if inode else set()  # noqa: PTH208
-                if not inode or folder.entries - found:
-                    return min(folder.entries - found, default=name)
-                added = found - folder.entries - {prefix + _BYTECODE}
-                added = {one for one in added if one not in provided}
-                if newer := first_newer(self._root, added, since_ns=since_ns):
-                    return newer
-                if not added and changed_ns < time.time_ns() - CLOCK_STEP_NS:
-                    self._listed[name] = changed_ns
-        return ""
 
     def move_to(self, root: Path) -> None:
         """Replace this empty directory. Raises `OSError`."""
@@ -272,7 +237,7 @@ class WorkingCopy:
     def _seal(self) -> None:
         """From now on, every change is a job's."""
         touched = [one for one in self._touched if one == _TOP or one in self._items]
-        self._touched, self._suspects, self._listed, self._may_watch = set(), set(), {}, True
+        self._touched, self._suspects = set(), set()
         was_watched = self._watcher is not None
         if len(self._items) > WORKSPACE_UNWATCHED_MAX:
             try:
@@ -297,17 +262,6 @@ class WorkingCopy:
 
     def _path(self, name: str) -> str:
         return f"{self._root}/{name}" if name else self._root
-
-
-def first_newer(root: str, names: Iterable[str], *, since_ns: int) -> str:
-    """The first of these paths in which anything has changed since then; else "". Raises `OSError`."""
-    for name in names:
-        seen = os.lstat(f"{root}/{name}")
-        inside = below(Path(root, name)) if stat.S_ISDIR(seen.st_mode) else ()
-        others = (one.stat(follow_symlinks=False) for one in inside)
-        if seen.st_ctime_ns >= since_ns or any(one.st_ctime_ns >= since_ns for one in others):
-            return name
-    return ""
 
 
 def _stamp(path: str) -> tuple[int, int]:

@@ -20,7 +20,7 @@ from titan.exec.host.job_user import JobUser, group_of
 from titan.exec.host.trees import below, remove_tree
 from titan.exec.workspaces.fingerprint import Fingerprint
 from titan.exec.workspaces.projects import Project
-from titan.exec.workspaces.working_copy import WorkingCopy, first_newer
+from titan.exec.workspaces.working_copy import WorkingCopy
 from titan.files.fast_digests import new_hasher
 from titan.ids import Digest
 from titan.limits import (
@@ -142,16 +142,6 @@ class Workspace:
             found = set(os.listdir(self.cwd)) - self._names  # noqa: PTH208
             return sorted(name for name in found if not name.startswith((".", "__")))
         return []
-
-    def first_change(self, *, since_ns: int) -> str:
-        """A path in `cwd` that has changed since then, except bytecode and provided files; else ""."""
-        try:
-            if self.copy is not None:
-                return self.copy.first_change(since_ns=since_ns, provided=self.provided)
-            names = (one for one in os.listdir(self.cwd) if one not in self.provided)  # noqa: PTH208
-            return first_newer(os.fspath(self.cwd), names, since_ns=since_ns)
-        except OSError:
-            return "."
 
     def read_output(self) -> tuple[bytes, str]:
         """What the job wrote as its output, and what is wrong with it ("" when nothing is)."""

@@ -123,6 +123,9 @@ def _order(
         declared = msgspec.structs.replace(declared, uses=())
     if declared.transient:  # the leader decides for each attempt
         declared = msgspec.structs.replace(declared, transient=False)
+    if reads < Since.CALL_FILES and declared.call is not None:  # not worth a warning for each call
+        call = msgspec.structs.replace(declared.call, keeps_files=False)
+        declared = msgspec.structs.replace(declared, call=call)
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
         part = newest_part(declared).part

@@ -20,6 +20,7 @@ from titan.wire.messages import RunUpdate, WatchRun, decode
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.node import Node
+    from titan.sdk.open_runs.files import CallFiles
 
 _log = logging.getLogger(__name__)
 _decode_results = msgspec.msgpack.Decoder(list[ResultView]).decode
@@ -35,12 +36,15 @@ class Awaited(NamedTuple):
 class RunResults:
     """`on_done` is called with the number of futures that were just resolved."""
 
-    def __init__(self, client: AsyncClient, run: RunId, *, on_done: Callable[[int], None]) -> None:
+    def __init__(
+        self, client: AsyncClient, run: RunId, *, on_done: Callable[[int], None], files: CallFiles
+    ) -> None:
         self.run = run
         self.pending: dict[str, Awaited] = {}
         self.submitted = 0
         self._client = client
         self._on_done = on_done
+        self._files = files
         self._unconfirmed: set[str] = set()  # the cluster may not know them yet
         self._missed: set[str] = set()  # of those, the ones whose end may not be pushed
         self._watching: asyncio.Task[None] | None = None
@@ -137,6 +141,7 @@ class RunResults:
         except Exception as problem:  # such as a result that cannot be unpickled here
             error = problem
         if self.pending.pop(view.id, None) is not None:
+            self._files.note(self.run, view)
             if error is None:
                 call.future.set_result(value)
             else:

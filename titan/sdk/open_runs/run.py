@@ -11,7 +11,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Iterable, Mapping
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -50,6 +50,7 @@ class OpenRun:
     - `client`: the cluster and namespace to use; by default those of the environment.
     - `project`: the folder to upload; by default that of the calling code.
     - `calls_max`: how many calls are in the cluster at once; by default enough to keep it busy.
+    - `keep_files`: warn if calls change files in their directory, and keep those for `download_files`.
 
     The run starts with the first call. Inside a task, the calls join that task's run. Leaving the
     `with` block waits for all calls, and so does the interpreter's exit; Ctrl-C in the block cancels
@@ -64,6 +65,7 @@ class OpenRun:
         project: str | os.PathLike[str] | None = None,
         labels: Mapping[str, str] | None = None,
         calls_max: int | None = None,
+        keep_files: bool = False,
     ) -> None:
         if calls_max is not None and calls_max <= 0:
             raise ValueError("calls_max must be greater than 0")
@@ -71,7 +73,11 @@ class OpenRun:
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
         connect = AsyncClient if client is None else client._new_async_client
-        self._sender = Sender(connect(), name, labels=labels_of(labels), calls_max=calls_max)
+        self._sender = Sender(
+            connect(), name, labels=labels_of(labels), calls_max=calls_max, keeps_files=keep_files
+        )
+        self._connect = connect
+        self._root = Path.cwd()  # of the last call's project
         self._projects = CallProjects(connect)
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
@@ -107,6 +113,7 @@ class OpenRun:
             is_needed = any(map(needs_provisioning, graph.specs()))
             layout = self._project.layout((*graph.roots(), *homes), is_needed=is_needed)
         if layout is not None:
+            self._root = layout.root
             graph.apply_defaults(defaults_of(layout.root))
         future: Future[R] = Future()
         try:
@@ -116,6 +123,21 @@ class OpenRun:
         else:
             self._thread.put(Queued(graph, node, project, future))
         return future
+
+    def download_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Downloads the files that finished calls wrote, and returns their paths. Needs `keep_files`.
+
+        `to` defaults to the project's folder, where the files replace those of the same names. Raises
+        `Conflict`, before writing anything, if calls wrote different contents to one path, and `NotFound`
+        if files were not kept.
+        """
+
+        async def download() -> list[Path]:
+            async with self._connect() as client:
+                return await self._sender.files.download(client, Path(to or self._root))
+
+        with ThreadPoolExecutor(1, "titan-download") as thread:  # a notebook already runs a loop
+            return thread.submit(asyncio.run, download()).result()
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False) -> None:
         """Accepts no more calls. `cancel_queued` cancels those that have not been sent."""

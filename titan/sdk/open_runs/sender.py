@@ -29,9 +29,11 @@ from titan.limits import (
 )
 from titan.project.bundle import Bundle
 from titan.sdk.caller import owner
+from titan.sdk.open_runs.files import CallFiles
 from titan.sdk.open_runs.results import Awaited, RunResults
 from titan.sdk.task.context import identity
 from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -61,8 +63,16 @@ class Sender:
     """Any thread may append to `queue` and set the flags, and then has `wake` set in the loop."""
 
     def __init__(
-        self, client: AsyncClient, name: str, *, labels: dict[str, str], calls_max: int | None
+        self,
+        client: AsyncClient,
+        name: str,
+        *,
+        labels: dict[str, str],
+        calls_max: int | None,
+        keeps_files: bool,
     ) -> None:
+        self.files = CallFiles()
+        self._keeps_files = keeps_files
         self.queue: deque[Queued] = deque()
         self.wake = asyncio.Event()
         self.has_begun = threading.Event()
@@ -175,11 +185,17 @@ class Sender:
         is_new = self._current is None and not client._attempt
         if is_new:
             self._project = projects[batch[0].project]
-        specs = list(
-            await client._readable([self._spec(one, projects[one.project]) for one in batch])
-        )
+        specs = [self._spec(one, projects[one.project]) for one in batch]
+        if self._keeps_files and await client._has_version(Since.CALL_FILES):
+            specs = [
+                replace(one, call=one.call and replace(one.call, keeps_files=True)) for one in specs
+            ]
+        specs = list(await client._readable(specs))
         results = self._current or RunResults(
-            client, new_run_id() if is_new else RunId(identity().run), on_done=self._on_done
+            client,
+            new_run_id() if is_new else RunId(identity().run),
+            on_done=self._on_done,
+            files=self.files,
         )
         calls = {call.node.id: Awaited(call.node, call.future) for call in batch}
         results.expect(calls)

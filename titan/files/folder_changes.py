@@ -1,0 +1,135 @@
+"""Which files in a folder a running program has added, changed or removed.
+
+With inotify, the answer costs one system call while nothing happens. Without it, the folder is walked.
+Bytecode of the folder's own modules is no change. Nothing here raises `OSError`: what cannot be read counts
+as removed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from titan.files.inotify import FolderEvents, Inbox, is_in_memory
+from titan.files.mappings import mapped_files
+from titan.limits import OPENED_FILES_POLLED_MAX
+
+_BYTECODE: Final = "__pycache__"
+_COMPILED: Final = (".pyc", ".nbi", ".nbc")  # Python and Numba check them against the source
+
+
+class Entry(NamedTuple):
+    """The status of a file. That of a folder has no size and no times, which follow its entries."""
+
+    inode: int
+    mode: int
+    size: int = 0
+    mtime_ns: int = 0
+    ctime_ns: int = 0
+
+
+class FolderChanges:
+    """Creating it walks the folder. Use it from one thread at a time, and close it."""
+
+    def __init__(self, root: str, *, events: FolderEvents | None) -> None:
+        self.root = root
+        self.pid = 0  # of the program, whose memory maps write without an event
+        self._events, self._inbox = events, Inbox()
+        self._opened: set[str] = set()
+        self._mapped_count = 0
+        self._has_blind_maps = is_in_memory(root)  # tmpfs does not stamp such writes
+        self.entries = dict(self._walk(""))  # as of the last `take`
+
+    def take(self) -> dict[str, bool]:
+        """The names that have changed since the last call, and whether each existed then."""
+        if self._events is not None:
+            self._events.deliver()
+            if not (self._inbox.has_news or self._opened):
+                return {}
+        inbox, changes = self._inbox.take(), dict[str, bool]()
+        if self._events is None or inbox.is_incomplete:
+            self._opened = self.mapped()
+            self._compare_below("", changes)
+        for name in inbox.folders:
+            self._compare_below(name, changes)
+        for name in inbox.written:
+            self._update(name, self._entry(name), changes)
+        self._opened.update(one for one in inbox.opened if not one.endswith((".py", ".pyc")))
+        self._compare_opened(changes)
+        return {name: existed for name, existed in changes.items() if not self.is_bytecode(name)}
+
+    def mapped(self) -> set[str]:
+        """The files that the program can write through memory; those it has opened, if that is unknown."""
+        try:
+            return mapped_files(self.root, pid=self.pid)
+        except OSError:
+            return set(self._opened)
+
+    def is_bytecode(self, name: str) -> bool:
+        """Whether it is a bytecode folder, or a file in one that belongs to a module beside it."""
+        above, found, file = name.rpartition(_BYTECODE)
+        if not found or above[-1:] not in ("", "/") or file[:1] not in ("", "/"):
+            return False
+        source = f"{above}{file[1:].partition('.')[0]}.py"
+        return not file or (file.endswith(_COMPILED) and source in self.entries)
+
+    def close(self) -> None:
+        """Stop watching."""
+        if self._events is not None:
+            self._events.forget(self._inbox)
+            self._events = None
+
+    def _compare_opened(self, changes: dict[str, bool]) -> None:
+        """A write through a mapping sends no event, but changes the modification time."""
+        for name in self._opened:
+            now, before = self._entry(name), self.entries.get(name)
+            if (now and now[:-1]) != (before and before[:-1]):
+                self._update(name, now, changes)
+        is_many = len(self._opened) > self._mapped_count + OPENED_FILES_POLLED_MAX
+        if is_many or (self._has_blind_maps and self._opened):
+            self._opened = self.mapped()
+            self._mapped_count = len(self._opened)
+            for name in self._opened if self._has_blind_maps else ():
+                self._update(name, self._entry(name), changes)
+
+    def _compare_below(self, top: str, changes: dict[str, bool]) -> None:
+        found, prefix = dict(self._walk(top)), f"{top}/" if top else ""
+        known = self.entries if not top or top in self.entries else ()
+        gone = [one for one in known if one not in found and f"{one}/".startswith(prefix)]
+        for name in (*gone, *found):
+            if found.get(name) != self.entries.get(name):
+                self._update(name, found.get(name), changes)
+
+    def _update(self, name: str, entry: Entry | None, changes: dict[str, bool]) -> None:
+        existed = self.entries.pop(name, None) is not None
+        if entry is not None:
+            self.entries[name] = entry
+        if existed or entry is not None:  # else it was a temporary file
+            changes.setdefault(name, existed)
+
+    def _walk(self, top: str) -> Iterator[tuple[str, Entry]]:
+        waiting = [top]
+        while waiting:
+            name = waiting.pop()
+            if (entry := self._entry(name)) is None:
+                continue
+            if name:
+                yield name, entry
+            if stat.S_ISDIR(entry.mode):
+                path, prefix = f"{self.root}/{name}", f"{name}/" if name else ""
+                if self._events is not None and not self._events.watch(path, prefix, self._inbox):
+                    self.close()
+                with contextlib.suppress(OSError):
+                    waiting += [prefix + one for one in os.listdir(path)]  # noqa: PTH208 - speed
+
+    def _entry(self, name: str) -> Entry | None:
+        try:
+            seen = os.lstat(f"{self.root}/{name}")
+        except OSError:
+            return None
+        if stat.S_ISDIR(seen.st_mode):
+            return Entry(seen.st_ino, seen.st_mode)
+        return Entry(seen.st_ino, seen.st_mode, seen.st_size, seen.st_mtime_ns, seen.st_ctime_ns)
