@@ -60,8 +60,8 @@ async def page(cluster: Cluster, browser: Browser) -> AsyncIterator[Page]:
         viewport={"width": 1280, "height": 800},
         reduced_motion="reduce",  # a running job blinks, and every frame is drawn in software
     ) as context:
+        context.set_default_timeout(WAIT_MS)
         made = await context.new_page()
-        made.set_default_timeout(WAIT_MS)
         made.on("pageerror", lambda error: problems.append(f"error: {error}"))
         made.on("dialog", lambda dialog: problems.append(f"dialog: {dialog.message}"))
         made.on(

@@ -74,7 +74,7 @@ def test_released_data_is_read_and_left_unchanged(tmp_path: Path, version: str) 
 async def test_the_table_and_key_that_differ_are_named(tmp_path: Path, log: list[bytes]) -> None:
     good = await write(tmp_path / "good", log)
     bad = await write(tmp_path / "bad", log, snapshot_at=5, lose="größe")
-    found = inspected(good, "--diff", bad, code=1)
+    found = inspected(good, "--compare", bad, code=1)
     assert found["different_tables"] == {"kv": {"count": 1, "keys": ["größe"]}}
     assert found["left"]["commands"]["kv.put"] == 3
 
@@ -96,7 +96,7 @@ async def test_a_diverged_master_leaves_its_state_for_inspection(
         patch.setattr(Replica, "digest", property(lose_a_key))
         patch.setattr(Digests, "ours", outvote)
         bad = await write(tmp_path / "bad", log)
-    found = inspected(good, "--diff", bad, code=1)
+    found = inspected(good, "--compare", bad, code=1)
     assert found["different_tables"] == {"kv": {"count": 1, "keys": ["b"]}}
 
 
@@ -104,7 +104,7 @@ async def test_lag_and_snapshot_position_are_not_differences(tmp_path: Path) -> 
     log = entries_of(FOLDER / "v6/entries-5.z")[:400]
     ahead = await write(tmp_path / "ahead", log, snapshot_at=300)
     behind = await write(tmp_path / "behind", log[:350])
-    found = inspected(ahead, "--diff", behind)
+    found = inspected(ahead, "--compare", behind)
     assert found["left"]["index"] == found["right"]["index"]
     assert "sessions" in found["changed_later"]
 

@@ -52,7 +52,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("status", "monitor.jobs", "Show the status of a run, a job or the cluster."),
         Entry("top", "monitor.top", "Monitor runs, queues and workers live."),
         Entry("runs", "monitor.runs", "List and search runs."),
-        Entry("jobs", "monitor.jobs", "List, add and change the jobs of a run."),
+        Entry("jobs", "control.change", "List, add and change the jobs of a run."),
         Entry("logs", "monitor.logs", "Print or follow a job's log."),
         Entry("output", "monitor.outputs", "Print a job's output value.", "output_command"),
         Entry("why", "monitor.why", "Explain why a job or run is not progressing."),

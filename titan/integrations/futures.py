@@ -17,7 +17,6 @@ from typing import Any, ParamSpec, TypeVar, cast
 from titan.errors import LimitExceeded
 from titan.integrations.initializer import Initializer, call_initialized
 from titan.sdk import OpenRun, Task, TitanClient
-from titan.spec.durations import Duration, seconds_of
 
 _DEPTH_MAX = 6  # of containers that are searched; they may also contain themselves
 _SCALARS = (int, float, str, bytes)
@@ -100,12 +99,11 @@ class TitanExecutor(Executor):
         self,
         fn: Callable[..., T],
         *iterables: Iterable[Any],
-        timeout: Duration | None = None,
+        timeout: float | None = None,
         chunksize: int = 1,
         **options: Any,
     ) -> Iterator[T]:
         """As `Executor.map`. Each job makes `chunksize` calls."""
-        timeout = seconds_of(timeout)
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         if chunksize == 1 or _is_task(fn):

@@ -10,6 +10,7 @@ import click
 
 from titan.cli import ask
 from titan.cli.monitor.graph import say_revision
+from titan.cli.monitor.jobs import jobs
 from titan.cli.options import Decorator, client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import (
@@ -238,3 +239,7 @@ def reroute(
         if_revision=if_revision,
         note=note,
     )
+
+
+for _command in (set_command, add, reroute):
+    jobs.add_command(_command)

@@ -18,7 +18,6 @@ from titan.api.runs import RunView
 from titan.api.states import AttemptRecord
 from titan.api.steps import StepView
 from titan.cli import ask, output
-from titan.cli.control import change
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.ranks import print_ranks
@@ -383,7 +382,3 @@ def as_tree(steps: Sequence[StepView]) -> Iterator[tuple[int, StepView]]:
         depth, step = waiting.pop()
         yield depth, step
         waiting += [(depth + 1, one) for one in reversed(inside.get(step.key, []))]
-
-
-for _command in (change.set_command, change.add, change.reroute):
-    jobs.add_command(_command)

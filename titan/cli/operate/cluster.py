@@ -17,9 +17,8 @@ from titan.api.retention import PipelineRetention
 from titan.api.workers import WorkerView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.operate import backup, recovery_key, scheduled_backups, storage
+from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage
 from titan.cli.options import client_options, json_option
-from titan.cli.security import ca, sign_in
 from titan.config import split_address
 from titan.errors import UserError
 from titan.limits import BLOB_LEASE_MS_MIN

@@ -17,6 +17,7 @@ from click.core import ParameterSource
 
 from titan.atomic_files import replace_file
 from titan.cli import output
+from titan.cli.aliases import add_option_aliases
 from titan.cli.servers import service_users
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
@@ -179,9 +180,12 @@ def _checked(kind: str, typed: Sequence[str]) -> tuple[list[str], str, float]:
 
 
 def _command(kind: str) -> click.Command:
-    from titan.cli.main import cli
+    from titan.cli.servers.node import node
+    from titan.cli.servers.worker import worker
 
-    return cli.at("master" if kind == NODE else kind)
+    command = node if kind == NODE else worker
+    add_option_aliases(command, str(command.name))
+    return command
 
 
 def _written(option: click.Option, value: Any) -> list[str]:
