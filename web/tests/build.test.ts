@@ -134,13 +134,14 @@ describe("undo and redo", () => {
   });
 });
 
+test("the SDK's script keeps the defaults of edition 2", () => {
+  const second = pythonOf(parse("edition: 2\njobs: [{id: a, command: x}, {id: b, command: [x], retries: 2}]"));
+  expect(second).toContain('TitanJob("a", command="x", shell="strict", retries=0)');
+  expect(second).toContain('TitanJob("b", command=["x"], retries=2)');
+});
+
 test("the SDK's script says what the YAML says", () => {
   const code = pythonOf(parse(TEXT));
-  it("keeps the defaults of edition 2", () => {
-    const second = pythonOf(parse("edition: 2\njobs: [{id: a, command: x}, {id: b, command: [x], retries: 2}]"));
-    expect(second).toContain('TitanJob("a", command="x", shell="strict", retries=0)');
-    expect(second).toContain('TitanJob("b", command=["x"], retries=2)');
-  });
   expect(code).toContain('TitanJob("fetch", "fetch.py", retries=1),');
   expect(code).toContain(`TitanJob("clean", retries=1, parents="fetch", command="echo 'a | b'"),`);
   expect(code).toContain('parents=["clean", "fetch"], args=["x", "y z"]');
