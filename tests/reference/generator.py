@@ -11,6 +11,7 @@ NEUTRAL = {
     "lost_after": ["10m"],
     "no_retry_exit_codes": [[1]],
     "on_oom": ["x2"],
+    "description": ["Does it"],
     "preemptible": [True],
     "priority": [0, 5],
     "queue_timeout": ["1h"],

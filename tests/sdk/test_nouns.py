@@ -26,7 +26,8 @@ PYTHON_ONLY = {
     "agent_run_id", "base_version", "budget", "ca", "concurrency", "idempotency_key", "if_lock",
     "notify", "reconstruct", "source", "wait",
     "jobs.rerun:job", "runs.signal:job", "pipelines.run:timeout",
-    "pipelines.save:parameters", "runs.wait:timeout", "jobs.wait:timeout", "jobs.wait:run",
+    "pipelines.save:parameters", "pipelines.save:description",
+    "runs.wait:timeout", "jobs.wait:timeout", "jobs.wait:run",
     "store.list:after", "store.list:limit", "channels.test:timeout", "volumes.snapshot:timeout",
     "services.list:run", "channels.messages:channel", "artifacts.list:prefix",
 }  # fmt: skip

@@ -142,6 +142,7 @@ class JobView(msgspec.Struct, frozen=True, kw_only=True):
         ""  # its fan-out: the id of its foreach job, or `name()` for the calls of a function
     )
     item: str = ""  # its element or arguments, masked and shortened
+    description: str = ""  # of `GetJob` alone
 
 
 class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -72,6 +72,7 @@ def run_command(
         budget=budget or spec.budget,
         labels=_labels(spec, labels),
         notify=spec.notify,
+        description=spec.description,
         concurrency=spec.concurrency,
         source_file=source_file,
     )
@@ -108,6 +109,7 @@ def save_command(
         budget=budget or spec.budget,
         labels=_labels(spec, labels),
         notify=notify or spec.notify,
+        description=spec.description,
         concurrency=concurrency or spec.concurrency,
         undeclared=tuple(one for one in spec.undeclared if one not in (inputs or {})),
         source=source,

@@ -12,7 +12,7 @@ from titan.ids import Digest, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8
 
 
 class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"):
@@ -35,6 +35,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
+    description: Since8[str] = ""
 
 
 class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.delete"):
@@ -99,3 +100,4 @@ class PipelineView(msgspec.Struct, frozen=True, kw_only=True):
     jobs: tuple[JobSpec, ...] = ()
     labels: dict[str, str] = {}  # of each of its runs
     source: GitSource | None = None  # the commit that says the same, when it comes from git
+    description: str = ""

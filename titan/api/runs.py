@@ -13,7 +13,7 @@ from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Concurrency, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since2, Since4, Since5, Since6, Since7
+from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8
 
 ORIGINS: Final = ("manual", "schedule", "backfill", "trigger", "parent", "task", "rerun")
 
@@ -54,6 +54,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     open_ms: Since7[int] = 0  # it stays open for so long: see `KeepRunOpen`
     stage: Since7[RunId] = RunId("")  # the id under which its parts were staged, if not `run`
     rerun_of: Since7[RunId] = RunId("")  # the run whose submission this repeats
+    description: Since8[str] = ""
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
@@ -154,3 +155,4 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     origin_name: str = ""  # the schedule or trigger, or the id of the other run
     resumed_ms: int = 0  # when jobs of it were last rerun after it had ended
     counts: dict[str, int] = {}  # as `jobs`, without foreach jobs that have instances
+    description: str = ""  # of its pipeline

@@ -167,6 +167,7 @@ def run_view(state: State, run: Run) -> RunView:
         budgets=tuple(map(plain, run.budgets)),
         namespace=run.namespace,
         labels=run.labels,
+        description=run.description,
         notes=len(run.notes),
         is_open=run.open_until_ms != 0,
         hint=held.storing_hint(run),
@@ -331,8 +332,11 @@ def _search_jobs(state: State, query: SearchJobs) -> list[JobView]:
 def _get_job(state: State, query: GetJob) -> JobView:
     run, job = _newest(state, query.run, query.job)
     view = job_view(run, job, reasons=Reasons(state))
-    bundles = code.history(run, job, decode_spec(job))
-    return msgspec.structs.replace(view, command=command_text(state, run, job), code=bundles)
+    spec = decode_spec(job)
+    bundles = code.history(run, job, spec)
+    return msgspec.structs.replace(
+        view, command=command_text(state, run, job), code=bundles, description=spec.description
+    )
 
 
 def _newest(state: State, run_id: str, job_id: str) -> tuple[Run, Job]:

@@ -43,6 +43,17 @@ _CRONTAB: Final = re.compile(
     re.MULTILINE,
 )
 
+_PLAIN_FIELDS = (
+    "name",
+    "description",
+    "version",
+    "project",
+    "schedule",
+    "triggers",
+    "budget",
+    "notify",
+)
+
 
 class LoadedPipeline(NamedTuple):
     """What a file declares, and which local files it needs.
@@ -173,7 +184,7 @@ class _Reader:
         plain = {
             name: self._fields.value(ROOT_FIELD[name], node, label=name)
             for name, node in root.items()
-            if name in ("name", "version", "project", "schedule", "triggers", "budget", "notify")
+            if name in _PLAIN_FIELDS
         }
         if "parameters" in root:
             root["parameters"] = node_values.by_name(root["parameters"])
@@ -206,6 +217,7 @@ class _Reader:
         spec = PipelineSpec(
             name=name,
             version=plain.get("version") or "",
+            description=plain.get("description") or "",
             parameters={name: one.default for name, one in parameters.items()},
             inputs=parameters,
             schedule=plain.get("schedule"),

@@ -61,9 +61,12 @@ def pipeline_form(
     budget: BudgetSpec | None = None,
     notify: Rules | None = None,
     concurrency: Sequence[Concurrency] = (),
+    description: str = "",
 ) -> dict[str, Any]:
     """A whole pipeline as a mapping of YAML fields: jobs with the gates after them as one."""
     form: dict[str, Any] = {"name": name}
+    if description:
+        form["description"] = description
     if parameters:
         form["parameters"] = msgspec.to_builtins(parameters)
     if labels:

@@ -90,3 +90,15 @@ def values(given: Mapping[str, Scalar] | None, *, what: str) -> dict[str, Scalar
         return scalars(given or {})
     except ValueError as why:
         raise InvalidSpec(problems=(f"{what}: {why}",)) from None
+
+
+def description_of(given: str) -> str:
+    """A pipeline's description. Raises `InvalidSpec`."""
+    if not given:
+        return ""
+    from titan.spec.values import description
+
+    try:
+        return description(given)
+    except ValueError as why:
+        raise InvalidSpec(problems=(f"description: {why}",)) from None

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
+from msgspec.structs import replace
+
 from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import check_count, save_command
 from titan.api.pipelines import (
@@ -22,7 +24,7 @@ from titan.errors import InvalidSpec
 from titan.ids import Digest, new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.budgets import Budget, budget_of
-from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner, values
+from titan.sdk.caller import concurrency_of, description_of, labels_of, notify_of, owner, values
 from titan.sdk.graph import main_guard
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.idempotency import submit_once
@@ -47,6 +49,7 @@ class PipelinesApi(RunsApi):
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         source: GitSource | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         base_version: int | None = None,
@@ -58,6 +61,7 @@ class PipelinesApi(RunsApi):
         - `labels`: labels for its runs, which override those in the file.
         - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
         - `source`: the file in a Git repository that the pipeline comes from.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits its concurrent runs.
         - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
           exist.
@@ -73,10 +77,11 @@ class PipelinesApi(RunsApi):
             loaded = await asyncio.to_thread(load_pipeline, jobs)
             check_count(name, len(loaded.spec.jobs))
             # An edit of the file's text would lose these.
-            is_overridden = wanted or limit or rules or concurrency
+            is_overridden = wanted or limit or rules or concurrency or description
+            about = description_of(description) or loaded.spec.description
             async with self._bundled(loaded) as (bundle, times):
                 command = save_command(
-                    loaded.spec,
+                    replace(loaded.spec, description=about),
                     name=name,
                     bundle=bundle,
                     source_file=Digest("") if is_overridden else loaded.source.digest,
@@ -102,6 +107,7 @@ class PipelinesApi(RunsApi):
                 budget=limit,
                 labels=tags,
                 notify=rules,
+                description=description_of(description),
                 concurrency=concurrency_of(concurrency),
                 undeclared=undeclared_among(parameters or {}, wanted),
             )

@@ -27,7 +27,7 @@ from titan.limits import STAGES_IN_FLIGHT_MAX
 from titan.project.bundle import Bundle
 from titan.sdk.artifacts import UPLOADS, ArtifactsApi
 from titan.sdk.budgets import Budget, budget_of
-from titan.sdk.caller import concurrency_of, labels_of, notify_of, owner
+from titan.sdk.caller import concurrency_of, description_of, labels_of, notify_of, owner
 from titan.sdk.gates import GatesApi
 from titan.sdk.graph import main_guard
 from titan.sdk.handles import AsyncRunHandle
@@ -72,6 +72,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         project: str | os.PathLike[str] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
@@ -84,6 +85,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
           `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
         - `labels`: key-value strings that `list_runs` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
         - `no_cache`: runs jobs even if their results are cached.
         - `idempotency_key`: while a run with this key is retained in the namespace, returns that run
@@ -110,6 +112,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 budget=limit,
                 labels=tags,
                 notify=rules,
+                description=description_of(description),
                 concurrency=concurrency_of(concurrency),
             )
             command = run_command(

@@ -619,6 +619,7 @@ class TitanClient(ClientBase):
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         source: GitSource | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         base_version: int | None = None,
@@ -630,6 +631,7 @@ class TitanClient(ClientBase):
         - `labels`: labels for its runs, which override those in the file.
         - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
         - `source`: the file in a Git repository that the pipeline comes from.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits its concurrent runs.
         - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
           exist.
@@ -645,6 +647,7 @@ class TitanClient(ClientBase):
                 budget=budget,
                 labels=labels,
                 notify=notify,
+                description=description,
                 source=source,
                 concurrency=concurrency,
                 base_version=base_version,
@@ -983,6 +986,7 @@ class TitanClient(ClientBase):
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         project: str | os.PathLike[str] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
@@ -995,6 +999,7 @@ class TitanClient(ClientBase):
           `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
         - `labels`: key-value strings that `list_runs` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
         - `no_cache`: runs jobs even if their results are cached.
         - `idempotency_key`: while a run with this key is retained in the namespace, returns that run
@@ -1013,6 +1018,7 @@ class TitanClient(ClientBase):
                 budget=budget,
                 labels=labels,
                 notify=notify,
+                description=description,
                 project=project,
                 concurrency=concurrency,
                 no_cache=no_cache,

@@ -14,7 +14,6 @@ from titan.spec.problems import did_you_mean
 
 _RESOURCES: Final = "set it under resources: {cpus: 2, memory: 2GiB, gpus: 1}"
 _FOLDER: Final = "a job starts in its project folder; prefix the command with 'cd FOLDER &&'"
-_TEXT: Final = "descriptions are not supported here; write a comment with #"
 _ON_END: Final = "add a job that depends on the others, with trigger_rule: any_failed or all_done"
 _SERVICE: Final = "a service is a job with type: service"
 
@@ -44,7 +43,7 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all("trigger_rule", "ignoreerrors", "runif"),
     **_all(_FOLDER, "workingdir", "workingdirectory", "cwd", "workdir", "dir", "chdir"),
     **_all("jobs have no steps: write each step as a separate job", "steps", "step", "stages"),
-    **_all(_TEXT, "description", "desc", "comment", "title", "displayname", "summary"),
+    **_all("description", "desc", "comment", "title", "displayname", "summary"),
     **_all("artifacts", "inputs", "outputs", "output", "produces", "consumes", "files"),
     **_all(_RESOURCES, "cpu", "cpus", "gpu", "gpus", "memory", "mem", "memorymb", "ram", "slots"),
     **_all("image", "container", "docker", "dockerimage"),
@@ -63,7 +62,7 @@ ROOT_WORDS: Final[Mapping[str, str]] = {
     **_all("set it under schedule: {cron: …, timezone: …}", "timezone", "tz"),
     **_all("set it under schedule: {cron: …, catchup: last}", "catchup"),
     **_all("set it under schedule: {cron: …, overlap: skip}", "overlap", "concurrencypolicy"),
-    **_all(_TEXT, "description", "desc", "comment", "title", "displayname"),
+    **_all("description", "desc", "comment", "title", "displayname"),
     **_all("labels", "tags", "metadata", "annotations"),
     **_all(_ON_END, "onfailure", "onsuccess", "onexit", "handleron"),
     **_all("notify", "notifications", "alerts", "email", "emailonfailure"),

@@ -151,6 +151,8 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     keeps_files: Annotated[Since8[bool], IsInput(ALL & ~Fast.LOCAL_RESULT, old_workers=True)] = (
         False
     )
+    # the exception classes that are retried, as `module:qualname`; empty: all
+    retry_on: Annotated[Since8[tuple[str, ...]], IsInput(ALL)] = ()
 
     def without_arguments(self, *, instead: bytes = b"") -> "Call":
         """The rest of it, for comparing calls whose arguments are pickled."""
@@ -354,6 +356,7 @@ class JobSpec(
     uses: Annotated[Since7[tuple[JobId, ...]], IsInput(ALL, old_workers=True)] = ()
     # of its file, where `strict` is not enough: see `titan/pipeline_file/edition.py`
     edition: Annotated[Since8[int], IsInput(ALL)] = 1
+    description: Annotated[Since8[str], NoInput(ALL, old_workers=True)] = ""  # for people
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing
@@ -420,6 +423,7 @@ class PipelineSpec(
     notify: Rules = {}  # who is told what of each of its runs
     undeclared: tuple[str, ...] = ()  # parameters whose mere default says that they are numbers
     concurrency: tuple[Concurrency, ...] = ()  # of each of its runs
+    description: str = ""
 
 
 def optional_artifacts(spec: JobSpec) -> frozenset[str]:

@@ -16,7 +16,13 @@ from datetime import timedelta
 from typing import Any, Final
 
 from titan.ids import is_job_id, strip_v1_prefix
-from titan.limits import DURATION_MS_MAX, JOB_LIMIT_MAX, NAME_CHARS_MAX, PARENTS_PER_JOB_MAX
+from titan.limits import (
+    DESCRIPTION_CHARS_MAX,
+    DURATION_MS_MAX,
+    JOB_LIMIT_MAX,
+    NAME_CHARS_MAX,
+    PARENTS_PER_JOB_MAX,
+)
 from titan.spec import foreign_words, globs, portable, scalars
 from titan.spec.byte_sizes import parse_mib
 from titan.spec.durations import seconds_in
@@ -386,6 +392,18 @@ def name(value: object) -> str:
     seen = text.translate(dict.fromkeys(map(ord, _IN_WORDS)))  # emoji and Persian words have them
     if not seen or len(text) > NAME_CHARS_MAX or not portable.is_printable(seen):
         raise ValueError(f"must be 1 to {NAME_CHARS_MAX} printable characters")
+    return text
+
+
+def description(value: object) -> str:
+    """A text for people, which terminals print as it is: no control characters."""
+    text = text_of(value).strip()
+    is_unsafe = any(
+        (one < " " and one not in "\n\t") or "\x7f" <= one <= "\x9f" or "\ud800" <= one <= "\udfff"
+        for one in text
+    )
+    if len(text) > DESCRIPTION_CHARS_MAX or is_unsafe:
+        raise ValueError(f"must be at most {DESCRIPTION_CHARS_MAX} printable characters")
     return text
 
 

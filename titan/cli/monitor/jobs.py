@@ -183,6 +183,8 @@ def _one_run(run: RunId) -> None:
         output.count_words(view.counts or view.jobs),
         f", {output.took(view.created_ms + view.idle_ms, view.ended_ms)}",
     )
+    if view.description:
+        output.say(view.description)
     if origin := origin_words(view):
         output.say(origin, f"; rerun {output.ago(view.resumed_ms)} ago" if view.resumed_ms else "")
     if view.parameters:
@@ -218,6 +220,8 @@ def show_job(target: Target) -> None:
         output.print_json(as_printed(view))
         return
     output.print_table(("run", *JOB_COLUMNS), [(view.run, *job_row(view, names))], empty="")
+    if view.description:
+        output.say(view.description)
     if view.item:
         output.say(f"item: {quoted(view.item)}")
     if view.command:

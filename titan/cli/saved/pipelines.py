@@ -85,8 +85,9 @@ def list_pipelines() -> None:
     if output.wants_json():
         output.print_json([as_printed(one) for one in found])
         return
+    about = ("description",) * any(one.description for one in found)
     output.print_table(
-        ("name", "#version", "#jobs", "saved", "by", "commit", "parameters"),
+        ("name", "#version", "#jobs", "saved", "by", "commit", "parameters", *about),
         [
             (
                 one.name,
@@ -96,11 +97,16 @@ def list_pipelines() -> None:
                 one.owner or "-",
                 one.source.commit[:_COMMIT_CHARS] if one.source else "-",
                 ", ".join(map(_input_words, one.inputs.items())) or "-",
+                *[_first_line(one.description)] * len(about),
             )
             for one in found
         ],
         empty="no saved pipelines; save one with: titan pipelines save pipeline.yaml",
     )
+
+
+def _first_line(text: str) -> str:
+    return " ".join(text.partition("\n")[0].split()) or "-"
 
 
 def _input_words(named: tuple[str, Input]) -> str:
@@ -126,6 +132,8 @@ def show(*, name: str, version: int | None) -> None:
         return
     kept = ", ".join(map(str, one.versions))
     output.say(f"{one.name} version {one.version} of {kept}: {output.counted(one.count, 'job')}")
+    if one.description:
+        output.say(one.description)
     if one.source:
         output.say(f"{one.source.path} of {one.source.repo} at commit {one.source.commit}")
     output.print_table(
@@ -142,9 +150,19 @@ def show(*, name: str, version: int | None) -> None:
         ],
         empty="it has no parameters",
     )
+    about = ("description",) * any(job.description for job in one.jobs)
     output.print_table(
-        ("job", "type", "does", "after"),
-        [(job.id, job.type, _does(job), ", ".join(job.depends_on) or "-") for job in one.jobs],
+        ("job", "type", "does", "after", *about),
+        [
+            (
+                job.id,
+                job.type,
+                _does(job),
+                ", ".join(job.depends_on) or "-",
+                *[_first_line(job.description)] * len(about),
+            )
+            for job in one.jobs
+        ],
         empty="no jobs",
     )
 

@@ -107,7 +107,8 @@ class Host:
             del result  # it refers to the memory of arrays, which would count as growth
         except BaseException as error:
             exit_code, detail, output = _report(error, order)
-            cause = CALL_FAILED if isinstance(error, CallFailed) else ""
+            is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
+            cause = CALL_FAILED if is_final else ""
         if os.getpid() != self._pid:
             _end(exit_code)  # a fork that the function let return: the call is not its to answer
         self._leave(order, undo, is_large=is_large)

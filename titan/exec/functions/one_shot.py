@@ -17,6 +17,7 @@ def run(path: str) -> int:
     from titan.exec.functions.output import forget, notes_of, put_out
     from titan.exec.functions.protocol import (
         FAILED_MARK,
+        NO_RETRY_FILE_NAME,
         NOTES_FILE_NAME,
         UNFINISHED_FILE_NAME,
         order_decoder,
@@ -46,6 +47,8 @@ def run(path: str) -> int:
     except BaseException as error:
         exit_code, reason, raised = _report(error, order)
         output = FAILED_MARK + reason.encode() if isinstance(error, CallFailed) else raised
+        if unfinished and order.rules_out_retry(error) and os.getpid() == pid:
+            open(os.path.join(os.path.dirname(path), NO_RETRY_FILE_NAME), "wb").close()  # noqa: PTH118, PTH120
     if output:
         with open(target, "wb") as file:
             file.write(output)

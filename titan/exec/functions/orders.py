@@ -67,6 +67,7 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
         setup=() if setup is None else (setup.module, setup.name, setup.path),
         is_warm=is_warm(order.spec),
         notes=call.notes,
+        retry_on=call.retry_on,
         input_notes=order.result_notes,
         has_last_inputs=bool(order.last_inputs),
         large_inputs={n: paths[one.digest] for n, one in order.large_results.items()},

@@ -50,6 +50,12 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     has_last_inputs: bool = False  # it can ask for a spare file
     notes: bytes = b""  # of `args`: see `titan/calls/notes.py`
     input_notes: dict[int, bytes] = {}  # of `inputs`, by position
+    retry_on: tuple[str, ...] = ()  # as in `Call`
+
+    def rules_out_retry(self, error: BaseException) -> bool:
+        """Whether `retry_on` lists neither the error's class nor one of its bases."""
+        names = {f"{one.__module__}:{one.__qualname__}" for one in type(error).__mro__}
+        return bool(self.retry_on) and names.isdisjoint(self.retry_on)
 
 
 CALL_FAILED: Final = "call_failed"  # the cause of what would go the same way again
@@ -59,6 +65,7 @@ ENDED_MID_CALL: Final = "the process ended in the middle of the call"
 # this file tells it from a process that has exited with 0.
 UNFINISHED_FILE_NAME: Final = "unfinished"
 NOTES_FILE_NAME: Final = "notes"  # beside it: those of an isolated call's result
+NO_RETRY_FILE_NAME: Final = "no-retry"  # beside it: `retry_on` does not list what the call raised
 FAILED_MARK: Final = (
     b"\xc1f"  # begins the output of an isolated call that ended so; the reason follows
 )

@@ -23,6 +23,7 @@ from titan.exec.functions.protocol import (
     ENDED_MID_CALL,
     FAILED_MARK,
     NO_RESULT,
+    NO_RETRY_FILE_NAME,
     NOTES_FILE_NAME,
     UNFINISHED_FILE_NAME,
     encode,
@@ -220,6 +221,9 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
         return replace(end, output=b"", cause=CALL_FAILED, detail=reason)
     if not detail and end.exit_code == _UNCAUGHT:
         detail = exception_in(without_marks(last_of(execution.log)))
+    may_be_final = spec.call is not None and spec.call.retry_on and end.exit_code and not end.cause
+    if may_be_final and (workspace.root / NO_RETRY_FILE_NAME).exists():
+        return replace(end, cause=CALL_FAILED, detail=detail or f"exit code {end.exit_code}")
     if not detail and (spec.shell or spec.file):
         detail = remark_on(
             spec, cwd=workspace.cwd, output=workspace.output, exit_code=end.exit_code

@@ -365,7 +365,7 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
         rank = attempt.rank if ranks.is_rank(attempt) else None
         # A failed recomputation keeps the lost manifest, so that consumers still miss it.
         left = None if held.is_transient(state, run, job.id) else cmd.artifacts
-        if not cause:
+        if not cause or (cause == "call_failed" and cmd.output):  # the latter: `retry_on`
             call_records.note_failure(state, job, attempt=attempt.id, output=cmd.output)
         _fail(turn, run, job, cause=cause, detail=detail, left=left, rank=rank)
     jobs.refresh_run(turn, run)

@@ -55,6 +55,7 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
 def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:
     """The checks that depend only on the cluster's version."""
     refusal = _why_not(cmd) or runs.why_not_concurrency(cmd.concurrency)
+    refusal = refusal or runs.why_not_description(cmd.description)
     if refusal is not None:
         return refusal
     made = make_jobs(cmd.jobs, version=state.version)
@@ -124,6 +125,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         labels=cmd.labels,
         undeclared=cmd.undeclared,
         notify=cmd.notify,
+        description=cmd.description,
         concurrency=cmd.concurrency,
         source=cmd.source,
         source_file=source_file,
@@ -275,6 +277,7 @@ def prepare(
     stage.run.parameters = values
     stage.run.labels = version.labels
     stage.run.notify = version.notify
+    stage.run.description = version.description
     stage.run.concurrency = version.concurrency
     return stage, made
 

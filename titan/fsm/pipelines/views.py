@@ -28,6 +28,7 @@ def pipeline_view(
         inputs=version.inputs,
         jobs=jobs,
         labels=version.labels,
+        description=version.description,
         source=version.source,
     )
 

@@ -46,6 +46,7 @@ from titan.fsm.state.records import Revision
 from titan.fsm.storage import allowances
 from titan.ids import Digest, JobId, RunId, is_digest
 from titan.limits import (
+    DESCRIPTION_CHARS_MAX,
     JOB_SPEC_BYTES_MAX,
     JOBS_PER_RUN_MAX,
     NAME_CHARS_MAX,
@@ -103,6 +104,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.owner = cmd.owner
     run.labels = cmd.labels
     run.notify = cmd.notify
+    run.description = cmd.description
     run.concurrency = cmd.concurrency
     if cmd.source_file:
         run.source_file = source_file_of(state, cmd.source_file)
@@ -111,6 +113,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
         run.rerun_of = RunId(cmd.rerun_of[:NAME_CHARS_MAX])
         if (original := state.runs.get(run.rerun_of)) is not None:
             run.saved_rules = original.saved_rules
+            run.description = cmd.description or original.description
     launch(turn, stage, made, above=above, own=cmd.budget)
     if cmd.open_ms > 0 and state.version >= Since.OPEN_RUNS and not is_over(run):
         open_runs.lease(turn, run, open_ms=cmd.open_ms)
@@ -233,6 +236,16 @@ def _why_not(cmd: SubmitRun) -> Rejected | None:
         why_not_labels(cmd.labels)
         or why_not_parameters(cmd.parameters)
         or why_not_concurrency(cmd.concurrency, cmd.parameters)
+        or why_not_description(cmd.description)
+    )
+
+
+def why_not_description(text: str) -> Rejected | None:
+    """Refuses a pipeline's description that is too long."""
+    if len(text) <= DESCRIPTION_CHARS_MAX:
+        return None
+    return Rejected(
+        "too_large", f"a description can have at most {DESCRIPTION_CHARS_MAX} characters"
     )
 
 

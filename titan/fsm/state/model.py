@@ -218,6 +218,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     open_until_ms: Since7[int] = 0  # see `runs/open_runs.py`
     rerun_of: Since7[RunId] = RunId("")  # the run whose submission it repeats
     saved_rules: Since8[int] = 0  # those of its saved pipeline: see `pipelines/rules.py`
+    description: Since8[str] = ""  # of its pipeline
 
 
 class Attempt(msgspec.Struct, kw_only=True):

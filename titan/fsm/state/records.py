@@ -234,12 +234,18 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
     rules: Since8[int] = 0  # see `pipelines/rules.py`
+    description: Since8[str] = ""
 
     @property
     def size(self) -> int:
         """What it takes, in bytes."""
         labels = len(msgspec.msgpack.encode(self.labels)) if self.labels else 0
-        return len(self.jobs) + len(msgspec.msgpack.encode(self.inputs)) + labels
+        return (
+            len(self.jobs)
+            + len(msgspec.msgpack.encode(self.inputs))
+            + labels
+            + len(self.description)
+        )
 
     def is_like(self, other: PipelineVersion) -> bool:
         """Whether both would start the same runs."""
@@ -253,6 +259,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
             "notify",
             "concurrency",
             "rules",
+            "description",
         )
         return all(getattr(self, name) == getattr(other, name) for name in names)
 

@@ -177,6 +177,7 @@ def _form(
         labels=record.labels,
         budget=budget,
         notify=record.notify,
+        description=record.description,
         concurrency=record.concurrency,
     )
 

@@ -176,6 +176,7 @@ class Pipeline:
             setup=None if task.setup is None else self._setup(task.setup, home=home),
             keep_warm_ms=task.keep_warm_ms,
             notes=given.notes,
+            retry_on=task.retry_on,
         )
         spec = task.spec("", call, [parent.id for parent in parents])
         if self._transient and "transient" not in task.task_options:

@@ -68,6 +68,7 @@ class TaskOptions(_OlderOptions, total=False):
     """Options for a task's jobs. See `task` and `TitanJob`."""
 
     id: str
+    description: str
     after: Sequence[Any]
     serializer: str
     isolated: bool
@@ -77,6 +78,7 @@ class TaskOptions(_OlderOptions, total=False):
     retries: int
     retry_backoff: Duration
     retry_backoff_cap: Duration
+    retry_on: type[BaseException] | Sequence[type[BaseException]]
     no_retry_exit_codes: Sequence[int]
     worker_tags: str | Sequence[str]
     resources: Mapping[str, Any]
@@ -116,6 +118,7 @@ _OWN: Final = (
     "workspace",
     "detached",
     "keep_warm",
+    "retry_on",
     "idempotency_key",
 )
 
@@ -135,6 +138,7 @@ class Task(Generic[P, R]):
 
     __wrapped__: Callable[P, R]
     __qualname__: str
+    retry_on: tuple[str, ...] = ()  # a task that an earlier release pickled has none
 
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
@@ -143,6 +147,7 @@ class Task(Generic[P, R]):
         self.is_by_value = options.get("serializer") == "cloudpickle"
         self.setup = setup_of(function.__qualname__, options)
         self.keep_warm_ms = keep_warm_ms(function.__qualname__, options)
+        self.retry_on = _retry_on(function.__qualname__, options)
         self._template = _template(function.__qualname__, options)
         self._signature = inspect.signature(function)
 
@@ -401,6 +406,8 @@ def task(function: Any = None, /, **options: Any) -> Any:
     - `serializer`: `"pickle"` allows any picklable arguments and results. Only the task's processes
       and clients that request its result unpickle them. `"cloudpickle"` also serializes the function,
       so it can be a closure or come from a notebook.
+    - `retry_on`: the exception classes to retry, with their subclasses. Any other exception fails
+      the call immediately. Crashes and timeouts are still retried.
     - `isolated`: runs each call in a new process.
     - `setup`: a function that runs once per process, before the first call, for example to load a
       model. `Task.setup_result` returns its result. A string is a command, as in `TitanJob`.
@@ -597,3 +604,28 @@ def keep_warm_ms(name: str, options: Mapping[str, Any]) -> int:
                 hint=f"{option} gives each call a new process",
             )
     return round(seconds * 1000)
+
+
+def _retry_on(name: str, options: TaskOptions) -> tuple[str, ...]:
+    """The classes by every name that a function's process may know them under."""
+    given: Any = options.get("retry_on")
+    if given is None:
+        return ()
+    from titan.calls.by_value import SCRIPT_MODULE
+    from titan.sdk.graph.projects import main_name
+
+    kinds = given if isinstance(given, list | tuple | set | frozenset) else [given]
+    if not kinds or not all(
+        isinstance(one, type) and issubclass(one, BaseException) for one in kinds
+    ):
+        raise UserError(
+            f"{name}: retry_on must list exception classes, not {given!r}",
+            hint="e.g. retry_on=[ConnectionError]; retries=0 retries nothing",
+        )
+    script = {"__main__", SCRIPT_MODULE, main_name()} - {""}
+    names = {
+        f"{module}:{one.__qualname__}"
+        for one in kinds
+        for module in (script if one.__module__ in script else [one.__module__])
+    }
+    return tuple(sorted(names))

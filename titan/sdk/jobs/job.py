@@ -77,6 +77,7 @@ class TitanJob:
 
     Program:
 
+    - `description`: what the job does, for people.
     - `file`: a local script or executable, uploaded with the run. With `bundle` (a digest from
       `client.artifacts.upload_folder`), a path in that bundle.
     - `is_archive`: `file` is a zip file. Its entry point is `main.py`, `__main__.py` or its only
@@ -231,6 +232,7 @@ class TitanJob:
         watch: str | Sequence[str] | None = None,
         volumes: str | Sequence[str] | Mapping[str, Any] | None = None,
         uses: str | Sequence[str] | None = None,
+        description: str | None = None,
     ) -> None:
         if job_id is None and id is None:
             raise TypeError("a job needs an id")
@@ -292,7 +294,7 @@ class TitanJob:
         self.python = python
         self.requirements, self.environment, self.setup = requirements, environment, setup
         self.approvers = approvers
-        self.form = form
+        self.form, self.description = form, description
         self.pipeline = pipeline
         self.version = version
         self.parameters = parameters
@@ -398,7 +400,7 @@ class TitanJob:
             if given[name] is not default:
                 self._refuse(problems, name, unavailable.field_refusal(name, given[name]))
         for field, name, default in table:
-            value = given[name]
+            value = given.get(name)  # a job that an earlier release pickled lacks newer fields
             if value is default or value is None:
                 continue  # the model has the same defaults
             if name != "foreach" and value in (default, []):

@@ -127,6 +127,7 @@ class Runs:
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         project: str | os.PathLike[str] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
@@ -139,6 +140,7 @@ class Runs:
           `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
         - `labels`: key-value strings that `runs.list` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits concurrent runs, such as `{"key": "acme", "limit": 1}`.
         - `no_cache`: runs jobs even if their results are cached.
         - `idempotency_key`: while a run with this key is retained in the namespace, returns that run
@@ -157,6 +159,7 @@ class Runs:
             budget=budget,
             labels=labels,
             notify=notify,
+            description=description,
             project=project,
             concurrency=concurrency,
             no_cache=no_cache,
@@ -848,6 +851,7 @@ class Pipelines:
         budget: Budget | None = None,
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
+        description: str = "",
         source: GitSource | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         base_version: int | None = None,
@@ -859,6 +863,7 @@ class Pipelines:
         - `labels`: labels for its runs, which override those in the file.
         - `notify`: notification rules such as `{"failed": "ops"}`, which replace those in the file.
         - `source`: the file in a Git repository that the pipeline comes from.
+        - `description`: what the pipeline does, for people.
         - `concurrency`: limits its concurrent runs.
         - `base_version`: raises `Conflict` unless this is the latest version; 0 means that none may
           exist.
@@ -874,6 +879,7 @@ class Pipelines:
             budget=budget,
             labels=labels,
             notify=notify,
+            description=description,
             source=source,
             concurrency=concurrency,
             base_version=base_version,

@@ -53,6 +53,15 @@ WORK: Final[tuple[Field, ...]] = (
         per_job=False,
     ),
     Field(
+        "description",
+        "description",
+        values.description,
+        {"type": "string"},
+        "What the job does, for people. `titan status` and `titan pipelines get` show it.",
+        verbatim=True,
+        per_job=False,
+    ),
+    Field(
         "type",
         "type",
         *choice("type", JOB_TYPES, V1_JOB_TYPES),

@@ -25,11 +25,19 @@ ROOT_FIELDS: Final[tuple[Field, ...]] = (
         aliases=("dag", "dag_name", "pipeline"),
     ),
     Field(
+        "description",
+        "description",
+        values.description,
+        {"type": "string"},
+        "What the pipeline does, for people. `titan status` and `titan pipelines get` show it.",
+        verbatim=True,
+    ),
+    Field(
         "version",
         "version",
         values.text_of,
         {"type": ["string", "number"]},
-        "Free-form description.",
+        "Free-form version text.",
         verbatim=True,
     ),
     Field(

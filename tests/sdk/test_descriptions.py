@@ -1,0 +1,52 @@
+"""The `description` of pipelines and jobs."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.cluster.cluster import titan
+from titan.api.pipeline_commands import run_command, save_command
+from titan.errors import InvalidSpec
+from titan.pipeline_file.loader import load_pipeline
+from titan.sdk import TitanClient, TitanJob
+from titan.spec.versions import needed_version
+
+PLAIN = "name: etl\nproject: false\njobs:\n  - id: a\n    command: 'true'\n"
+DESCRIBED = "description: Loads orders\n" + PLAIN + "    description: Costs ${{ nothing }}\n"
+
+
+def test_only_a_file_with_a_description_needs_version_8(tmp_path):
+    for text, is_new in ((PLAIN, False), (DESCRIBED, True), (f"description: A\n{PLAIN}", True)):
+        (tmp_path / "etl.yaml").write_text(text)
+        spec = load_pipeline(tmp_path / "etl.yaml").spec
+        for one in run_command(spec, run="r", bundle=""), save_command(spec, name="a", bundle=""):
+            assert (needed_version(one) == 8) == is_new
+
+
+@pytest.mark.parametrize("text", ["x" * 1001, "\x1b[2J", ["a"]])
+def test_a_description_is_a_short_printable_text(text):
+    with pytest.raises(InvalidSpec, match="description"):
+        TitanJob("a", command="true", description=text)
+
+
+@pytest.mark.cluster
+def test_descriptions_are_stored_and_shown(shared, tmp_path):
+    file = tmp_path / "etl.yaml"
+    with TitanClient(shared.addresses) as client:
+        for version, text in enumerate((DESCRIBED.replace("orders", "all"), DESCRIBED), 1):
+            file.write_text(text)
+            assert client.pipelines.save("etl", file) == version
+        for run in client.pipelines.run("etl"), client.runs.submit_yaml(file):
+            assert run.wait("1m") == "COMPLETED"
+            assert client.runs.get(run.id).description == "Loads orders"
+    whole, job = "Loads orders", "Costs ${{ nothing }}"
+    for words, texts in (
+        (("pipelines", "list"), [whole]),
+        (("pipelines", "get", "etl"), [whole, job]),
+        (("status", run.id), [whole]),
+        (("status", run.id, "a"), [job]),
+    ):
+        _, shown, _ = asyncio.run(titan(*words, "--masters", ",".join(shared.addresses)))
+        assert [text for text in texts if text not in shown] == []
