@@ -1,27 +1,33 @@
-"""Generated programs change files between submissions. Calls must read what they read locally.
+"""Generated programs change files between submissions and inside jobs.
+
+Results, files and exit codes must be those of a local process, unless Titan warns. It may refuse nothing,
+and may warn only of files that a job has changed.
 
 `TITAN_FILE_SEEDS=N` runs N longer programs for each way to submit.
 """
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 import importlib
+import json
 import os
 import random
 import shutil
+import subprocess
 import sys
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import joblib
 import pytest
 
 import titan.integrations.joblib  # noqa: F401 - registers the back end
+from tests.cluster.cluster import titan as run_titan
+from titan.errors import TitanError
 from titan.integrations.futures import TitanExecutor
-from titan.sdk import OpenRun, TitanClient, pipeline
+from titan.sdk import CallFailed, OpenRun, TitanClient, pipeline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -30,9 +36,9 @@ SUBMISSIONS = 8 if SEEDS else 2
 NAMES = ("config.json", "rows.txt", "data/a.csv", "data/b.csv", "data/deep/c.csv")
 READER = """
 import hashlib
+import json
+import sys
 from pathlib import Path
-
-from titan.sdk import task
 
 
 def read(_=None):
@@ -40,12 +46,42 @@ def read(_=None):
     return {str(one): hashlib.sha256(one.read_bytes()).hexdigest()[:8] for one in files}
 
 
-@task(retries=0)
-def read_task(_=None):
-    return read()
-"""
+def work(steps):
+    seen = [read()]
+    for verb, name, text in json.loads(steps):
+        path = Path(name)
+        if verb == "exit":
+            sys.exit(3)
+        elif verb == "delete":
+            path.unlink(missing_ok=True)
+        elif verb != "edit" or path.exists():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open({"write": "w", "append": "a", "edit": "r+"}[verb]) as file:
+                file.write(text)
+    return [*seen, read()]
 
-Submit = Callable[[], Callable[[], Any]]  # returns what waits for the result
+
+if __name__ == "__main__":
+    seen = work(sys.argv[1])
+    Path("out").mkdir(exist_ok=True)
+    Path("out/seen").write_text(json.dumps(seen))
+else:
+    from titan.sdk import current, task
+
+    @task(retries=0)
+    def read_task(_=None):
+        return read()
+
+    @task(retries=0)
+    def work_task(steps):
+        return work(steps)
+
+    @task(retries=0)
+    def parent_task(steps):
+        return [work(steps)[0], current().client.submit(read_task).result()]
+"""
+SCRIPT = "file_reader.py"
+WAYS = ("submit", "map", "pipeline", "isolated", "nested", "executor", "joblib", "command", "yaml")
 
 
 def change(rng: random.Random, root: Path) -> str:
@@ -76,33 +112,6 @@ def change(rng: random.Random, root: Path) -> str:
     return f"{kind} {path.relative_to(root)}"
 
 
-@contextlib.contextmanager
-def submitter(way: str, client: TitanClient, reader: Any) -> Iterator[Submit]:
-    """Ways with futures get one call at a time, so that the files change while calls are queued."""
-
-    def in_pipeline() -> Callable[[], Any]:
-        with pipeline("files") as graph:
-            node = reader.read_task()
-        return partial(client.submit_pipeline(graph).result, node)
-
-    if way == "submit":
-        yield lambda: client.submit(reader.read_task).result
-    elif way == "map":
-        yield lambda: client.map(reader.read_task, [0]).pop
-    elif way == "pipeline":
-        yield in_pipeline
-    elif way == "open run":
-        with OpenRun("files", client=client, calls_max=1) as run:
-            yield lambda: run.submit(reader.read_task).result
-    elif way == "executor":
-        with TitanExecutor(1, client=client) as executor:
-            yield lambda: executor.submit(reader.read).result
-    else:
-        config = joblib.parallel_config("titan", client=client, project=Path.cwd())
-        with config, joblib.Parallel(n_jobs=2) as parallel:
-            yield lambda: parallel([joblib.delayed(reader.read)()]).pop
-
-
 @pytest.fixture
 def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     root = tmp_path / "project"
@@ -115,16 +124,136 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS or 1))
-@pytest.mark.parametrize("way", ["submit", "map", "pipeline", "open run", "executor", "joblib"])
-def test_calls_read_the_files_as_they_were_at_submission(
+@pytest.mark.parametrize("way", ["open run", "executor"])
+def test_queued_calls_read_the_files_as_they_were_at_submission(
     shared: Any, reader: Any, way: str, seed: int
 ) -> None:
     rng, root = random.Random(f"{way} {seed}"), Path.cwd()
     program, local, waiting = [], [], []
-    with TitanClient(shared.addresses) as client, submitter(way, client, reader) as submit:
-        for _ in range(SUBMISSIONS):
-            program.append([change(rng, root) for _ in range(rng.randint(1, 3))])
-            local.append(reader.read())
-            waiting.append(submit())
-        change(rng, root)
-        assert [result() for result in waiting] == local, program
+    with TitanClient(shared.addresses) as client:
+        is_run = way == "open run"
+        with (
+            OpenRun("files", client=client, calls_max=1)
+            if is_run
+            else TitanExecutor(1, client=client) as run
+        ):
+            for _ in range(SUBMISSIONS):
+                program.append([change(rng, root) for _ in range(rng.randint(1, 3))])
+                local.append(reader.read())
+                waiting.append(run.submit(reader.read_task if is_run else reader.read))
+            change(rng, root)
+        assert [future.result() for future in waiting] == local, program
+
+
+class Outcome(NamedTuple):
+    exit_code: int
+    seen: Any = None  # the job's view of its folder, before and after its steps
+    files: dict[str, bytes] | None = None  # those that reach the caller
+
+
+def steps_of(rng: random.Random, *, may_fail: bool) -> str:
+    verbs = ("write", "write", "append", "edit", "delete", *(["exit"] if may_fail else []))
+    names = (*NAMES, "out/x.txt", "out/deep/y.txt", ".hidden.txt", "__pycache__/z.txt")
+    count = rng.randint(0 if SEEDS else 1, 4)
+    return json.dumps(
+        [(rng.choice(verbs), rng.choice(names), rng.randbytes(4).hex()) for _ in range(count)]
+    )
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    files = (one for one in folder.rglob("*") if one.suffix in (".json", ".txt", ".csv"))
+    return {str(one.relative_to(folder)): one.read_bytes() for one in files}
+
+
+def locally(way: str, steps: str, copy: Path) -> Outcome:
+    shutil.copytree(Path.cwd(), copy)
+    before = contents(copy)
+    code = subprocess.run([sys.executable, "-S", SCRIPT, steps], cwd=copy, check=False).returncode
+    if code:
+        return Outcome(code)
+    seen = json.loads((copy / "out/seen").read_text())
+    if way in ("executor", "joblib"):  # the processes of a pool write to the caller's folder
+        return Outcome(0, seen, dict(contents(copy).items() - before.items()))
+    return Outcome(0, seen, contents(copy / "out") if way in ("command", "yaml") else None)
+
+
+def as_job(way: str, steps: str, *, client: TitanClient, address: str, to: Path) -> Outcome:
+    argv = [sys.executable, "-S", SCRIPT, steps]
+    if way == "command":
+        words = ("run", "--masters", address, "--out", "out", "--", *argv)
+        code = asyncio.run(run_titan(*words, cwd=Path.cwd(), timeout_s=120))[0]
+        if Path("out").exists():
+            shutil.move("out", to)
+    else:
+        job = {"id": "job", "command": argv, "artifacts": {"out": ["out"]}, "retries": 0}
+        Path("pipeline.yaml").write_text(json.dumps({"name": "files", "jobs": [job]}))
+        run = client.submit_yaml("pipeline.yaml")
+        run.wait()
+        code = client.get_job("job", run).history[-1].exit_code
+        client.download_artifacts(run, "job", to=to)
+    if code:
+        return Outcome(code)
+    return Outcome(0, json.loads((to / "out/seen").read_text()), contents(to / "out"))
+
+
+def in_pool(way: str, steps: str, *, client: TitanClient, reader: Any, to: Path) -> Outcome:
+    if way == "executor":
+        with TitanExecutor(client=client) as executor:
+            seen = executor.submit(reader.work, steps).result()
+    else:
+        with joblib.parallel_config("titan", client=client, project=Path.cwd()):
+            (seen,) = joblib.Parallel(n_jobs=2)([joblib.delayed(reader.work)(steps)])
+    client.download_artifacts(client.list_runs(1)[0].id, to=to, together=True)
+    return Outcome(0, seen, contents(to))
+
+
+def as_task(way: str, steps: str, *, client: TitanClient, reader: Any) -> Outcome:
+    if way == "map":
+        return Outcome(0, client.map(reader.work_task, [steps])[0])
+    if way == "pipeline":
+        with pipeline("files") as graph:
+            node = reader.work_task(steps)
+        return Outcome(0, client.submit_pipeline(graph).result(node))
+    task = reader.parent_task if way == "nested" else reader.work_task
+    return Outcome(0, client.submit(task.options(isolated=way == "isolated"), steps).result())
+
+
+@pytest.mark.parametrize("seed", range(SEEDS or 1))
+@pytest.mark.parametrize("way", WAYS)
+def test_jobs_that_change_files_give_what_they_give_locally(
+    shared: Any, reader: Any, caplog: pytest.LogCaptureFixture, way: str, seed: int
+) -> None:
+    rng, root = random.Random(f"jobs {way} {seed}"), Path.cwd()
+    program: list[object] = []
+    refusals: list[TitanError] = []
+    for number in range(SUBMISSIONS):
+        # Without a change, the next run gets the same process or working copy.
+        program += [change(rng, root) for _ in range(rng.choice((0, 1, 3)) if number else 3)]
+        program.append(steps := steps_of(rng, may_fail=bool(SEEDS) or way in ("command", "yaml")))
+        local = locally(way, steps, root.with_name(f"local-{number}"))
+        (to := root.with_name(f"fetched-{number}")).mkdir()
+        caplog.clear()
+        with TitanClient(shared.addresses) as client:
+            try:
+                if way in ("command", "yaml"):
+                    remote = as_job(way, steps, client=client, address=shared.addresses[0], to=to)
+                elif way in ("executor", "joblib"):
+                    remote = in_pool(way, steps, client=client, reader=reader, to=to)
+                else:
+                    remote = as_task(way, steps, client=client, reader=reader)
+            except CallFailed as failed:
+                job = client.list_jobs(client.list_runs(1)[0].id)[0]
+                remote = Outcome(job.history[-1].exit_code, None if local.exit_code else failed)
+            except TitanError as error:
+                refusals.append(error)
+                continue
+        warnings = [one for one in caplog.messages if "changed files" in one or "task's" in one]
+        if local.exit_code or way not in ("executor", "joblib", "nested"):
+            assert remote == local, program
+        elif way == "nested" and local.seen[0] != local.seen[1]:
+            assert (remote.seen[0], len(warnings)) == (local.seen[0], 1), program
+        else:
+            assert remote == local, program
+            is_changed = local.seen[0] != local.seen[1]
+            assert is_changed <= len(warnings) <= (steps != "[]"), program
+    assert not refusals, f"{len(refusals)} of {SUBMISSIONS} submissions were refused"

@@ -113,7 +113,8 @@ def test_logs_and_ignored_files_do_not_make_it_pack_again(
         (root / "brief").touch()
         (root / "brief").unlink()
         (root / "data" / "a").read_text()
-        assert project.now() is first
+        assert project.now() is project.now() is first
+    assert (root / "run.log").read_text().count("older copy of run.log") == 1
 
 
 def test_a_fork_leaves_the_events_to_its_parent(

@@ -109,6 +109,11 @@ class ProjectWatch:
             self._change = next(self._changes(), None)
         return self._change
 
+    def grown_log(self) -> str | None:
+        """A log of this process that has grown since `begin`, which `change` does not report."""
+        grown = (one for one in self._logs if _status(self._prefix + one) != self._seen[one])
+        return min(grown, default=None) if self._logs else None
+
     def _changes(self) -> Iterator[str]:
         if _identity(self._root) != self._identity:
             yield "."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
@@ -49,16 +50,20 @@ from titan.sdk.hints import log_hint
 from titan.sdk.runs import RunsApi, checked
 from titan.sdk.streams import items_of
 from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.unsent_files import warn_if_changed
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.values import ValuesApi
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
+from titan.wire.attempt_details import UNSENT_FILES
 from titan.wire.messages import Read, ReadDone
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.projects import FunctionHome
+
+_log = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -111,6 +116,8 @@ class _Found(dict[str, Any]):
 
 class CallsApi(RunsApi, ValuesApi):
     """Calls of a client."""
+
+    _has_warned_of_unsent = False
 
     async def submit(
         self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -320,6 +327,7 @@ class CallsApi(RunsApi, ValuesApi):
         if layout is None:
             return Digest(""), Digest("")
         if here := bundle_here(layout.root):
+            warn_if_changed(layout.root)
             return Digest(here), Digest("")
         project = live_project(layout, split=await self._splits_projects())
         tries_left = PROJECT_PACK_TRIES_MAX
@@ -531,6 +539,9 @@ class CallsApi(RunsApi, ValuesApi):
         """What a job that has completed has put out."""
         from titan.calls.arrival import unchecked
 
+        if view.finding == (UNSENT_FILES,) and not self._has_warned_of_unsent:
+            self._has_warned_of_unsent = True
+            _log.warning("titan: %s: %s", view.id, view.reason)
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
         return (job.task.typed_result if isinstance(job, Node) else unchecked)(data, view.notes)
 

@@ -5,3 +5,7 @@ from typing import Final
 RAISED: Final = b"\xc1e"  # the exception of a failed call follows: see `titan/calls/exceptions.py`
 BY_VALUE: Final = "__titan_cloudpickle__"  # the module of a pickled function: `calls/by_value.py`
 INVOKE_PREFIX: Final = "a call of "  # begins the name of an executor's call, and no function's
+
+# Between a function's process and the SDK in it: see `titan/sdk/task/unsent_files.py`.
+LOADED_VARIABLE: Final = "TITAN_CALL_LOADED_NS"
+UNSENT_VARIABLE: Final = "TITAN_CALL_UNSENT"

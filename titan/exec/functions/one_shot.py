@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import os
 import sys
+import time
+
+_FILE_CLOCK = 5  # CLOCK_REALTIME_COARSE: no later change of a file gets an earlier time
 
 
 def run(path: str) -> int:
@@ -23,6 +26,7 @@ def run(path: str) -> int:
         order_decoder,
     )
     from titan.project import import_roots
+    from titan.spec.call_marks import LOADED_VARIABLE
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())
@@ -39,7 +43,9 @@ def run(path: str) -> int:
     exit_code = 0
     try:
         functions = Functions(folder)
-        result = functions.call(functions.find(order), order)
+        function = functions.find(order)
+        os.environ[LOADED_VARIABLE] = str(time.clock_gettime_ns(_FILE_CLOCK))
+        result = functions.call(function, order)
         if unfinished and (notes := notes_of(result, target)):
             with open(os.path.join(os.path.dirname(path), NOTES_FILE_NAME), "wb") as file:  # noqa: PTH118, PTH120
                 file.write(notes)
