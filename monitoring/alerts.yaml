@@ -31,7 +31,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pipeline }}: runs are failing."
-          remedy: "`titan runs --name {{ $labels.pipeline }} --state FAILED`, then `titan logs`."
+          remedy: "`titan runs --pipeline {{ $labels.pipeline }} --state FAILED`, then `titan logs`."
       - alert: TitanJobsWait
         expr: |
           max(titan_jobs{state="PENDING"}) > 0
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ or $labels.namespace `The cluster` }} uses over 80% of its {{ $labels.resource }} budget."
-          remedy: "`titan storage` shows what uses it."
+          remedy: "`titan cluster storage` shows what uses it."
       - alert: TitanTriggersFail
         expr: max(titan_triggers_failing) > 0
         for: 10m
@@ -85,7 +85,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Object storage is unavailable.
-          remedy: "`titan storage locations` reports the error."
+          remedy: "`titan cluster storage locations` reports the error."
       - alert: TitanBackupsFail
         expr: |
           max by (to) (titan_backup_failures) > 0
@@ -94,4 +94,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Backups to {{ $labels.to }} are failing or overdue."
-          remedy: "`titan cluster backups show` reports the error."
+          remedy: "`titan cluster backups get` reports the error."

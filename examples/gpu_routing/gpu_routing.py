@@ -1,6 +1,6 @@
 """Send each job to a machine that can do it, and pass small state through the key-value store.
 
-`prepare` and `score` run anywhere, `train` only on workers of the capability GPU.
+`prepare` and `score` run anywhere, `train` only on workers with the tag GPU.
 """
 
 from pathlib import Path

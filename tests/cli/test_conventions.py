@@ -11,12 +11,13 @@ import pytest
 
 from tests.cli.spellings import canonical
 from titan.cli import aliases, main
+from titan.spec.messages import amount_of
+from titan.spec.messages_v6 import V6_TEXTS
 
 ROOT = Path(__file__).parents[2]
 SHOWN = ("titan/**/*.py", "web/src/**/*.ts*", "examples/**/*.md", "examples/**/*.py",
-         "examples/**/*.yaml", "README.md", "docs/**/*.md")  # fmt: skip
-# Texts that replicas may store or hash cannot be reworded without a version gate.
-REPLICATED = ("titan/fsm/", "titan/spec/messages_v6.py", "titan/spec/secrets.py")
+         "examples/**/*.yaml", "README.md", "docs/**/*.md", "monitoring/*")  # fmt: skip
+HASHED = ROOT / "titan/spec/messages_v6.py"  # only its keys are shown
 
 
 def walk(path="", command=main.cli):
@@ -91,5 +92,13 @@ def test_a_released_spelling_keeps_its_meaning(old, new):
 
 def test_no_command_line_that_users_read_has_a_hidden_spelling():
     texts = {path: path.read_text() for pattern in SHOWN for path in ROOT.glob(pattern)}
-    stale = [str(path.relative_to(ROOT)) for path, text in texts.items() if canonical(text) != text]
-    assert [path for path in stale if not path.startswith(REPLICATED)] == []
+    texts[HASHED] = "\n".join(V6_TEXTS)
+    assert [path for path, text in texts.items() if canonical(text) != text] == []
+
+
+def test_a_resource_is_written_and_shown_in_the_units_of_a_pipeline_file():
+    given = parsed("worker --data d --resource memory=16GiB --resource cpus=0.5")[1]["resources"]
+    assert given == {"memory_mb": 16384, "cpu_milli": 500}
+    assert [amount_of(n, name) for name, n in given.items()] == ["0.5 cpus", "16GiB of memory"]
+    assert amount_of(16383, "memory_mb") == "15.99GiB of memory"
+    assert parsed("worker --data d --resource memory=3")[1]["resources"] == {"memory": 3}

@@ -41,7 +41,8 @@ REVIEWED = {
         api.pipelines.DeletePipeline:int spec.operations._to_float:float spec.operations._to_int:int
         spec.pace.read_pace:int spec.typed_values.TypedFloat:float spec.typed_values.TypedInt:int
         spec.typed_values.typed:repr spec.values._part_of_card:int spec.values.resources:int
-        spec.values.whole:int spec.globs._one_of:int api.base.Command:int api.triggers.SetTriggers:int""",
+        spec.values.whole:int spec.globs._one_of:int api.base.Command:int api.triggers.SetTriggers:int
+        spec.messages.quantity:int""",
     "the text is ASCII": """
         fsm.coordination.kv_writes._incr:int fsm.kernel.timers._rate_ms:int fsm.sharing.rates.expire:int
         fsm.inputs.scans._UNSCANNED:re fsm.jobs.foreach.is_surplus:int fsm.jobs.foreach.is_surplus:isdigit

@@ -24,14 +24,17 @@ class Can(enum.Enum):
     DECIDE = "decide gates as an approver", p.SUBMIT
     EXEC = "exec in the jobs of your own runs", p.SUBMIT, p.OWN_RUN
     SAVE_PIPELINES = "save pipelines, set schedules and triggers", p.SUBMIT
-    OPERATE = "manage workers, pools, teams, budgets and retention; pause pipelines", p.OPERATE
+    OPERATE = (
+        "manage workers, pools, namespaces, budgets and retention, or pause pipelines",
+        p.OPERATE,
+    )
     MANAGE_VOLUMES = "snapshot, restore and delete volumes", p.OPERATE
     EXEC_ANY = "exec in the jobs of any run", p.OPERATE
-    SET_SECRETS = "set and remove secrets", p.OPERATE
+    SET_SECRETS = "set and delete secrets", p.OPERATE
     SET_CHANNELS = "configure notification channels", p.OPERATE
     MANAGE_ACCESS = "grant and revoke access for users, programs and machines", p.ADMIN
     MANAGE_MASTERS = "manage masters, the certificate authority and backups", p.ADMIN
-    INTERNAL = "requests between masters and workers", p.NOBODY
+    INTERNAL = "send the requests of masters and workers", p.NOBODY
 
     def __init__(self, about: str, right: str, job: str = "") -> None:
         self.about, self.right, self.job = about, right, job

@@ -55,6 +55,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     stage: Since7[RunId] = RunId("")  # the id under which its parts were staged, if not `run`
     rerun_of: Since7[RunId] = RunId("")  # the run whose submission this repeats
     description: Since8[str] = ""
+    is_command: Since8[bool] = False  # see `RunView`
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
@@ -156,3 +157,4 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     resumed_ms: int = 0  # when jobs of it were last rerun after it had ended
     counts: dict[str, int] = {}  # as `jobs`, without foreach jobs that have instances
     description: str = ""  # of its pipeline
+    is_command: bool = False  # one script or command of `titan run`, whose exit code is the job's

@@ -17,8 +17,10 @@ from titan.cli.units import Duration, Size
 from titan.config import split_addresses
 from titan.errors import UserError
 from titan.limits import DURATION_MS_MAX, MIB, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
+from titan.spec.byte_sizes import parse_mib
 from titan.spec.durations import in_words, seconds_in
 from titan.spec.labels import read_pairs
+from titan.spec.messages import SIZES
 from titan.spec.namespaces import VARIABLE, checked_namespace
 from titan.spec.values import resources
 
@@ -39,18 +41,29 @@ def _addresses(
 def amounts(
     _ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
 ) -> dict[str, int]:
-    """`NAME=N`, repeated, as resources: `cpus` may be a fraction and becomes `cpu_milli`."""
+    """`NAME=N`, repeated, as resources: `cpus` may be a fraction and becomes `cpu_milli`,
+    and `memory` may be a size."""
     found: dict[str, float] = {}
     for text in values:
         name, _, amount = text.partition("=")
         try:
             found[name.strip()] = float(amount)
         except ValueError:
-            raise UserError(f"{text!r} is not NAME=NUMBER", hint="e.g. gpus=2") from None
+            found |= _size_in(name.strip(), amount)
     try:
         return resources(found)
     except ValueError as why:
         raise UserError(f"invalid resource: {why}") from None
+
+
+def _size_in(name: str, amount: str) -> dict[str, int]:
+    """A resource whose amount is not a number, as it is stored. Raises `UserError`."""
+    if (stored := f"{name}_mb") not in SIZES:
+        raise UserError(f"'{name}={amount}' is not NAME=NUMBER", hint="e.g. gpus=2 or memory=4GiB")
+    try:
+        return {stored: parse_mib(amount)}
+    except ValueError as why:
+        raise UserError(f"invalid resource: {name} {why}") from None
 
 
 def _enter_namespace(ctx: click.Context, _param: click.Parameter, name: str | None) -> None:

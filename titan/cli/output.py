@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 JSON_KEY: Final = "titan.json"  # in `click.Context.meta`
 PIPE_WIDTH: Final = 160  # columns when nobody's terminal says otherwise
+NAMES_SHOWN_MAX: Final = 10
 
 STATE_STYLES: Final = {
     "PENDING": "dim",
@@ -215,6 +216,12 @@ def took(start_ms: int, end_ms: int) -> str:
 def counted(number: int, noun: str) -> str:
     """`1 worker`, `2 workers`."""
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def some(names: Sequence[str]) -> str:
+    """The first few names, and how many more there are."""
+    more = f" and {len(names) - NAMES_SHOWN_MAX} more" if names[NAMES_SHOWN_MAX:] else ""
+    return ", ".join(names[:NAMES_SHOWN_MAX]) + more
 
 
 def count_words(counts: dict[str, int]) -> tuple[str | Styled, ...]:

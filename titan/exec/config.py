@@ -130,7 +130,7 @@ class WorkerConfig:
                 raise UserError(f"{name} is not set in this worker's environment")
         for tag in self.capabilities:
             if not tag or "," in tag or tag != tag.strip():
-                raise UserError(f"invalid capability tag {tag!r}")
+                raise UserError(f"invalid tag {tag!r}")
 
     @property
     def policy(self) -> WorkerPolicy | None:

@@ -177,6 +177,7 @@ def run_view(state: State, run: Run) -> RunView:
         origin=origin,
         origin_name=origin_name,
         resumed_ms=run.reopened.get(JobId(""), 0),
+        is_command=run.is_command,
     )
 
 

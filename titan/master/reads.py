@@ -112,8 +112,7 @@ class Reads:
                 message = msgspec.structs.replace(message, query=_encode(query))
             message, by = namespaces.admit(self.replica.state, message, by, about=query)
         if by is not EVERYBODY:
-            tag = str(type(query).__struct_config__.tag)
-            need(by, query.permission.right, what=f"query {tag}")
+            need(by, query.permission.right, what=query.permission.about)
         if message.stale:
             return self._answer(query, message, age_ms=self.raft.status.heard_ms_ago)
         done = await self.forwarding.at_leader(

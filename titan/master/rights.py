@@ -122,10 +122,6 @@ def parts_of(command: Command) -> tuple[Command, ...]:
     return (command, *command.effects) if isinstance(command, CommitEffects) else (command,)
 
 
-def _tag(command: Command) -> str:
-    return str(type(command).__struct_config__.tag)
-
-
 def _run_of(command: Command) -> RunId:
     """The run that a command changes; "" for one that makes it, or is about none."""
     makes = isinstance(command, StageJobs | SubmitRun | SubmitSaved | DeployServices)
@@ -141,7 +137,7 @@ def _check_job(state: State, command: Command, by: Principal, job: JobScope) -> 
         raise AccessDenied("jobs cannot approve or reject gates")
     if not kind:
         raise AccessDenied(
-            f"a job may not run the command {_tag(command)}",
+            f"a job may not {command.rules.permission.about}",
             hint="use an access token for this: titan tokens create",
         )
     if kind == START and not job.may_submit:
@@ -180,7 +176,7 @@ def _check_scopes(state: State, command: Command, by: Principal) -> None:
     things = _things(state, command)
     if things is None:
         raise AccessDenied(
-            f"{by.name} is restricted to specific pipelines and may not run {_tag(command)}"
+            f"{by.name} is restricted to specific pipelines and may not change anything else"
         )
     for thing in things:
         if not covers(scopes_in(by.scopes, state.namespace), *thing):

@@ -239,8 +239,7 @@ class Writes:
 
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:
     """The write in the name of who was proved to ask, whatever it says itself."""
-    tag = str(type(command).__struct_config__.tag)
-    need(by, command.rules.permission.right, what=f"run the command {tag}")
+    need(by, command.rules.permission.right, what=command.rules.permission.about)
     if by.job is not None:
         return _signed_by_job(message, command, by, by.job)
     if message.attempt:

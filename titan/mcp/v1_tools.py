@@ -104,7 +104,7 @@ class SubmitTools(Tools):
     ) -> str:
         """Run a Python script on the cluster. `args` are separated by spaces.
 
-        `requirement` is a required worker capability, such as GPU. Higher `priority` runs first.
+        `requirement` is a required worker tag, such as GPU. Higher `priority` runs first.
         """
         job = _job(
             {

@@ -34,7 +34,7 @@ class WaitTools(Tools):
 
     @tool
     async def list_workers(self) -> str:
-        """List workers with their capabilities and load."""
+        """List workers with their tags and load."""
         rows = [
             f"{one.name or one.id} {one.state}: {one.running} of {one.slots} slots are busy"
             f"{', ' + ' '.join(one.capabilities) if one.capabilities else ''}"

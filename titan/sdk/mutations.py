@@ -136,7 +136,7 @@ class MutationsApi(CodeApi):
         return await self.set_job(run, job, priority=priority)
 
     async def set_requirement(self, run: object, job: str, requirement: str | Iterable[str]) -> int:
-        """Sets the required capabilities of a job that has not started. See `set_job`."""
+        """Sets the worker tags of a job that has not started. See `set_job`."""
         return await self.set_job(run, job, requirement=requirement)
 
     async def set_resources(self, run: object, job: str, resources: Mapping[str, float]) -> int:

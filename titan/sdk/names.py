@@ -7,15 +7,18 @@ unchanged, and the request that uses it is refused.
 
 from __future__ import annotations
 
+import asyncio
 import difflib
 import enum
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.api.names import SHORT_ID_CHARS, Candidate, MatchName, NameMatches, abbreviates
 from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan.api.origins import parameter_words
 from titan.errors import Conflict, NotFound, TitanError, UserError
 from titan.ids import is_run_id, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, NAME_CANDIDATES_MAX
@@ -67,7 +70,7 @@ async def resolve_run(client: ViewsApi, text: str, *, pick: Pick = Pick.NEWEST) 
     if not text or is_run_id(text):
         return text
     found = await _matches(client, text)
-    return _run_of(text, found, pick=pick) or await _run_elsewhere(client, text) or text
+    return await _run_of(client, text, found, pick=pick) or text
 
 
 async def resolve(
@@ -89,7 +92,7 @@ async def resolve(
     found = await _matches(client, text)
     if found.by_job:
         return target
-    run = _run_of(text, found, pick=pick) or await _run_elsewhere(client, text)
+    run = await _run_of(client, text, found, pick=pick)
     return Target(run, "") if run else target
 
 
@@ -147,7 +150,7 @@ async def service_run(client: ServicesApi, name: str) -> str:
     return next(iter(runs), "")
 
 
-def _run_of(text: str, found: NameMatches, *, pick: Pick) -> str:
+async def _run_of(client: ViewsApi, text: str, found: NameMatches, *, pick: Pick) -> str:
     """The run that the text names by id or pipeline; "" if there is none."""
     if any(one.run == text for one in found.by_id):
         return text
@@ -158,9 +161,19 @@ def _run_of(text: str, found: NameMatches, *, pick: Pick) -> str:
         named = [one for one in named if one.is_active] or named
     candidates = {one.run: one for one in (*found.by_id, *named)}
     if len(candidates) > 1:
-        lines = [_line(one) for one in candidates.values()]
+        lines = await asyncio.gather(*(_described(client, one) for one in candidates.values()))
         raise _ambiguous(f"{text!r} matches several runs", lines)
-    return next(iter(candidates), "")
+    return next(iter(candidates), "") or await _run_elsewhere(client, text)
+
+
+async def _described(client: ViewsApi, one: Candidate) -> str:
+    """With what tells the runs of a pipeline apart: when they began, and their parameters."""
+    try:
+        run = await client.get_run(one.run)
+    except TitanError:
+        return _line(one)
+    began = datetime.fromtimestamp(run.created_ms / 1000).astimezone()
+    return f"{_line(one)}  {began:%Y-%m-%d %H:%M:%S}  {parameter_words(run.parameters)}".rstrip()
 
 
 def _line(one: Candidate, job: str = "") -> str:

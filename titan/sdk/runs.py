@@ -183,6 +183,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 bundle_times=await self._times_of(packed.bundle),
                 owner=owner(),
             )
+            if items is None and await self._transport.cluster_version() >= Since.COMMAND_RUNS:
+                command = replace(command, is_command=True)
             await self._upload(packed)
         return await self._submit(command)
 

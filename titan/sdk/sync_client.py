@@ -839,7 +839,7 @@ class TitanClient(ClientBase):
         return self._call(self._there().set_priority(run, job, priority))
 
     def set_requirement(self, run: object, job: str, requirement: str | Iterable[str]) -> int:
-        """Sets the required capabilities of a job that has not started. See `set_job`."""
+        """Sets the worker tags of a job that has not started. See `set_job`."""
         return self._call(self._there().set_requirement(run, job, requirement))
 
     def set_resources(self, run: object, job: str, resources: Mapping[str, float]) -> int:

@@ -41,6 +41,16 @@ def written_mib(count: int) -> str:
     return f"{count}MiB" if count % 1024 else f"{count // 1024}GiB"
 
 
+def format_mib(count: int) -> str:
+    """Returns `512MiB`, `16GiB` or `15.55GiB`. Rounds down, so that too little never looks enough."""
+    whole, rest = divmod(count, 1024)
+    return (
+        f"{whole}.{rest * 100 // 1024:02}".rstrip("0").rstrip(".") + "GiB"
+        if whole
+        else f"{rest}MiB"
+    )
+
+
 def format_size(size: int) -> str:
     """Returns `812 B` or `1.5 GiB`."""
     power = min(max(size.bit_length() - 1, 0) // 10, len(_PREFIXES))

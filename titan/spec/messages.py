@@ -6,8 +6,15 @@ details. Entries of those versions must therefore produce the original text, byt
 
 from __future__ import annotations
 
+from typing import Final
+
 from titan.spec import portable
+from titan.spec.byte_sizes import format_mib
 from titan.spec.messages_v6 import V6_TEXTS
+
+# Resources that are stored in another unit than people write, with the names that they write.
+SIZES: Final = {"memory_mb": "memory", "gpu_memory_mb": "gpu_memory"}
+_THOUSANDTHS: Final = {"cpu_milli": "cpus", "gpu_milli": "gpus"}
 
 
 def msg(template: str, /, *values: object) -> str:
@@ -19,7 +26,26 @@ def msg(template: str, /, *values: object) -> str:
     return first + "".join(f"{value}{text}" for value, text in zip(values, rest, strict=True))
 
 
+def resource_name(resource: str) -> str:
+    """`memory` for `memory_mb`, `cpus` for `cpu_milli`."""
+    return SIZES.get(resource) or _THOUSANDTHS.get(resource, resource)
+
+
+def quantity(amount: float, resource: str) -> str:
+    """A stored amount of a resource as people write it: `16GiB`, `0.5`, `2`."""
+    if resource in SIZES:
+        return format_mib(int(amount))
+    return (
+        f"{amount / 1000:.3f}".rstrip("0").rstrip(".") if resource in _THOUSANDTHS else f"{amount}"
+    )
+
+
 def amount_of(amount: int, resource: str) -> str:
-    """`1 gpu`, `2 gpus`, `1 licenses`: only Titan's own resources have a known singular."""
-    is_single = amount == 1 and resource in ("gpus", "slots") and not portable.is_legacy()
-    return f"{amount} {resource.removesuffix('s') if is_single else resource}"
+    """`16GiB of memory`, `1 gpu`, `1 licenses`: only Titan's own resources have a known singular."""
+    if portable.is_legacy():
+        return f"{amount} {resource}"
+    number, name = quantity(amount, resource), resource_name(resource)
+    if resource in SIZES:
+        return f"{number} of {name.replace('gpu_', 'GPU ')}"
+    is_single = number == "1" and name in ("cpus", "gpus", "slots")
+    return f"{number} {name.removesuffix('s') if is_single else name}"

@@ -42,7 +42,7 @@ def why_not_name(name: str) -> str:
 def why_not_value(value: str) -> str:
     """Why a secret cannot be that; "" when it can."""
     if not value:
-        return "a secret cannot be empty; to delete one, use titan secrets remove"
+        return "a secret cannot be empty; to delete one, use titan secrets delete"
     if len(value) > SECRET_BYTES_MAX or len(value.encode(errors="replace")) > SECRET_BYTES_MAX:
         return f"a secret can have at most {SECRET_BYTES_MAX} bytes"
     if "\0" in value or not _is_text(value):

@@ -184,7 +184,7 @@ def tags(value: object) -> tuple[str, ...]:
     listed = value if isinstance(value, list | tuple) else [value]
     found = sorted({text_of(one).strip() for one in listed})
     if not found or "" in found:
-        raise ValueError("must name at least one capability")
+        raise ValueError(msg("must name at least one tag"))
     long = next((tag for tag in found if len(tag) > NAME_CHARS_MAX), None)
     if long is not None:
         raise ValueError(f"{long[:20]}… is longer than {NAME_CHARS_MAX} characters")

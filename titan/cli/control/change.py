@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from titan.cli import ask
+from titan.cli import ask, output
 from titan.cli.monitor.graph import say_revision
 from titan.cli.monitor.jobs import jobs
 from titan.cli.options import Decorator, client_options
@@ -24,6 +24,7 @@ from titan.cli.targets import (
 from titan.cli.units import Duration
 from titan.errors import UserError
 from titan.sdk.names import Pick, Target
+from titan.spec.durations import in_words
 from titan.spec.values import is_expression
 
 if TYPE_CHECKING:
@@ -133,12 +134,21 @@ def set_command(
         }
     if env:
         fields["env"] = _pairs(env, what="--env")
-    keys = {"requirement": "worker_tags", "parents": "depends_on"}
-    shown = [keys.get(name, name) for name in fields]
+    shown = {
+        "worker_tags": requirement,
+        "depends_on": parents,
+        "resources": " ".join(resources) or None,
+        "env": " ".join(fields.get("env", ())) or None,  # its values may be credentials
+        **plain,
+        "timeout": plain["timeout"] and in_words(round(plain["timeout"] * 1000)),
+    }
+    settings = [
+        f"{key} {'none' if one == '' else one}" for key, one in shown.items() if one is not None
+    ]
     _mutate(
         target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().set(name, **fields),
-        f"has new settings: {', '.join(shown)}",
+        f"now has {', '.join(settings)}",
         if_revision=if_revision,
         note=note,
     )
@@ -150,6 +160,8 @@ def _number(text: str, *, what: str) -> float | str:
     try:
         return float(text)
     except ValueError:
+        if what == "memory":  # a size, which is checked as in a pipeline file
+            return text
         raise UserError(f"--resource {what}: invalid number {text!r}") from None
 
 
@@ -168,10 +180,14 @@ def add(*, run: str, file: Path, if_revision: int, note: str) -> None:
     """
     run = run_named(run, pick=Pick.ACTIVE)
 
-    async def work(client: AsyncClient) -> int:
-        return await client.add_yaml(run, file, if_revision=if_revision, note=note)
+    async def work(client: AsyncClient) -> tuple[int, list[str]]:
+        from titan.pipeline_file.loader import load_pipeline
 
-    say_revision(run, ask.run(work), f"the jobs of {file} are added")
+        revision = await client.add_yaml(run, file, if_revision=if_revision, note=note)
+        return revision, [job.id for job in load_pipeline(file, open_world=True).spec.jobs]
+
+    revision, added = ask.run(work)
+    say_revision(run, revision, f"added {output.some(added)}")
 
 
 @click.command()
@@ -235,7 +251,7 @@ def reroute(
     _mutate(
         target_named((run, job), pick=Pick.ACTIVE),
         lambda name: RunEdits().reroute(name, where, affinity=affinity, restart=restart),
-        "is rerouted",
+        f"is rerouted to a worker with {' and '.join(where)}" if where else "is rerouted",
         if_revision=if_revision,
         note=note,
     )

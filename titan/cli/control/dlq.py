@@ -144,4 +144,5 @@ def replay(
     if output.wants_json():
         output.print_json({"replayed": count})
     else:
-        output.say(f"{count} dead letter{'' if count == 1 else 's'} will run again")
+        what = f"job {target}" if target.job else output.counted(count, "dead letter")
+        output.say(f"{what} will run again")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,7 +14,9 @@ from titan.api.pauses import PauseView, how_to_end, how_to_resume, pause_words, 
 from titan.cli import ask, output
 from titan.cli.options import Decorator, client_options
 from titan.cli.targets import complete_run, run_named
-from titan.errors import UserError
+from titan.errors import Conflict, NotFound, UserError
+from titan.ids import is_run_id
+from titan.limits import LIST_PAGE_MAX
 from titan.sdk.names import Pick
 
 if TYPE_CHECKING:
@@ -55,16 +59,20 @@ def pause(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
             raise UserError("specify what to pause: a run, --pipeline NAME or --all")
         _list()
         return
-    run = run_named(run, pick=Pick.ACTIVE)
+    typed = run
 
-    async def work(client: AsyncClient) -> str:
+    async def work(client: AsyncClient) -> tuple[str, bool]:
         await client.pause(run or None, pipeline=pipeline, everything=everything, reason=reason)
-        return client.namespace
+        return client.namespace, typed != run and (await client.get_run(run)).name == typed
 
-    namespace = ask.run(work)
+    with _offering_pipeline(typed, verb="pause"):
+        run = run_named(typed, pick=Pick.ACTIVE)
+        namespace, is_by_pipeline = ask.run(work)
     what = paused_thing(run, pipeline, namespace)
     how = how_to_resume(run, pipeline, namespace)
     output.say(f"{what} is paused: no new jobs start; to resume: {how}")
+    if is_by_pipeline:
+        output.say(f"this pauses one run; {_for_pipeline(typed, verb='pause')}")
 
 
 @click.command()
@@ -78,18 +86,46 @@ def resume(*, run: str, pipeline: str, everything: bool) -> None:
       titan resume RUN
       titan resume --pipeline etl
     """
-    run = run_named(run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[bool, list[PauseView], str]:
         was_paused = await client.resume(run or None, pipeline=pipeline, everything=everything)
         return was_paused, await client.list_pauses(), client.namespace
 
-    was_paused, others, namespace = ask.run(work)
+    with _offering_pipeline(run, verb="resume"):
+        run = run_named(run, pick=Pick.ACTIVE)
+        was_paused, others, namespace = ask.run(work)
     what = paused_thing(run, pipeline, namespace)
     output.say(f"{what} is resumed" if was_paused else f"{what} was not paused")
     for one in others:
         if not one.run and (run or pipeline or not one.pipeline):
             output.say(f"{pause_words(one)}; {how_to_end(one)}")
+
+
+def _for_pipeline(name: str, *, verb: str) -> str:
+    return f"to {verb} the pipeline: titan {verb} --pipeline {shlex.quote(name)}{output.here()}"
+
+
+@contextmanager
+def _offering_pipeline(typed: str, *, verb: str) -> Iterator[None]:
+    """Whoever names a pipeline that has no single active run probably means `--pipeline`."""
+
+    async def look(client: AsyncClient) -> tuple[bool, bool]:
+        runs = await client.list_runs(LIST_PAGE_MAX, name=typed)
+        is_known = bool(runs) or any(one.name == typed for one in await client.list_saved_dags())
+        return is_known, not all(one.over for one in runs)
+
+    try:
+        yield
+    except (Conflict, NotFound) as error:
+        is_known, is_active = ask.run(look) if typed and not is_run_id(typed) else (False, False)
+        if not is_known:
+            raise
+        hint = _for_pipeline(typed, verb=verb)
+        if is_active:
+            error.hint = f"{error.hint}; {hint}" if error.hint else hint
+        else:
+            error.args, error.hint = (f"pipeline {typed} has no active run",), hint
+        raise
 
 
 def _list() -> None:

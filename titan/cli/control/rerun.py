@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
 _COMPARE_S: Final = 5.0
 _NAMES_SHOWN: Final = 3
-_JOBS_SHOWN: Final = 10
 
 
 @click.command()
@@ -114,5 +113,4 @@ async def _hint_at_parent(client: AsyncClient, run: str) -> None:
 def _what_runs_again(before: list[JobView], after: list[JobView]) -> str:
     ended = {job.id: job.ended_ms for job in before if job.ended_ms}
     names = [job.id for job in after if ended.get(job.id, job.ended_ms) != job.ended_ms]
-    more = f" and {len(names) - _JOBS_SHOWN} more" if names[_JOBS_SHOWN:] else ""
-    return f"rerunning {', '.join(names[:_JOBS_SHOWN])}{more}" if names else "rerun requested"
+    return f"rerunning {output.some(names)}" if names else "rerun requested"

@@ -143,6 +143,7 @@ def publish(*, key: str, file: Path) -> None:
     Replaces any existing artifact with that key.
     """
     output.say(ask.run(lambda client: client.publish_artifact(key, file)))
+    output.say(f"artifact {key} is published", err=True)
 
 
 @artifacts.command()
@@ -155,6 +156,7 @@ def delete(*, key: str) -> None:
     """
     if not ask.run(lambda client: client.delete_artifact(key)):
         raise NotFound(f"no artifact {key!r}")
+    output.say(f"artifact {key} is deleted", err=True)
 
 
 artifacts.add_command(upload)

@@ -18,6 +18,8 @@ from titan.cli.paths import EXISTING_FILE
 from titan.cli.readers import while_somebody_reads
 from titan.cli.units import Duration
 from titan.errors import Conflict, NotFound, UserError
+from titan.spec.byte_sizes import format_size
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -81,6 +83,8 @@ def set_key(*, key: str, value: str | None, path: Path | None, ttl: float | None
         raise UserError("specify either VALUE or --from-file")
     content = path.read_bytes() if path is not None else os.fsencode(str(value))
     ask.run(lambda client: client.store_put(key, text_if_text(content), ttl_s=ttl))
+    expiry = f"; it expires in {in_words(round(ttl * 1000))}" if ttl else ""
+    output.say(f"key {key} is set ({format_size(len(content))}){expiry}", err=True)
 
 
 @store.command()
@@ -93,6 +97,7 @@ def delete(*, key: str) -> None:
     """
     if not ask.run(lambda client: client.store_delete(key)):
         raise NotFound(f"no key {key}")
+    output.say(f"key {key} is deleted", err=True)
 
 
 @store.command("list")

@@ -239,4 +239,4 @@ def say_revision(run: str, revision: int, change: str) -> None:
     if output.wants_json():
         output.print_json({"run": run, "revision": revision})
     else:
-        output.say(f"run {run}: {change} (now at revision {revision})")
+        output.say(f"run {run}: {change}")

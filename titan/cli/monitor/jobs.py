@@ -36,6 +36,7 @@ from titan.cli.targets import (
 )
 from titan.ids import RunId
 from titan.sdk.names import Pick, Target
+from titan.spec.byte_sizes import format_mib
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -258,7 +259,9 @@ def show_job(target: Target) -> None:
     )
     used_mb = max((attempt.memory_mb for attempt in view.history), default=0)
     if view.memory_mb and used_mb:
-        output.say(f"it requested {view.memory_mb:,} MB of memory and used {used_mb:,}")
+        output.say(
+            f"it requested {format_mib(view.memory_mb)} of memory and used {format_mib(used_mb)}"
+        )
     numbers: dict[int, int] = {attempt.attempt: number for number, _, attempt in ended}
     say_steps(steps, numbers=numbers | {view.live: begun(view)})
 
@@ -267,7 +270,7 @@ def _used(attempt: AttemptRecord) -> tuple[str, str]:
     """Processor time and memory, where the worker has measured them."""
     if not attempt.memory_mb:
         return "-", "-"
-    return output.took(1, 1 + attempt.cpu_ms), f"{attempt.memory_mb:,} MB"
+    return output.took(1, 1 + attempt.cpu_ms), format_mib(attempt.memory_mb)
 
 
 def _show_decisions(view: JobView) -> None:

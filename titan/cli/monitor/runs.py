@@ -134,8 +134,8 @@ def labels_words(labels: Mapping[str, str]) -> str:
 def wait(*, run: str) -> int:
     """Wait for a run and exit with its exit code.
 
-    Shows the run's progress, and exits with 0 only if it is COMPLETED. A run of a single job
-    exits with that job's code, as `titan run` does for a script or command.
+    Shows the run's progress, and exits as `titan run` does: with the code of a script or command,
+    and for a pipeline with 0 if it is COMPLETED and 1 otherwise.
 
     \b
     Examples:
@@ -148,11 +148,10 @@ def wait(*, run: str) -> int:
     run, as_json = run_named(run), output.wants_json()
 
     async def work(client: AsyncClient) -> int:
-        await client.get_run(run)
+        view = await client.get_run(run)
         code = await follow_to_the_end(client, RunId(run), as_json=as_json, outlives_us=True)
-        if code in (0, EXIT_LEFT) or as_json:
+        if code in (0, EXIT_LEFT) or as_json or not view.is_command:
             return code
-        jobs = await client.list_jobs(run)
-        return (tell_end(jobs[0]) or code) if len(jobs) == 1 else code
+        return tell_end(await client.get_job(view.name, run))
 
     return ask.run(about(Target(run, ""), work))

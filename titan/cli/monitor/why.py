@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from titan.api.fanouts import FAILED, failures
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, target_named
 from titan.cli.text import Styled
+from titan.ids import JobId
 from titan.sdk.names import Target
 
 if TYPE_CHECKING:
@@ -55,11 +57,15 @@ def why(*, job: tuple[str, ...], in_run: str) -> None:
 
 
 def _why_run(target: Target) -> None:
-    async def work(client: ReadingClient) -> tuple[RunView, list[Why], dict[str, str]]:
+    async def work(client: ReadingClient) -> tuple[RunView, list[Why], dict[str, str], list[JobId]]:
         run = await client.get_run(target.run)
-        return run, await client.why_run(run.id), await ask.worker_names(client)
+        has_failures = not output.wants_json() and any(state in run.jobs for state in FAILED)
+        failed = (
+            [job.id for job in failures(await client.list_jobs(run.id))] if has_failures else []
+        )
+        return run, await client.why_run(run.id), await ask.worker_names(client), failed
 
-    run, answers, names = ask.look(about(target, work))
+    run, answers, names, failed = ask.look(about(target, work))
     if output.wants_json():
         output.print_json({"run": run.id, "state": run.state, "jobs": answers})
         return
@@ -74,6 +80,10 @@ def _why_run(target: Target) -> None:
         _print(answer, "", names)
         if answer.state in ("FAILED", "DEAD"):
             output.say(f"  its log: titan logs {run.id}/{answer.job}{output.here()}")
+    explained = {answer.job for answer in answers}
+    if others := [job for job in failed if job not in explained]:
+        output.say(f"\n{output.counted(len(others), 'more job')} failed: {output.some(others)}")
+        output.say(f"  list them: titan jobs list {run.id}{output.here()}")
 
 
 def _print(answer: Why, command: str, names: dict[str, str]) -> None:

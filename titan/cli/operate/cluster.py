@@ -97,7 +97,7 @@ def status() -> None:
             output.say(_about_impostor(master))
     output.say("")
     output.print_table(
-        ("worker", "name", "state", "capabilities", "#running", "#slots"),
+        ("worker", "name", "state", "tags", "#running", "#slots"),
         [
             (
                 worker.id,

@@ -57,7 +57,7 @@ def remove(*, ids: tuple[str, ...], is_all: bool, worker: str) -> None:
         output.print_json(msgspec.to_builtins(found))
     else:
         for one in found.environments:
-            output.say(f"removed {one.id} ({one.source}) from {one.worker_name or one.worker}")
+            output.say(f"deleted {one.id} ({one.source}) from {one.worker_name or one.worker}")
         _note_gaps(found)
     for given in ids:
         if not found.omitted and not any(one.id.startswith(given) for one in found.environments):

@@ -44,7 +44,7 @@ def show() -> None:
         output.print_json(found)
         return
     output.print_table(
-        ("pool", "state", "provider", "capabilities", "#slots", "#workers", "#starting", "range",
+        ("pool", "state", "provider", "tags", "#slots", "#workers", "#starting", "range",
          "message"),
         [
             (
@@ -108,7 +108,7 @@ def show() -> None:
     multiple=True,
     metavar="NAME=N",
     callback=amounts,
-    help="A resource of each worker, such as cpus, memory_mb or gpus; may be repeated.",
+    help="A resource of each worker, such as cpus=8, memory=32GiB or gpus=1; may be repeated.",
 )
 @click.option(
     "--min",
@@ -241,7 +241,8 @@ def set_pool(
             require_isolation=require_isolation,
         )
 
-    output.say(f"pool {name} {ask.run(work)}")
+    size = f"{workers_min} to {output.counted(workers_max, 'worker')}"
+    output.say(f"pool {name} {ask.run(work)}: {size} from the {provider} provider")
 
 
 def _provider_options(options: tuple[str, ...], files: tuple[str, ...]) -> dict[str, list[str]]:

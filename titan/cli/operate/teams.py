@@ -12,6 +12,7 @@ from titan.api.teams import Claimant, TeamView
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.errors import UserError
+from titan.spec.messages import SIZES, quantity, resource_name
 from titan.spec.sharing import rate_words
 
 if TYPE_CHECKING:
@@ -61,9 +62,7 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
         return
     _print_teams([team])
     for unknown in sorted(team.quota.keys() - offered - {"slots", "gpus", "cpus", "memory_mb"}):
-        output.say(
-            f"no worker offers {unknown}; the usual ones are slots, gpus, cpus and memory_mb"
-        )
+        output.say(f"no worker offers {unknown}; the usual ones are slots, gpus, cpus and memory")
 
 
 @click.command("reset")
@@ -121,9 +120,15 @@ def _print_teams(found: Sequence[TeamView]) -> None:
 
 
 def _use(team: TeamView) -> str:
-    most = {name: f"/{amount}" for name, amount in team.quota.items()}
+    def shown(name: str, amount: float) -> str:
+        return quantity(amount, name) if name in SIZES else str(amount)
+
+    most = {name: f"/{shown(name, amount)}" for name, amount in team.quota.items()}
     names = sorted(team.used | team.quota)
-    return ", ".join(f"{team.used.get(name, 0)}{most.get(name, '')} {name}" for name in names)
+    return ", ".join(
+        f"{shown(name, team.used.get(name, 0))}{most.get(name, '')} {resource_name(name)}"
+        for name in names
+    )
 
 
 def _waiting(team: TeamView) -> str:

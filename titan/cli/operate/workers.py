@@ -17,7 +17,10 @@ from titan.cli.text import Styled
 from titan.cli.units import Duration
 from titan.errors import NotFound, TitanError, UserError
 from titan.limits import LAUNCHES_PER_COMMAND_MAX, WORKER_SHUTDOWN_TIMEOUT_S
+from titan.spec.byte_sizes import format_mib
 from titan.spec.durations import in_words
+from titan.spec.gpu_shares import MILLI
+from titan.spec.messages import quantity, resource_name
 
 if TYPE_CHECKING:
     from titan.api.fleet import FleetStatus
@@ -65,7 +68,7 @@ def show() -> None:
             "name",
             "state",
             "pool",
-            "capabilities",
+            "tags",
             "resources",
             "#running",
             "#slots",
@@ -80,7 +83,7 @@ def show() -> None:
                 else output.styled(worker.state),
                 worker.pool or ("ephemeral" if worker.ephemeral else "-"),
                 ", ".join(worker.capabilities),
-                " ".join(f"{name}={amount}" for name, amount in sorted(worker.resources.items())),
+                _resources(worker.resources),
                 str(worker.running),
                 str(worker.slots),
                 " ".join(worker.jobs[:3]) + (" …" if len(worker.jobs) > 3 else ""),
@@ -105,6 +108,12 @@ def show() -> None:
             _show_wait(worker)
     if fleet is not None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
+
+
+def _resources(amounts: Mapping[str, int]) -> str:
+    """As `--resource` takes them. A worker offers its GPUs both whole and in thousandths."""
+    shown = {resource_name(name): quantity(n, name) for name, n in amounts.items() if name != MILLI}
+    return " ".join(f"{name}={amount}" for name, amount in sorted(shown.items()))
 
 
 async def _fleet(client: ReadingClient) -> FleetStatus | None:
@@ -132,7 +141,7 @@ def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:
         (
             names.get(worker.worker, worker.worker),
             card.name,
-            f"{card.memory_mb:,} MB" if card.memory_mb else "-",
+            format_mib(card.memory_mb) if card.memory_mb else "-",
             " ".join(card.jobs) or "free",
         )
         for worker in fleet.workers
@@ -176,9 +185,8 @@ def shutdown(*, worker: str, now: bool, timeout_s: float) -> None:
     Drains the worker with a timeout, or stops it immediately with --now.
     """
     found = _set_mode(worker, "draining", timeout_s=0 if now else timeout_s)
-    output.say(
-        f"worker {found.id} is shutting down" + (" now" if now else f" within {timeout_s:g} s")
-    )
+    when = "now" if now else f"within {in_words(round(timeout_s * 1000))}"
+    output.say(f"worker {found.id} is shutting down {when}")
 
 
 @workers.command()
@@ -186,7 +194,7 @@ def shutdown(*, worker: str, now: bool, timeout_s: float) -> None:
 @client_options()
 def cordon(*, worker: str) -> None:
     """Stop assigning jobs to a worker, but keep it running."""
-    output.say(f"worker {_set_mode(worker, 'cordoned').id} is cordoned now")
+    output.say(f"worker {_set_mode(worker, 'cordoned').id} is cordoned: it gets no new jobs")
 
 
 @workers.command()

@@ -122,9 +122,9 @@ def show(*, name: str) -> None:
         output.say(f"owner {one.owner}")
     if one.is_paused:
         output.say("paused")
-    if one.backfill_until_ms:
-        output.say(f"backfilling until {output.ago(one.backfill_until_ms)}")
     calendar = _calendar(one.spec)
+    if one.backfill_until_ms:
+        output.say(f"backfilling until {calendar.local(one.backfill_until_ms)}")
     output.print_table(
         ("scheduled time", "outcome", "kind", "run", "missed before", "why"),
         [
@@ -291,12 +291,13 @@ def resume(*, name: str) -> None:
     Its catchup policy determines which missed times run.
     """
 
-    async def work(client: AsyncClient) -> bool:
-        return await client.resume_schedule(name)
+    async def work(client: AsyncClient) -> tuple[bool, ScheduleView]:
+        return await client.resume_schedule(name), await client.get_schedule(name)
 
-    output.say(
-        f"{name} is resumed" if ask.run(among(name, _all, work)) else f"{name} was not paused"
-    )
+    was_paused, one = ask.run(among(name, _all, work))
+    output.say(f"{name} is resumed" if was_paused else f"{name} was not paused")
+    for at in upcoming(one.spec, after_ms=_now_ms(), count=1):
+        output.say(f"next  {at}")
 
 
 @schedules.command("run")

@@ -145,7 +145,8 @@ def set_user(
         )
 
     ask.run(work)
-    output.say(f"user {name} is set; see their access: titan users")
+    state = f"has the role {role}" if role else "is set"
+    output.say(f"user {name} {state}; see their access: titan users")
 
 
 @users.command("logout")

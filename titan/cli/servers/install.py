@@ -38,6 +38,14 @@ class Place(NamedTuple):
     systemctl: tuple[str, ...]
 
 
+class _Kind(click.Choice[str]):
+    """Also accepts the released spelling of `master`, without offering it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """The kind."""
+        return NODE if value == NODE else super().convert(value, param, ctx)
+
+
 @click.command(context_settings=_PASS_ON)
 @click.option("--user", "is_own", is_flag=True,
               help="Install a systemd user service, which does not require root.")  # fmt: skip
@@ -55,7 +63,7 @@ class Place(NamedTuple):
 )
 @click.option("--dry-run", "show", is_flag=True, help="Print the unit file without installing it.")
 @click.option("--no-start", is_flag=True, help="Do not start the service or enable it at boot.")
-@click.argument("kind", type=click.Choice(["master", WORKER, NODE]), metavar="master|worker")
+@click.argument("kind", type=_Kind(["master", WORKER]), metavar="master|worker")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
 def install(
     *,

@@ -155,8 +155,8 @@ def restart_options() -> Decorator:
 @click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
               help="Number of concurrent jobs.  [default: one per available CPU]")  # fmt: skip
 @click.option("--resource", "resources", multiple=True, metavar="NAME=N", callback=amounts,
-              help="A resource to offer, such as cpus, memory_mb or gpus; overrides the "
-              "detected amount. May be repeated.")  # fmt: skip
+              help="A resource to offer, such as cpus=8, memory=32GiB or gpus=1; "
+              "overrides the detected amount. May be repeated.")  # fmt: skip
 @click.option("--data", required=True, metavar="DIR",
               help="Data directory for the worker's ID, unsent results, logs and workspaces. "
               "The --keep-… options limit its logs and caches.",

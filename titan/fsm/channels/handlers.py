@@ -93,7 +93,7 @@ def _why_not(state: State, cmd: SetChannel, known: Channel | None) -> Rejected |
         return Rejected("invalid", str(error))
     if known is None and len(state.channels) >= CHANNELS_MAX:
         return Rejected(
-            "limit", msg("a cluster can have at most {} channels; remove some", CHANNELS_MAX)
+            "limit", msg("a cluster can have at most {} channels; delete some", CHANNELS_MAX)
         )
     return None
 

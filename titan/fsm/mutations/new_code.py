@@ -1,6 +1,6 @@
 """`UseCode`: replace a run's project, and the declarations that its pipeline file has changed.
 
-Only the fields that differ from the previous declaration are applied, so edits such as `titan set` survive.
+Only the fields that differ from the previous declaration are applied, so edits by `titan jobs set` survive.
 Finished jobs keep their results and take the new declaration for a later rerun.
 `titan/fsm/inputs/code.py` decides which code each attempt gets.
 """

@@ -64,7 +64,7 @@ def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:
         return Rejected("invalid", problem)
     if len(state.namespaces) >= NAMESPACES_MAX:
         why = msg(
-            "there are {} namespaces; delete one with `titan namespaces remove`", NAMESPACES_MAX
+            "there are {} namespaces; delete one with `titan namespaces delete`", NAMESPACES_MAX
         )
         return Rejected("too_large", why)
     return None

@@ -136,7 +136,7 @@ def _problem(spec: JobSpec, *, version: int) -> str:
     if spec.trigger not in TRIGGERS:
         return msg("unknown trigger '{}'", spec.trigger[:100])
     if not spec.requirement or "" in spec.requirement:
-        return msg("requirement must name at least one capability")
+        return msg("worker_tags must name at least one tag")
     if not 0 <= spec.retries <= limits.RETRIES_MAX:
         return msg("retries must be 0 to {}", limits.RETRIES_MAX)
     if spec.resources and ("" in spec.resources or min(spec.resources.values()) < 0):

@@ -109,6 +109,7 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     if cmd.source_file:
         run.source_file = source_file_of(state, cmd.source_file)
     run.no_cache = cmd.no_cache
+    run.is_command = cmd.is_command and state.version >= Since.COMMAND_RUNS
     if cmd.rerun_of and state.version >= Since.RERUN_ORIGIN:
         run.rerun_of = RunId(cmd.rerun_of[:NAME_CHARS_MAX])
         if (original := state.runs.get(run.rerun_of)) is not None:

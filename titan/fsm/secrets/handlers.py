@@ -48,7 +48,7 @@ def _why_not(cmd: KeepSecret, *, is_new: bool, count: int) -> Rejected | None:
         return Rejected("too_large", msg("a secret can have at most {} bytes", SECRET_BYTES_MAX))
     if is_new and count >= SECRETS_MAX:
         return Rejected(
-            "limit", msg("a cluster can have at most {} secrets; remove some", SECRETS_MAX)
+            "limit", msg("a cluster can have at most {} secrets; delete some", SECRETS_MAX)
         )
     allowed = cmd.allowed or ()
     if len(allowed) > SECRET_PATTERNS_MAX:

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from titan.fsm.jobs.ranks import total_demand
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State
 from titan.fsm.state.sharing import Team
-from titan.spec.messages import msg
+from titan.spec import portable
+from titan.spec.messages import SIZES, msg, quantity, resource_name
 from titan.spec.sharing import counted, written_amounts
 
 
@@ -48,6 +49,10 @@ def why_not(state: State, run: Run, job: Job) -> str:
     if team is None or not name:
         return ""
     amounts = team.quota[name], team.used.get(name, 0), counted(demand.resources)[name]
+    if name in SIZES and not portable.is_legacy():
+        quota, taken, wanted = (quantity(n, name) for n in amounts)
+        has = f"{run.namespace} is using {taken} of its {quota}"
+        return f"it needs {wanted} of {resource_name(name)}, and {has}"
     (unit, most), (_, used), (_, needed) = (written_amounts({name: n}).popitem() for n in amounts)
     if needed > most:
         return f"it needs {needed} {unit}, and the quota of {run.namespace} is {most}"

@@ -20,7 +20,9 @@ def set_team(state: State, cmd: SetTeam, _: Stamp) -> Outcome:
     if problem := _why_not(cmd):
         return Rejected("invalid", problem)
     if cmd.name not in state.teams and len(state.teams) >= limits.TEAMS_MAX:
-        return Rejected("limit", f"there are {limits.TEAMS_MAX} teams; remove some")
+        return Rejected(
+            "limit", msg("{} namespaces have a share or quota; reset some", limits.TEAMS_MAX)
+        )
     team = state.teams.setdefault(cmd.name, Team())
     if cmd.share is not None:
         team.share = cmd.share

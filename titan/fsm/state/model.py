@@ -219,6 +219,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     rerun_of: Since7[RunId] = RunId("")  # the run whose submission it repeats
     saved_rules: Since8[int] = 0  # those of its saved pipeline: see `pipelines/rules.py`
     description: Since8[str] = ""  # of its pipeline
+    is_command: Since8[bool] = False  # see `RunView`
 
 
 class Attempt(msgspec.Struct, kw_only=True):

@@ -21,7 +21,7 @@ def why_not_expand(state: State, namespace: str, *, size: int) -> Rejected | Non
             return Rejected(
                 "too_large",
                 f"another {format_size(size)} would exceed the memory budget of {subject_of(name)}; "
-                "`titan storage` shows what uses it",
+                "`titan cluster storage` shows what uses it",
             )
     return None
 

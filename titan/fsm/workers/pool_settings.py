@@ -88,7 +88,7 @@ def _wrong_sizes(cmd: SetPool) -> str:
         )
     for tag in cmd.capabilities:
         if not tag or "," in tag or tag != tag.strip() or len(tag) > NAME_CHARS_MAX:
-            return f"{quoted(tag)} is not a capability tag"
+            return msg("{} is not a valid tag", quoted(tag))
     return ""
 
 

@@ -35,7 +35,7 @@ from titan.sched.workers import filters
 from titan.sched.workers.fleet import pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
 from titan.spec.foreign_words import own_resource
-from titan.spec.messages import amount_of
+from titan.spec.messages import amount_of, quantity, resource_name
 
 _FILTERS = ("", "slots", "room", "closed", "size", "policy", "tags")  # closest match first
 
@@ -282,8 +282,8 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
     if pinned is not None:
         lacks = filters.lacks_room(pinned, need) or filters.lacks_slots(pinned, need)
         if lacks:
-            text = f"it has affinity to worker {pinned.id}, which ran its parent and has no {lacks} free"
-            return Binding("affinity", text)
+            text = f"it has affinity to worker {pinned.id}, which ran its parent"
+            return Binding("affinity", f"{text} and has no {resource_name(lacks)} free")
         return _behind(ahead)
     loads = _loads(planner)
     if need.nodes > 1:
@@ -360,7 +360,8 @@ def _too_small(capable: list[WorkerLoad], need: Need) -> Binding:
     name = filters.too_small(capable[0], need)
     amount = need.slots if name == "slots" else dict(need.others)[name]
     offers = [load.slots if name == "slots" else load.totals.get(name, 0) for load in capable]
-    text = f"it needs {amount_of(amount, name)}; the largest capable worker has {max(offers)}"
+    most = quantity(max(offers), name)
+    text = f"it needs {amount_of(amount, name)}; the largest capable worker has {most}"
     if not any(offers) and (hint := own_resource(name)):
         text += f" ({hint})"
     return Binding("size", text)
@@ -384,7 +385,7 @@ def _taken(usable: list[WorkerLoad], need: Need) -> Binding:
     if name == "attempts":
         return Binding("attempts", f"worker {usable[0].id} is at its attempt limit")
     amount = dict(need.others)[name]
-    best = max(load.free_of(name) for load in usable)
+    best = quantity(max(load.free_of(name) for load in usable), name)
     text = f"it needs {amount_of(amount, name)}; the most that is free on one worker is {best}"
     return Binding("resources", text)
 
@@ -425,14 +426,17 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
     wanted = need.slots if code == "slots" else dict(need.others)[code]
     total = load.slots if code == "slots" else load.totals.get(code, 0)
     if refusal.filter == "size":
-        return f"has {amount_of(total, code)}, {wanted} needed"
+        return f"has {amount_of(total, code)}, {quantity(wanted, code)} needed"
     free = max(0, load.slots - load.used) if code == "slots" else load.free_of(code)
-    return f"has {free} of {total} {code} free, {wanted} needed"
+    has = f"{quantity(free, code)} of {quantity(total, code)} {resource_name(code)}"
+    return f"has {has} free, {quantity(wanted, code)} needed"
 
 
 def _lenders_text(load: WorkerLoad, need: Need) -> str:
     kept = filters.kept_by_lenders(load, need)
-    how = "the maximum" if kept == "processes" else f"whose {kept} this job cannot use"
+    how = (
+        "the maximum" if kept == "processes" else f"whose {resource_name(kept)} this job cannot use"
+    )
     return f"holds {load.lenders} waiting task(s), {how}; suspend_after() would release them"
 
 
@@ -456,7 +460,8 @@ def _pools(state: State, need: Need, standings: Mapping[str, Standing]) -> tuple
             found.append(PoolVerdict(name, False, lack, time_limits.pool_time(pool, need)))
         elif lack:
             is_tag = lack in need.requirement
-            text = f"its workers {'do not offer' if is_tag else 'have too little'} {lack}"
+            text = f"its workers do not offer {lack}"
+            text = text if is_tag else f"its workers have too little {resource_name(lack)}"
             found.append(PoolVerdict(name, False, "lacks", text))
         elif standing is None:
             found.append(PoolVerdict(name, True, "unknown", "it can serve the job"))

@@ -20,7 +20,7 @@ _ONE_JOB: Final = "Titan submits and tracks one batch job for each worker"
 _RESERVED: Final = {
     "--time": "use the pool's --time-limit",
     "--cpus-per-task": "use the pool's --slots or --resource cpus=N",
-    "--mem": "use the pool's --resource memory_mb=N",
+    "--mem": "use the pool's --resource memory=SIZE",
     "--output": "use --option log_dir=DIR",
     "--error": "use --option log_dir=DIR",
     **dict.fromkeys(
