@@ -1,38 +1,88 @@
 """Arguments and results arrive as they do in a process pool, whatever their size, or are refused.
 
 The reference is a pickle round trip of all arguments together. Titan's side is the client's encoding and
-the function process's decoding, without the cluster between them, which only carries the bytes.
+the function process's decoding, without the cluster between them, which only carries the bytes. A
+sample also goes through a cluster. `TITAN_EXAMPLES=N`, as in `make fuzz`, makes all of it longer.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import datetime
+import enum
 import importlib
+import operator
+import os
 import pickle
+import random
+import sys
 import tempfile
+import time
 from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
-from hypothesis import given
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as st_np
+from hypothesis.extra import pandas as st_pd
 
+from titan.api.commands import VERSION
+from titan.calls import arrival
+from titan.calls.values import noted_result
 from titan.exec.functions.codec import CallFailed, Functions, Target
 from titan.exec.functions.protocol import CallOrder
-from titan.ids import Digest
+from titan.integrations.futures import TitanExecutor
 from titan.limits import (
     CALL_BLOB_BYTES_MIN,
+    CALL_BLOBS_MAX,
+    CALL_MAPPED_BYTES_MIN,
+    CALL_NOTES_BYTES_MAX,
     CALL_VALUE_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    OUTPUT_NOTES_BYTES_MAX,
 )
-from titan.sdk import Pipeline, TitanClient, ValueRef, task
+from titan.sdk import OpenRun, Pipeline, TitanClient, ValueRef, task
 from titan.sdk.values import _serialized
+from titan.spec.call_marks import NOT_NOTED
+from titan.spec.fast_paths import WORKER_7
 
+IS_LONG = "TITAN_EXAMPLES" in os.environ
 RECEIVED: list[Any] = []
+
+
+class Tags(list): ...
+
+
+class Email(str):
+    __slots__ = ()
+
+
+class Folded(dict):
+    def __getitem__(self, key: Any) -> Any:
+        return super().__getitem__(key.lower() if isinstance(key, str) else key)
+
+
+class Weights(list):
+    def __init__(self, items: list[int], unit: str) -> None:
+        super().__init__(items)
+        self.unit = unit
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+
+
+@dataclasses.dataclass
+class Point:
+    x: float
+    tags: list[str]
 
 
 def receive(*args):
@@ -56,10 +106,9 @@ class Trip:
         self.stored: dict[str, bytes] = {}
 
     def put(self, value: Any) -> ValueRef[Any]:
-        content, is_exact = _serialized(value, self.serializer)
-        digest = Digest(content.sha256())
-        self.stored[digest] = bytes(content)
-        return ValueRef(digest, len(content), is_pickled=bool(self.serializer), is_exact=is_exact)
+        content, stored = _serialized(value, self.serializer)
+        self.stored[stored.digest] = bytes(content)
+        return stored
 
     def arguments(self, args: Any, function: Any = receive) -> list[Any]:
         self.graph.add(task(serializer=self.serializer)(function), args, {})
@@ -79,10 +128,11 @@ class Trip:
             Functions(folder).call(Target(function, "f"), order)
         return list(RECEIVED)
 
-    def result(self, value: Any) -> Any:
+    def result(self, value: Any, hint: Any = None) -> Any:
         def function():
             return value
 
+        function.__annotations__ = {} if hint is None else {"return": hint}
         made = Functions("").call(Target(function, "f"), order_of(self.serializer))
         return task(function).typed_result(bytearray(bytes(made.data)), made.notes)
 
@@ -152,20 +202,166 @@ def test_equal_values_that_were_put_are_two_objects_and_one_blob(serializer: str
 
 DTYPES = st_np.boolean_dtypes() | st_np.integer_dtypes() | st_np.floating_dtypes()
 NUMBERS = st_np.arrays(DTYPES, ()).map(lambda array: array[()])
-KEYS = st.text("ab", max_size=2) | st.integers() | st.integers(0, 9).map(np.int16)
-COMMON = st.recursive(
-    NUMBERS | st_np.arrays(DTYPES, ()) | LEAVES | st.datetimes() | st.sets(KEYS, max_size=3),
-    lambda parts: st.one_of(
+WORDS = st.text("ab", max_size=2)
+KEYS = WORDS | st.integers() | st.integers(0, 9).map(np.int16) | WORDS.map(Email)
+ARRAYS = st_np.arrays(DTYPES, st_np.array_shapes(min_dims=0, max_dims=2, min_side=0, max_side=2))
+
+
+def containers(parts: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
+    mappings = st.sampled_from((dict, OrderedDict, Folded, partial(defaultdict, list)))
+    return st.one_of(
         parts.map(lambda one: [one, (one,)]),
+        st.lists(parts, max_size=2).map(Tags),
         st.lists(KEYS, max_size=3).map(Counter),
-        st.dictionaries(KEYS, parts, max_size=2).map(OrderedDict),
-        st.dictionaries(KEYS, parts, max_size=2).map(lambda items: defaultdict(list, items)),
-    ),
+        st.builds(operator.call, mappings, st.dictionaries(KEYS, parts, max_size=2)),
+    )
+
+
+COMMON = st.recursive(
+    NUMBERS | ARRAYS | LEAVES | st.datetimes() | KEYS | st.sets(KEYS, max_size=3),
+    containers,
     max_leaves=4,
 )
 
 
-class Tags(list): ...
+def outcomes(value: Any) -> list[Any]:
+    """As an argument, a result and a stored value: "same", "changed", or the text of the refusal."""
+    trip, found = Trip(""), []
+    for carry in (trip.arguments, trip.result, lambda it: trip.arguments([trip.put(it)])[0]):
+        try:
+            found.append("same" if described(carry(value)) == expected(value) else "changed")
+        except (TypeError, CallFailed) as error:
+            found.append(" ".join([str(error), *getattr(error, "__notes__", ())]))
+    return found
+
+
+@given(COMMON)
+def test_common_values_are_never_changed_or_refused(value: Any) -> None:
+    assert outcomes([value, [value]]) == ["same"] * 3
+
+
+TIMES = st.datetimes(datetime.datetime(1900, 1, 1), datetime.datetime(2200, 1, 1))
+COLUMNS = {
+    "int8": st.integers(-9, 9),
+    "float32": st.floats(width=32),
+    "bool": st.booleans(),
+    "datetime64[ns]": TIMES,
+    "object": WORDS | st.none(),
+}
+NULLABLE = {"int8": "Int8", "float32": "Float32", "bool": "boolean", "object": "string"}
+RESHAPES = (
+    lambda frame: frame,
+    lambda frame: frame.astype(frame.dtypes.map(str).replace(NULLABLE).to_dict()),
+    lambda frame: frame.astype("category"),
+    lambda frame: frame.iloc[::-1, 0],
+    lambda frame: frame.set_index(frame.columns[0], append=True, drop=False),
+    lambda frame: pd.concat([frame, frame], keys=["train", "test"]),
+    lambda frame: pd.concat([frame, frame], keys=["y", "x"], axis=1),
+    lambda frame: frame.set_axis(pd.date_range("2020", periods=len(frame), tz="Europe/Berlin")),
+    lambda frame: frame.assign(bins=pd.cut(range(len(frame)), [-1, 2, 9])),
+)
+
+
+@st.composite
+def tables(draw: st.DrawFn) -> Any:
+    """With more rows than the sample that the conversion compares."""
+    kinds = draw(st.lists(st.sampled_from(list(COLUMNS)), min_size=1, max_size=2))
+    columns = [
+        st_pd.column(f"c{n}", COLUMNS[one], dtype=np.dtype(one)) for n, one in enumerate(kinds)
+    ]
+    index = st_pd.range_indexes(max_size=6) | st_pd.indexes(elements=WORDS, max_size=6)
+    return draw(st.sampled_from(RESHAPES))(draw(st_pd.data_frames(columns, index=index)))
+
+
+def test_tables_are_unchanged_and_seldom_refused() -> None:
+    counts: Counter[bool] = Counter()
+
+    @settings(max_examples=settings().max_examples // 2)
+    @given(tables())
+    def check(table: Any) -> None:
+        for outcome in outcomes([table]):
+            assert outcome == "same" or "serializer='pickle'" in outcome
+            counts[outcome == "same"] += 1
+
+    check()
+    assert counts[False] <= counts.total() // 10
+
+
+def annotated_containers(pairs: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
+    """Each is an annotation and a value that it accepts."""
+    return st.one_of(
+        pairs.map(lambda it: (list[it[0]], [it[1], it[1]])),
+        pairs.map(lambda it: (list[it[0]], Tags([it[1]]))),
+        pairs.map(lambda it: (Sequence[it[0]], (it[1],))),
+        pairs.map(lambda it: (tuple[it[0], int], (it[1], 1))),
+        *(
+            pairs.map(lambda it, kind=kind, hint=hint: (hint[str, it[0]], kind(a=it[1])))
+            for kind in (dict, OrderedDict, Folded)
+            for hint in (dict, Mapping)
+        ),
+    )
+
+
+ANNOTATED = st.recursive(
+    st.one_of(
+        st.tuples(st.sampled_from((Any, object)), COMMON),
+        st.tuples(st.sampled_from((float, float | None)), st.floats() | st.floats().map(np.float64)),
+        st.tuples(st.sampled_from((str, str | int)), WORDS | WORDS.map(Email)),
+        st.tuples(st.just(Email), WORDS.map(Email)),
+        st.tuples(st.just(Level), st.sampled_from(Level)),
+        st.tuples(st.just(np.ndarray), ARRAYS),
+        st.tuples(st.just(datetime.datetime), TIMES | TIMES.map(pd.Timestamp)),
+        st.tuples(st.sampled_from((dict, dict[str, int], Counter[str])), WORDS.map(Counter)),
+        st.tuples(st.just(Point), st.builds(Point, st.floats().map(np.float64), WORDS.map(Tags))),
+    ),
+    annotated_containers,
+    max_leaves=3,
+)  # fmt: skip
+
+
+def taking(hint: Any) -> Any:
+    function = FunctionType(receive.__code__, globals())
+    function.__annotations__ = {"args": hint}
+    return function
+
+
+@given(ANNOTATED)
+def test_an_annotation_that_accepts_a_value_leaves_it_as_it_is(pair: tuple[Any, Any]) -> None:
+    (hint, value), trip = pair, Trip("")
+    assert described(trip.arguments([value], taking(hint))[0]) == expected(value)
+    assert described(trip.arguments([trip.put(value)], taking(hint))[0]) == expected(value)
+    assert described(trip.result(value, hint)) == expected(value)
+
+
+@pytest.mark.parametrize(
+    "size", [CALL_BLOB_BYTES_MIN, CALL_VALUE_BYTES_MAX, OUTPUT_BYTES_MAX, CALL_MAPPED_BYTES_MIN]
+)
+def test_values_are_the_same_on_both_sides_of_a_size_limit(size: int) -> None:
+    words = Counter("aab")
+    large = "x" * (CALL_VALUE_BYTES_MAX if size == CALL_BLOB_BYTES_MIN else 0)
+    for padding in range(size - 48, size + 1, 1 if IS_LONG else 6):
+        assert outcomes([[words, "x" * padding], words, large]) == ["same"] * 3, padding
+    for padding in (size - 400, size):
+        array = np.zeros(padding, "u1")
+        assert outcomes([array, [array, words], large]) == ["same"] * 3, padding
+
+
+@pytest.mark.parametrize("count", [CALL_BLOBS_MAX - 2, CALL_BLOBS_MAX + 2])
+@pytest.mark.parametrize("serializer", ["", "pickle"])
+def test_arguments_share_objects_however_many_blobs_they_need(serializer: str, count: int) -> None:
+    words = Counter("aab")
+    args = [[words, "x" * CALL_VALUE_BYTES_MAX + str(n)] for n in range(count)]
+    assert described(Trip(serializer).arguments(args)) == expected(args)
+
+
+@pytest.mark.parametrize("size", [CALL_NOTES_BYTES_MAX, OUTPUT_NOTES_BYTES_MAX])
+def test_values_are_the_same_on_both_sides_of_a_limit_of_notes(size: int) -> None:
+    def zone_with_a_name_of(count: int) -> datetime.timezone:
+        return datetime.timezone(datetime.timedelta(0), random.Random(0).randbytes(count).hex())
+
+    for count in (size // 2, size):  # of bytes that cannot be compressed
+        value = [datetime.datetime(2027, 1, 1, tzinfo=zone_with_a_name_of(count)), Counter("a")]
+        assert outcomes(value) == ["same"] * 3
 
 
 AWKWARD = {
@@ -178,35 +374,86 @@ AWKWARD = {
     "row": pd.DataFrame({"a": [1]}, index=pd.date_range("2020", periods=1)).iloc[0],
     "levels": pd.concat([pd.Series([1, 2])] * 3, keys=["train", "valid", "test"]),
     "subclass": Tags([1]),
+    "subclass with attributes": Weights([1], unit="kg"),
     "object": SimpleNamespace(a=1),
 }
-
-
-@given(COMMON)
-def test_common_values_are_never_changed_or_refused(value: Any) -> None:
-    args, trip = [value, [value]], Trip("")
-    assert described(Trip("").arguments(args)) == expected(args)
-    assert described(trip.result(args)) == expected(args)
-    assert described(trip.arguments([trip.put(args)])[0]) == expected(args)
 
 
 def test_awkward_values_are_unchanged_or_refused_with_a_hint() -> None:
     refused: Counter[str] = Counter()
     for name, value in AWKWARD.items():
-        sent = [{"part": value}]
-        for carry in (Trip("").arguments, Trip("").result):
-            try:
-                assert described(carry(sent)) == expected(sent), name
-            except (TypeError, CallFailed) as error:
-                said = " ".join([str(error), *getattr(error, "__notes__", ())])
-                assert "['part']" in said, name
-                assert "serializer='pickle'" in said, name
+        for outcome in outcomes([{"part": value}]):
+            if outcome != "same":
+                assert "['part']" in outcome, name
+                assert "serializer='pickle'" in outcome, name
                 refused[name] += 1
-    assert refused == {"subclass": 2, "object": 2}
+    assert refused == {"subclass with attributes": 3, "object": 3}
+
+
+@pytest.fixture
+def warned(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    arrival._warn.cache_clear()
+    return caplog
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "plain", "warns"),
+    [
+        (int, Level.LOW, 1, False),
+        (float, np.float32(0.5), np.float32(0.5), False),
+        (dict[str, int], defaultdict(lambda: 1, a=2), {"a": 2}, False),
+        (dict[str, float], Folded(a=1), Folded(a=1.0), False),
+        (list[float], Tags([1]), Tags([1.0]), False),
+        (list[int], Weights([1], unit="kg"), [1], True),
+        (tuple, time.gmtime(0), tuple(time.gmtime(0)), False),
+        (Any, defaultdict(lambda: 1, a=2), {"a": 2}, True),
+        (dict[str, Any], {"a": time.gmtime(0)}, {"a": tuple(time.gmtime(0))}, True),
+    ],
+)
+def test_a_subclass_is_converted_as_annotated_or_with_a_warning(
+    hint: Any, value: Any, plain: Any, warns: bool, warned: pytest.LogCaptureFixture
+) -> None:
+    assert described(Trip("").arguments([value], taking(hint))[0]) == described(plain)
+    assert described(Trip("").result(value, hint)) == described(plain)
+    # The caller is warned of the argument and of the result, and the job's log has the latter too.
+    assert ["arrives as" in one for one in warned.messages] == [True] * 3 * warns
+
+
+def test_a_reader_that_lacks_a_class_imports_nothing(
+    monkeypatch: pytest.MonkeyPatch, warned: pytest.LogCaptureFixture
+) -> None:
+    tags, folded = (noted_result([one]) for one in (Tags([1]), Folded(a=1)))
+    monkeypatch.delitem(sys.modules, __name__)
+    assert described(task(receive).typed_result(tags.data, tags.notes)) == described([[1]])
+    assert "Tags arrives as list" in warned.text
+    with pytest.raises(TypeError, match=r"\[0\]: Folded would arrive as dict"):
+        task(receive).typed_result(folded.data, folded.notes)
+
+
+@pytest.mark.parametrize(
+    ("value", "is_new"),
+    [([1], False), (np.zeros(2), False), (Counter("a"), True), (AWKWARD["levels"], True)],
+)
+def test_stored_values_and_results_tell_that_older_workers_would_change_them(
+    value: Any, is_new: bool
+) -> None:
+    trip = Trip("")
+    trip.arguments([trip.put(value)])
+    assert WORKER_7.allows(trip.graph.specs()[0]) != is_new
+    assert bool(noted_result(value).notes) == is_new
+
+
+def test_a_result_of_an_older_worker_comes_with_a_warning(warned: pytest.LogCaptureFixture) -> None:
+    assert task(receive).typed_result(b'{"a":1}', NOT_NOTED) == {"a": 1}
+    assert "a worker of an earlier release" in warned.text
 
 
 ECHO = """
-from titan.sdk import task
+from titan.sdk import TitanClient, step, task
+from titan.sdk.task.context import identity
+
+def same(value):
+    return value
 
 @task(retries=0)
 def echo(value):
@@ -215,21 +462,108 @@ def echo(value):
 @task(retries=0)
 def items(value):
     yield value
+
+@task(retries=0)
+def nested(value):
+    with TitanClient() as client:
+        return client.submit(echo, value).result()
+
+@task(retries=1, retry_backoff_ms=1)
+def replayed(value):
+    is_first = identity().number == 1
+    kept = step("keep", same, value if is_first else None, key="once")
+    assert not is_first
+    return kept
+
+class Weights(list):
+    pass
+
+@task(retries=0)
+def weigh():
+    weights = Weights([1])
+    weights.unit = "kg"
+    return weights
 """
 
 
-@pytest.mark.cluster
-def test_a_cluster_carries_the_notes(shared: Any, tmp_path: Path, monkeypatch: Any) -> None:
+@pytest.fixture
+def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     (tmp_path / "value_echo.py").write_text(ECHO)
     monkeypatch.syspath_prepend(tmp_path)
-    module = importlib.import_module("value_echo")
-    echo, words = module.echo, Counter("aab")
-    value = [words, words, np.float32(0.5)]
+    monkeypatch.chdir(tmp_path)
+    yield importlib.import_module("value_echo")
+    del sys.modules["value_echo"]
+
+
+def through_every_way(client: TitanClient, module: Any, value: Any) -> dict[str, Any]:
+    echo = module.echo
+    with Pipeline("p") as graph:
+        last = echo(echo.options(isolated=True)(value))
+    run = graph.submit(client)
+    with OpenRun("values", client=client) as open_run, TitanExecutor(1, client=client) as executor:
+        return {
+            "pipeline": run.result(last),
+            "job id": run.result(last.id),
+            "map": client.map(echo, [value])[0],
+            "put": client.submit(echo, client.put(value)).result(),
+            "stream": [*client.submit(module.items, value).stream()].pop(),
+            "open run": open_run.submit(echo, value).result(),
+            "nested": client.submit(module.nested, value).result(),
+            "step": client.submit(module.replayed, value).result(),
+            "executor": executor.submit(module.same, value).result(),
+        }
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(7200 if IS_LONG else 300)
+def test_a_cluster_keeps_values_through_every_way_to_submit(shared: Any, module: Any) -> None:
+    words, array = Counter("aab"), np.zeros(CALL_MAPPED_BYTES_MIN, "u1")
+    small = [words, words, np.float32(0.5), module.Weights([1])]
+
+    def check(value: Any) -> None:
+        found = through_every_way(client, module, value)
+        assert [way for way, one in found.items() if described(one) != expected(value)] == []
+
     with TitanClient(shared.addresses) as client:
-        with Pipeline("p") as graph:
-            last = echo(echo.options(isolated=True)(value))
+        check(small)
+        check([small, array, {"again": array}])
+        if IS_LONG:
+            # Workers lack the classes of this module.
+            values = st.recursive(
+                NUMBERS | ARRAYS | LEAVES | tables().filter(lambda it: outcomes([it])[0] == "same"),
+                lambda parts: st.dictionaries(WORDS, parts).map(OrderedDict),
+                max_leaves=4,
+            )
+            few = settings(
+                max_examples=max(3, settings().max_examples // 100),
+                suppress_health_check=list(HealthCheck),
+            )
+            few(given(values.map(lambda one: [one, [one]]))(check))()
+
+
+@pytest.mark.cluster
+def test_no_reader_gets_a_changed_result_without_a_word(
+    shared: Any, module: Any, warned: pytest.LogCaptureFixture
+) -> None:
+    with Pipeline("p") as graph:
+        weights, counts = module.weigh(), module.echo(Counter("aab"))
+    with TitanClient(shared.addresses) as client:
         run = graph.submit(client)
-        found = [run.result(last), *client.map(echo, [value])]
-        found += client.submit(module.items, value).stream()
-        assert run.get_output(last.id) == [{"a": 2, "b": 1}, {"a": 2, "b": 1}, 0.5]
-    assert [described(one) for one in found] == [expected(value)] * 3
+        with pytest.raises(TypeError, match="Weights would arrive as list"):
+            run.result(weights)
+        assert run.result(counts) == run.get_output(counts.id) == {"a": 2, "b": 1}
+        assert warned.messages == []
+        for read in (run.result, run.get_output, client.get_output):
+            arrival._warn.cache_clear()
+            assert read(weights.id) == [1]
+        assert ["Weights would arrive as list" in one for one in warned.messages] == [True] * 3
+
+
+@pytest.mark.cluster
+def test_a_client_warns_once_of_a_cluster_that_carries_no_notes(
+    shared: Any, module: Any, monkeypatch: pytest.MonkeyPatch, warned: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("titan.sdk.values.Since", SimpleNamespace(VALUE_NOTES=VERSION + 1))
+    with TitanClient(shared.addresses) as client:
+        assert [client.submit(module.echo, n).result() for n in range(2)] == [0, 1]
+    assert ["upgrade is finished" in one for one in warned.messages] == [True]

@@ -7,15 +7,18 @@ import os
 import pytest
 
 from tests.sched.world import World, job
-from titan.api.jobs import AssignAttempt
+from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.workers import DescribeWorker
 from titan.fsm.jobs.reasons import Reasons
+from titan.master.leader.dispatch import result_notes
 from titan.sched.why.explain import why
 from titan.sdk import task
 from titan.sdk.graph.pipeline import call_graph
+from titan.spec.call_marks import EMPTY_NOTES, NOT_NOTED
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.fast_paths import OLD_WORKER, WORKER_7
 from titan.spec.model import Call, JobSpec
+from titan.wire.messages import AttemptEnded
 
 
 def join(world, name, *, reads):
@@ -63,6 +66,25 @@ def test_a_job_of_version_8_passes_over_a_worker_of_version_7(monkeypatch):
     assert world.apply(AssignAttempt(run=run, job="new", worker="old")).code == "not_capable"
     describe(world, "old", reads=8)
     assert world.plan() == [("new", "old")]
+
+
+@pytest.mark.parametrize("made_by", [7, 8])
+def test_a_result_with_notes_is_taken_only_by_a_worker_that_reads_them(made_by):
+    world = World()
+    taker = JobSpec(id="taker", call=Call("m", "g", inputs=("maker",)), depends_on=("maker",))
+    run = world.submit(JobSpec(id="maker", call=Call("m", "f")), taker)
+    join(world, "w", reads=made_by)
+    assert world.plan() == [("maker", "w")]
+    attempt = world.live(run, "maker").id
+    ended = AttemptEnded(attempt=attempt, exit_code=0, output=b"{}", output_notes=EMPTY_NOTES)
+    notes = result_notes(world.state, ended, reads=made_by)
+    assert notes == {7: NOT_NOTED, 8: EMPTY_NOTES}[made_by]
+    describe(world, "w", reads=7)
+    world.must(FinishAttempt(attempt=attempt, exit_code=0, output=b"{}", output_notes=notes))
+    if made_by == 8:
+        assert world.plan() == []
+        describe(world, "w", reads=8)
+    assert world.plan() == [("taker", "w")]
 
 
 def test_no_rank_goes_to_an_old_worker():

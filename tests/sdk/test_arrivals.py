@@ -145,6 +145,7 @@ def arrived(called: Task[..., Any], *args: Any) -> list[Any]:
         (by_name, [{"a": (Circle("c", 2), Cube(3))}]),
         (drawn, [Drawing([Square("s"), Circle("c")])]),
         (chosen, [Size.BIG]),
+        (grouped, [collections.defaultdict(int, a=1)]),
         (counted, [collections.Counter("abba"), Circle("c", 2), 1]),
         (mailed, [Email("a@b"), {Level.LOW: Square("s")}]),
         (located, [Path("/a"), datetime.datetime(2027, 1, 1, tzinfo=datetime.UTC), (1, "a")]),
@@ -201,9 +202,7 @@ def test_where_the_annotation_says_nothing_or_plain_data_that_is_what_arrives() 
 
 
 def test_what_arrives_equal_is_not_refused() -> None:
-    with pytest.raises(TypeError, match="Moment would arrive as datetime"):
-        arrived(either, Level.LOW, Moment(2027, 1, 1), Circle("c", 2))
-    moment = datetime.datetime(2027, 1, 1)
+    moment = Moment(2027, 1, 1)
     found = arrived(either, Level.LOW, moment, Circle("c", 2))
     assert found == [Level.LOW, moment, {"name": "c", "r": 2}]
 

@@ -31,8 +31,8 @@ def test_a_pickled_value_needs_a_task_that_chose_pickle() -> None:
 
 
 def test_a_pickling_task_is_not_given_plain_data_in_place_of_an_object() -> None:
-    assert encode_stored({"a": (1, {2}, b"x")})[1]
-    assert not encode_stored([collections.OrderedDict(a=1)])[1]
+    assert encode_stored({"a": (1, {2}, b"x")})[1].is_exact
+    assert not encode_stored([collections.OrderedDict(a=1)])[1].is_exact
     with pytest.raises(TypeError, match="would arrive as plain data"):
         Pipeline("p").add(pickled, (stored(1, is_exact=False),), {})
 

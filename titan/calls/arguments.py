@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
 
-from titan.calls.notes import NO_NOTES, sealed
 from titan.calls.values import encode_argument, encode_call, with_notes
 from titan.limits import (
     CALL_BLOB_BYTES_MIN,
@@ -23,6 +22,7 @@ from titan.limits import (
     CALL_VALUE_BYTES_MAX,
 )
 from titan.spec.call_buffers import Buffers, Serialized
+from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import Large
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def from_values(
             return _fitted(data, blobs)._replace(notes=notes)
         # Empty notes still keep the call off workers that would not look into the container.
         found = _fitted(with_notes(data, notes), blobs)
-        return found._replace(notes=sealed(NO_NOTES), has_arrays=True)
+        return found._replace(notes=EMPTY_NOTES, has_arrays=True)
 
     total = sum(sizes.values())
     if total <= CALL_VALUE_BYTES_MAX:

@@ -50,9 +50,9 @@ def _is_beyond_python(number: Any) -> bool:
     )
 
 
-def is_new(kind: str) -> bool:
-    """Whether release 0.3.0 lacks the format."""
-    return kind in _SINCE_8
+def is_new(value: Any, kind: str) -> bool:
+    """Whether release 0.3.0 lacks the format, or would ignore a part of it."""
+    return kind in _SINCE_8 or (kind in _PANDAS and pandas_tables.has_own_levels(value))
 
 
 def dump(value: Any, kind: str) -> tuple[str, Buffers]:

@@ -2,6 +2,7 @@
 
 Every reader of arguments, results and items goes through `Arrival`, and so does the client when it
 checks an argument. What would arrive as something else raises `TypeError` with the name of the part.
+A subclass that cannot be kept arrives as its base, with a warning, where that is likely to do as well.
 """
 
 from __future__ import annotations
@@ -16,20 +17,22 @@ from typing import Any, Final
 
 import msgspec
 
-from titan.calls import notes
+from titan.calls import notes, subclasses
 from titan.calls.conversion import (
     as_type,
     field_hints,
     hints_of_parts,
     is_accepted,
+    is_asked_for,
     is_loose,
     parts_of_hint,
 )
 from titan.calls.data_classes import fields_of, is_model, is_named_data
-from titan.calls.noted_types import with_type
+from titan.calls.noted_types import MAPPINGS, with_type
 from titan.calls.notes import SINGLE
 from titan.calls.values import decode_argument, decode_result, notes_in
 from titan.spec.call_buffers import Readable
+from titan.spec.call_marks import NOT_NOTED
 
 _COLLECTIONS: Final = frozenset((list, tuple, set, frozenset))
 _MISSING: Final = object()
@@ -45,15 +48,41 @@ def received(data: Readable, sealed: bytes, hint: Any, *, where: str) -> Any:
     return arrived
 
 
-def unchecked(data: Readable, sealed: bytes) -> Any:
-    """For a reader that does not know the task, and so gets the objects of other classes as plain data."""
-    return Arrival().load(data, sealed)[0]
+def unannotated(data: Readable, sealed: bytes, *, where: str) -> Any:
+    """For a reader that does not know the task, and so asks for plain data: it is warned of what
+    `received` refuses."""
+    arrival = Arrival()
+    value, noted = arrival.load(data, sealed)
+    try:
+        arrival.typed(value, None, where=where, classes=[noted.classes])
+    except TypeError as error:
+        _warn(str(error))
+    else:
+        if noted.refusal:
+            _warn(noted.refusal)
+    return value
+
+
+def warn_of_losses(data: Readable, sealed: bytes, *, where: str) -> None:
+    """For a reader of the plain encoding: the warnings of `unannotated`."""
+    noted = notes_in(data, sealed)
+    if noted.classes or noted.refusal:
+        unannotated(data, sealed, where=where)
+
+
+@functools.lru_cache(maxsize=1024)
+def _warn(text: str) -> None:
+    """Once for each text."""
+    import logging
+
+    logging.getLogger(__name__).warning("titan: %s", text)
 
 
 class Arrival:
-    """One object graph: a result, or all arguments of a call."""
+    """One object graph: a result, or all arguments of a call. `imports`: as in `with_type`."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, imports: bool = False) -> None:
+        self._imports = imports
         self.shared: set[int] = set()  # the `id` of each object that occurs more than once
         self._has_types = False
         self._firsts: dict[int, Any] = {}
@@ -65,6 +94,11 @@ class Arrival:
 
     def load(self, data: Readable, sealed: bytes = b"") -> tuple[Any, notes.Notes]:
         """A result or a stored value before annotations, and its notes."""
+        if sealed == NOT_NOTED:
+            _warn(
+                "a worker of an earlier release made a result, in which types like Counter and NumPy "
+                "scalars are plain data; upgrade it, or give the task serializer='pickle'"
+            )
         noted = notes_in(data, sealed)
         return self.restored(decode_result(data), noted.types), noted
 
@@ -79,8 +113,8 @@ class Arrival:
         if node is None:
             return plain
         if type(node) is str:
-            made = with_type(plain, node)
-            if type(plain) is not dict:
+            made = with_type(plain, node, imports=self._imports)
+            if type(plain) is not dict and made is not plain:
                 self._plain[id(made)] = plain, made
             return made
         if node[0] == notes.ITEMS:
@@ -117,11 +151,14 @@ class Arrival:
         else:
             arrived = as_type(value, hint, where=where)
         for tree in filter(None, classes):
+            check = _ClassCheck(hint)
             try:
-                _ClassCheck(hint).check(tree, value, arrived)
+                check.check(tree, value, arrived, hint)
             except _Changed as change:
                 path = f", {change.path}" if change.path else ""
                 raise TypeError(f"{where}{path}: {change}") from None
+            for text in check.warnings:
+                _warn(f"{where}: {text}")
         return arrived
 
     def _without_types(self, value: Any) -> Any:
@@ -133,7 +170,8 @@ class Arrival:
             return value if is_flat else kind(map(self._without_types, value))
         if isinstance(value, dict):
             return {self._without_types(k): self._without_types(v) for k, v in value.items()}
-        return self._plain.get(id(value), (value,))[0]
+        known = self._plain.get(id(value))
+        return value if known is None else self._without_types(known[0])
 
     def _merged(self, made: Any, sent: Any, hint: Any, is_shared: bool) -> Any:
         """`hint` is None unless it may accept more than msgspec makes of it."""
@@ -150,11 +188,21 @@ class Arrival:
             return self._collection(made, sent, hint, is_shared) if is_alike else made
         is_noted = id(sent) in self._plain
         plain = self._plain[id(sent)][0] if is_noted else sent
+        if type(plain) in _COLLECTIONS:
+            return self._subclass(self._merged(made, plain, hint, is_shared), sent, plain)
         # An int that became a float would split the list that holds it from its other uses.
         is_number = kind is float or (is_noted and kind.__module__ == "numpy")
         if kind in (type(plain), type(sent)) or (is_number and (is_noted or is_shared)):
             return made if _differ(made, plain) else sent
         return made
+
+    def _subclass(self, made: Any, sent: Any, plain: Any) -> Any:
+        """A subclass of a list or tuple stays one when its items are converted."""
+        if made is plain:
+            return sent
+        if type(made) is not type(plain):
+            return made
+        return self._once(subclasses.filled(type(sent), made), made, None)
 
     def _once(self, made: Any, sent: Any, content: Hashable) -> Any:
         """What was made of one object in the same way twice is one object again."""
@@ -202,10 +250,13 @@ class Arrival:
         is_own = type(made) in (dict, type(sent))
         if is_own and all(map(operator.is_, parts, (one for pair in sent.items() for one in pair))):
             return sent
-        merged = copy.copy(sent if is_own else made)
-        merged.clear()
-        for key, one in pairs:
-            merged[key] = one
+        if is_own and type(sent) not in (dict, *MAPPINGS):
+            merged = subclasses.filled(type(sent), dict(pairs))
+        else:
+            merged = copy.copy(sent if is_own else made)
+            merged.clear()
+            for key, one in pairs:
+                merged[key] = one
         return self._once(merged, sent, _contents(parts)) if is_shared else merged
 
     def _object(self, made: Any, sent: Any, fields: list[tuple[str, str]], is_shared: bool) -> Any:
@@ -270,44 +321,49 @@ class _ClassCheck:
 
     def __init__(self, hint: Any) -> None:
         self._hint = hint
+        self.warnings: dict[str, None] = {}
 
-    def check(self, node: Any, sent: Any, arrived: Any) -> None:
+    def check(self, node: Any, sent: Any, arrived: Any, hint: Any) -> None:
+        """`hint`: the annotation of this part."""
         if type(node) is str:
-            self._own(node, sent, arrived)
+            self._own(node, sent, arrived, hint)
         elif node[0] == notes.MEMBERS:
             for one in {msgspec.msgpack.encode(one): one for _, one in node[1]}.values():
-                self._some(one, sent, arrived)
+                self._some(one, sent, arrived, hints_of_parts(hint, 1)[0])
         else:
             if node[1] is not None:
-                self._own(node[1], sent, arrived)
-            for (path, one, other), inner in zip(
-                _parts(sent, arrived), notes.each(node[2]), strict=False
+                self._own(node[1], sent, arrived, hint)
+            for (path, one, other, said), inner in zip(
+                _parts(sent, arrived, hint), notes.each(node[2]), strict=False
             ):
                 if inner is not None and other is not _MISSING:
                     try:
-                        self.check(inner, one, other)
+                        self.check(inner, one, other, said)
                     except _Changed as change:
                         change.path = (path if type(path) is str else repr(path)) + change.path
                         raise
             if node[3] is not None:
                 keys = arrived if isinstance(arrived, dict) else sent
+                said = hints_of_parts(hint, 1)[0]
                 for one, other, inner in zip(sent, keys, notes.each(node[3]), strict=False):
                     if inner is not None:
-                        self.check(inner, one, other)
+                        self.check(inner, one, other, said)
 
-    def _some(self, node: Any, sent: Any, arrived: Any) -> None:
+    def _some(self, node: Any, sent: Any, arrived: Any, hint: Any) -> None:
         """One member of a set must be of this class."""
+        if type(node) is str and any(notes.name_of(type(one)) == node[1:] for one in arrived):
+            return None
         changes = []
         for one, other in zip(sent, arrived, strict=False):
             try:
-                return self.check(node, other if type(node) is str else one, other)
+                return self.check(node, other if type(node) is str else one, other, hint)
             except _Changed as change:
                 changes.append(change)
         if changes:
             raise changes[0]
         return None
 
-    def _own(self, text: str, sent: Any, arrived: Any) -> None:
+    def _own(self, text: str, sent: Any, arrived: Any, hint: Any) -> None:
         kind: Any = type(arrived)
         if kind is dict and text[0] == notes.NAMED:
             return
@@ -316,36 +372,49 @@ class _ClassCheck:
             if type(sent) is dict and _has_hooks(kind):
                 _check_fields(sent, arrived)
             return
-        found = f"{name} would arrive as {notes.name_of(kind)}"
-        if text[0] == notes.OTHER:
-            serializer = "cloudpickle" if "<" in name else "pickle"
-            raise _Changed(f"{found}; give the task serializer={serializer!r}")
+        if text[0] != notes.NAMED:
+            self._lost(name, arrived, hint, is_alike=text[0] == notes.ALIKE)
         # A class that has nothing to do with the sender's is the reader's own view of the data.
-        if is_named_data(kind) and not self._names.isdisjoint(text[1:].split(" ")):
+        elif is_named_data(kind) and not self._names.isdisjoint(text[1:].split(" ")):
             raise _Changed(
-                f"{found}; annotate it with the exact class, or give the task serializer='pickle'"
+                f"{name} would arrive as {notes.name_of(kind)}; annotate it with the exact class, or "
+                "give the task serializer='pickle'"
             )
+
+    def _lost(self, name: str, arrived: Any, hint: Any, *, is_alike: bool) -> None:
+        """An object has become its plain value. That is right if the annotation asks for it and it acts
+        the same, and refused if neither holds, unless it is a single value, which is still equal."""
+        kind, is_asked = notes.name_of(type(arrived)), is_asked_for(arrived, hint)
+        advice = f"give the task serializer={'cloudpickle' if '<' in name else 'pickle'!r}"
+        is_whole = is_alike or is_asked or not isinstance(arrived, dict | list | tuple)
+        if not is_whole or name.startswith(f"{kind}("):  # or a `defaultdict` without its factory
+            raise _Changed(f"{name} would arrive as {kind}; {advice}")
+        if not (is_alike and is_asked):
+            self.warnings[f"{name} arrives as {kind}; to keep it, {advice}"] = None
 
     @functools.cached_property
     def _names(self) -> set[str]:
         return {notes.name_of(one) for one in parts_of_hint(self._hint) if isinstance(one, type)}
 
 
-def _parts(sent: Any, arrived: Any) -> Iterator[tuple[Any, Any, Any]]:
-    """Each part with its place, which is an attribute or a list of one key, and what it has become."""
+def _parts(sent: Any, arrived: Any, hint: Any = None) -> Iterator[tuple[Any, Any, Any, Any]]:
+    """Each part with its place, which is an attribute or a list of one key, what it has become, and its
+    annotation."""
     kind: Any = type(arrived)
     if not isinstance(sent, dict):
         if isinstance(sent, list | tuple) and isinstance(arrived, Iterable):
             others = arrived if isinstance(arrived, list | tuple) else sent
-            yield from (([n], *pair) for n, pair in enumerate(zip(sent, others, strict=False)))
+            parts = zip(sent, others, hints_of_parts(hint, len(sent)), strict=False)
+            yield from (([n], *part) for n, part in enumerate(parts))
     elif (fields := fields_of(kind)) is not None:
         names = {key: name for name, key in fields}
         for key, one in sent.items():
             name = names.get(key, "")
-            yield f".{name}", one, getattr(arrived, name, _MISSING)
+            yield f".{name}", one, getattr(arrived, name, _MISSING), field_hints(kind).get(name)
     elif isinstance(arrived, dict):
+        hints = _hints_of_values(hint)
         for (key, one), (_, other) in zip(sent.items(), _aligned(sent, arrived), strict=True):
-            yield [key], one, other
+            yield [key], one, other, hints(key)
 
 
 @functools.lru_cache(maxsize=1024)
@@ -358,7 +427,7 @@ def _has_hooks(kind: Any) -> bool:
 
 
 def _check_fields(sent: dict[Any, Any], arrived: Any) -> None:
-    for path, one, other in _parts(sent, arrived):
+    for path, one, other, _ in _parts(sent, arrived):
         if _is_changed(one, other):
             raise _Changed(
                 f"{notes.name_of(type(arrived))} would change when serialized, because making it "
@@ -372,7 +441,7 @@ def _is_changed(sent: Any, arrived: Any) -> bool:
     if kind is not type(arrived):
         return (sent is None or arrived is None) and arrived is not _MISSING
     if kind in (list, tuple, dict):
-        changes = (_is_changed(one, other) for _, one, other in _parts(sent, arrived))
+        changes = (_is_changed(one, other) for _, one, other, _ in _parts(sent, arrived))
         return len(sent) != len(arrived) or any(changes)
     if kind in _COLLECTIONS:
         return len(sent) != len(arrived)

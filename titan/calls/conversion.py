@@ -119,6 +119,12 @@ def is_accepted(value: Any, hint: Any) -> bool:
     return any(_is_one(value, one, otherwise=False) for one in _members(hint))
 
 
+def is_asked_for(value: Any, hint: Any) -> bool:
+    """`is_accepted` for an annotation that says more than `object` does."""
+    named = [getattr(one, "__supertype__", one) for one in _members(hint) if one is not object]
+    return any(is_accepted(value, one) for one in named)
+
+
 def hints_of_parts(hint: Any, count: int, *, is_mapping: bool = False) -> list[Any]:
     """What an annotation says of each item, or of each value of a mapping."""
     if hint is None:

@@ -1,7 +1,7 @@
 """The types that travel as a plainer value with a note: `Counter`, NumPy scalars, pandas times and others.
 
-This is the whole list. A note is a text that names one of them, so reading it runs no code of the
-sender's. These texts are stored with results: never change one.
+This is the whole list, with the subclasses of `subclasses.py`. A note is a text that names one of them, so
+a client that reads it runs no code of the sender's. These texts are stored with results: never change one.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ import uuid
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, Final
 
+from titan.calls import subclasses
+
+SUBCLASS: Final = "subclass"
 MAPPINGS: Final = (collections.Counter, collections.OrderedDict, collections.defaultdict)
 _FROM_PLAIN: Final[dict[str, Any]] = {
     one.__name__: one for one in (*MAPPINGS[:2], bytearray, PurePosixPath, PureWindowsPath)
@@ -68,8 +71,10 @@ def note_of(value: Any) -> str | None:
     if package == "pandas" and kind.__name__ == "Timestamp":
         zone, exact = _zone_of(value), value.value if value.nanosecond else "-"
         return None if zone is None else f"Timestamp {_unit_of(value)} {exact} {value.fold} {zone}"
-    is_address = package.startswith("pydantic") and hasattr(value, "scheme")
-    return "" if is_address else None
+    if package.startswith("pydantic") and hasattr(value, "scheme"):
+        return ""  # an address
+    name = subclasses.name_to_keep(value)
+    return name and f"{SUBCLASS} {name}"
 
 
 def _unit_of(value: Any) -> str:
@@ -99,9 +104,12 @@ def _zone_of(value: Any) -> str | None:
     return f"pytz:{zone.zone}" if package == "pytz" and hasattr(value, "year") else None
 
 
-def with_type(plain: Any, note: str) -> Any:
-    """The inverse of `note_of`. Raises `TypeError` for a note of a later release."""
+def with_type(plain: Any, note: str, *, imports: bool = False) -> Any:
+    """The inverse of `note_of`. `imports`: whether the module of a subclass may be imported. Raises
+    `TypeError` for a note of a later release."""
     name, _, detail = note.partition(" ")
+    if name == SUBCLASS:
+        return subclasses.kept(plain, detail, imports=imports)
     if name in _FROM_PLAIN:
         return _FROM_PLAIN[name](plain)
     if name == "defaultdict" and detail in _FACTORIES:

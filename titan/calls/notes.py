@@ -21,7 +21,9 @@ import msgspec
 
 from titan.calls import arrays
 from titan.calls.data_classes import fields_of, is_named_data
-from titan.calls.noted_types import note_of, note_of_number
+from titan.calls.noted_types import SUBCLASS, note_of, note_of_number
+from titan.calls.subclasses import acts_as_base
+from titan.spec.call_marks import NOT_NOTED
 from titan.spec.call_values import Large, Ref
 
 ITEMS: Final = 0  # the container's own text, the nodes of its values, and those of its keys
@@ -29,7 +31,8 @@ MEMBERS: Final = 1  # of a set, which has no order: pairs of a member's encoding
 FIRST: Final = 2  # an object that occurs again: its number and its node
 AGAIN: Final = 3  # that number
 # Begin the text of a class. Named data may arrive as plain data; the names of its bases follow.
-NAMED, OTHER = "=", "!"
+# An object of an ALIKE class acts as its plain value does.
+NAMED, ALIKE, OTHER = "=", "~", "!"
 SINGLE: Final = frozenset((type(None), bool, int, float, str, bytes))
 _COMPRESSED: Final = b"\xc1"  # no msgpack begins with it
 _COMPRESS_BYTES_MIN: Final = 128
@@ -60,20 +63,28 @@ def unsealed(data: bytes) -> Any:
 
 def opened(data: bytes) -> Notes:
     """The notes of one value."""
-    return msgspec.convert(unsealed(data), Notes) if data else NO_NOTES
+    return msgspec.convert(unsealed(data), Notes) if data and data != NOT_NOTED else NO_NOTES
 
 
 class Survey:
     """What encoding has found out about a value's need for notes. `beside`: the survey of all arguments."""
 
-    __slots__ = ("has_named", "has_new_format", "has_other", "has_types", "seen", "shared")
+    __slots__ = (
+        "has_kept", "has_named", "has_new_format", "has_other", "has_types", "seen", "shared",
+    )  # fmt: skip
 
     def __init__(self, *, beside: Survey | None = None) -> None:
         self.has_types = self.has_named = self.has_other = False
+        self.has_kept = False  # a subclass, which only the receiver can tell that it has
         self.has_new_format = False  # of an array, which release 0.3.0 cannot read
         # Mutable objects, which are kept so that their ids stay.
         self.seen: dict[int, object] = {} if beside is None else beside.seen
         self.shared: set[int] = set() if beside is None else beside.shared
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the plain encoding has all the value's types."""
+        return not (self.has_types or self.has_named or self.has_other)
 
     def meet(self, value: object) -> None:
         """Take note of a value that is not one of the built-in containers and numbers."""
@@ -83,6 +94,8 @@ class Survey:
             self.has_other = True
         elif note:
             self.has_types = True
+            if note.startswith(SUBCLASS):
+                self.has_kept = self.has_other = True
 
 
 class Elsewhere:
@@ -132,16 +145,18 @@ def _class_text(value: Any) -> Any:
         return value.classes
     if is_named_data(kind):
         return NAMED + " ".join(name_of(one) for one in kind.__mro__ if is_named_data(one))
-    if note_of(value) is not None or kind is Ref or kind is Large or arrays.kind_of(value):
+    note = note_of(value)
+    is_restored = note is not None and not note.startswith(SUBCLASS)
+    if is_restored or kind is Ref or kind is Large or arrays.kind_of(value):
         return None
     if kind is collections.defaultdict:
         factory = getattr(value.default_factory, "__qualname__", "…").rpartition(".")[2]
-        return f"{OTHER}defaultdict({factory})"
+        return f"{ALIKE}defaultdict({factory})"
     if kind.__module__ in ("datetime", "collections") or kind.__name__ == "Timestamp":
         # Its class would arrive, so the text must not be the name of that.
         lost = "a time zone of its own" if hasattr(value, "tzinfo") else "attributes"
         return f"{OTHER}{name_of(kind)} with {lost}"
-    return OTHER + name_of(kind)
+    return (ALIKE if acts_as_base(value) else OTHER) + name_of(kind)
 
 
 def name_of(kind: type) -> str:

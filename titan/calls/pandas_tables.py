@@ -68,6 +68,11 @@ def is_extended(table: Any) -> bool:
     return _EXTENDED in table.schema.metadata
 
 
+def has_own_levels(value: Any) -> bool:
+    """Whether the order of the levels of an axis is stored, which release 0.3.0 ignores."""
+    return any(hasattr(axis, "levels") and _has_own_levels(axis) for axis in value.axes)
+
+
 def _is_kept(column: Any) -> bool:
     import pandas as pd
 

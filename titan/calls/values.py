@@ -28,8 +28,10 @@ from titan.calls import arrays, notes
 from titan.calls.data_classes import fields_of
 from titan.calls.noted_types import note_of_number
 from titan.calls.notes import Notes, Survey
+from titan.calls.subclasses import BASES
 from titan.limits import OUTPUT_BYTES_MAX, OUTPUT_NOTES_BYTES_MAX
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, Serialized, has_prefix, writable
+from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import CannotTravel, Large, Ref
 
 MARK: Final = b"\xc1"  # begins what is not JSON: neither msgpack nor UTF-8 has this byte first
@@ -89,9 +91,10 @@ def noted_result(value: object, *, classes: Any = None) -> Noted:
 
     lowering = _Lowering(survey, attached=[])
     data = _encode(value, "result", lowering, prefix=_PACKED, may_be_json=True, inside=inside)
-    return (
-        Noted(data, inside=sealed) if len(sealed) > OUTPUT_NOTES_BYTES_MAX else Noted(data, sealed)
-    )
+    # Empty notes still keep the calls that take the result off workers of release 0.3.0.
+    if len(sealed) > OUTPUT_NOTES_BYTES_MAX:
+        return Noted(data, EMPTY_NOTES, inside=sealed)
+    return Noted(data, sealed or (EMPTY_NOTES if survey.has_new_format else b""))
 
 
 def serialize_argument(value: object, where: str, *, survey: Survey | None = None) -> Serialized:
@@ -104,12 +107,12 @@ def has_arrays(argument: Serialized) -> bool:
     return isinstance(argument, _Container)
 
 
-def encode_stored(value: object) -> tuple[Buffers, bool]:
-    """A value for `client.put` with its notes, and whether its plain encoding has all its types."""
+def encode_stored(value: object) -> tuple[Buffers, Survey]:
+    """A value for `client.put` with its notes."""
     survey = Survey()
     lowering, inside = _Lowering(survey, attached=[]), lambda: _notes_of(value, survey)
     data = _encode(value, "the value", lowering, prefix=_PACKED, inside=inside)
-    return Buffers(data), not (survey.has_types or survey.has_named or survey.has_other)
+    return Buffers(data), survey
 
 
 def types_of(value: object, *, shared: Container[int] = ()) -> Any:
@@ -119,7 +122,7 @@ def types_of(value: object, *, shared: Container[int] = ()) -> Any:
 
 def _notes_of(value: object, survey: Survey, *, classes: Any = None) -> bytes:
     types = types_of(value, shared=survey.shared) if survey.has_types or survey.shared else None
-    if survey.has_named or survey.has_other:
+    if classes is None and (survey.has_named or survey.has_other):
         classes = notes.classes_of(value)
     return b"" if types is None and classes is None else notes.sealed(Notes(types, classes))
 
@@ -298,7 +301,7 @@ class _Lowering:
             except ValueError as error:
                 raise CannotTravel(value, where, str(error)) from None
             self.attached.append(_Attached(value, kind, data))
-            self.survey.has_new_format |= arrays.is_new(kind)
+            self.survey.has_new_format |= arrays.is_new(value, kind)
             return self._ext(_ATTACHED, str(len(self.attached) - 1))
         self.survey.meet(value)
         return self._converted(value, where, depth)
@@ -332,8 +335,10 @@ class _Lowering:
             }
         if getattr(value, "shape", None) == () and hasattr(getattr(value, "dtype", None), "kind"):
             return self._scalar(value, where, depth)
-        for base in _BASES:
-            if isinstance(value, base):  # a subclass, which the notes restore or have refused
+        if isinstance(value, str) and self.attached is not None:
+            return str.__str__(value)  # its own `__str__` may show something else
+        for base in BASES:
+            if isinstance(value, base):  # a subclass, which the notes restore or have checked
                 return self.lower(base(value), where, depth + 1)
         if isinstance(value, bytearray | memoryview):
             return self.lower(bytes(value), where, depth + 1)
@@ -348,7 +353,6 @@ class _Lowering:
         return self.lower(plain, where, depth + 1)
 
 
-_BASES: Final[tuple[Any, ...]] = (str, int, float, bytes, dict, list, tuple)
 _KEYS: Final = {str, bytes, bool, type(None)}
 _SETS: Final[dict[type, int]] = {set: _SET, frozenset: _FROZENSET}
 _TEXTS: Final[tuple[tuple[type, int, Callable[[Any], str]], ...]] = (
@@ -414,6 +418,12 @@ def notes_in(data: Readable, beside: bytes = b"") -> Notes:
     size = int.from_bytes(data[start : start + _LENGTH_BYTES], "big")
     inside = notes.opened(bytes(data[start + _LENGTH_BYTES : start + _LENGTH_BYTES + size]))
     return msgspec.structs.replace(inside, refusal=noted.refusal)
+
+
+def without_notes(data: bytes) -> bytes:
+    """A result in its plain encoding, which notes in its container have replaced."""
+    is_plain = notes_in(data) is notes.NO_NOTES
+    return data if is_plain else bytes(serialize_result(decode_result(data)))
 
 
 def decode_call(

@@ -537,13 +537,16 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _value(self, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
-        from titan.calls.arrival import unchecked
+        from titan.calls.arrival import unannotated
 
         if view.finding == (UNSENT_FILES,) and not self._has_warned_of_unsent:
             self._has_warned_of_unsent = True
             _log.warning("titan: %s: %s", view.id, view.reason)
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
-        return (job.task.typed_result if isinstance(job, Node) else unchecked)(data, view.notes)
+        if isinstance(job, Node):
+            return job.task.typed_result(data, view.notes)
+        await self._has_notes()  # this client need not have submitted it
+        return unannotated(data, view.notes, where=f"the result of {view.id}")
 
 
 def _last(wanted: dict[str, Any]) -> tuple[JobId, ...]:

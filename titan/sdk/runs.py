@@ -8,7 +8,7 @@ import os
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from msgspec.structs import replace
 
 from titan.api.files import GetOutputs, OutputsView
-from titan.api.jobs import GetOutput
+from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.pipeline_commands import run_command
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.api.submission import addition, split
@@ -368,7 +368,23 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 if any(one.manifest.transient for one in outputs):
                     raise unreadable(view.id) from None
                 raise
-        return None if data is None else plain_value(data)
+        if data is None:
+            return None
+        if data.startswith((b"[", b"{", b"\xc1m")) and await self._has_version(Since.VALUE_NOTES):
+            data = await self._plain_result(query, data)
+        return plain_value(data)
+
+    async def _plain_result(self, query: GetOutput, data: bytes) -> bytes:
+        """The output without notes. Warns if it is a function's result of which a part was lost."""
+        from titan.calls.arrival import warn_of_losses
+        from titan.calls.values import without_notes
+
+        with suppress(NotFound):  # forgotten meanwhile
+            run = RunId(query.run or (await self.get_job(query.job, None)).run)
+            asked = GetResults(run=run, jobs=(JobId(query.job),))
+            for view in await self._read(asked, list[ResultView]):
+                warn_of_losses(data, view.notes, where=f"the result of {view.id}")
+        return without_notes(data)
 
     # --- changing -------------------------------------------------------------------------------
 

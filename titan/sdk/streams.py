@@ -94,12 +94,12 @@ async def items_of(
 
 
 def _plain_item(data: bytes, notes: bytes) -> Any:
-    from titan.calls.arrival import unchecked
+    from titan.calls.arrival import unannotated
     from titan.calls.values import PICKLED
 
     if data.startswith(PICKLED):
         raise UserError("the items are pickled", hint="read them with the call's stream()")
-    return unchecked(data, notes)
+    return unannotated(data, notes, where="an item")
 
 
 async def _early(

@@ -29,7 +29,7 @@ _log = logging.getLogger(__name__)
 class ValuesApi(BlobsApi):
     """Values that a client stores for its calls."""
 
-    _has_warned_of_notes = False
+    _carries_notes = _has_warned_of_notes = False
 
     async def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.
@@ -41,11 +41,9 @@ class ValuesApi(BlobsApi):
         """
         if serializer not in ("", "pickle", "cloudpickle"):
             raise UserError(f"unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"')
-        content, is_exact = await asyncio.to_thread(_serialized, value, serializer)
-        check_size(len(content), "the value")
-        digest = Digest(await asyncio.to_thread(content.sha256))
-        await self._put(digest, len(content), content.open)
-        return ValueRef(digest, len(content), is_pickled=bool(serializer), is_exact=is_exact)
+        content, stored = await asyncio.to_thread(_serialized, value, serializer)
+        await self._put(stored.digest, len(content), content.open)
+        return stored
 
     @functools.cached_property
     def _snapshots(self) -> Snapshots:
@@ -66,19 +64,25 @@ class ValuesApi(BlobsApi):
                     hint="a value that no run uses expires; put it again",
                 )
 
-    async def _readable(self, specs: Sequence[JobSpec]) -> tuple[JobSpec, ...]:
-        """The calls as the cluster can store them: before version 8, without the notes of arguments."""
-        noted = [one.id for one in specs if one.call is not None and one.call.notes]
-        if not noted or await self._has_version(Since.VALUE_NOTES):
-            return tuple(specs)
-        if not self._has_warned_of_notes:
+    async def _has_notes(self) -> bool:
+        """Whether the cluster carries notes. Warns once if not: only a function's process knows whether
+        its result has any."""
+        if not self._carries_notes:
+            self._carries_notes = await self._has_version(Since.VALUE_NOTES)
+        if not self._carries_notes and not self._has_warned_of_notes:
             self._has_warned_of_notes = True
             _log.warning(
-                "titan: until this cluster's upgrade is finished, arguments such as those of %s lose "
-                "types like Counter and NumPy scalars, and shared objects are copied; "
-                "serializer='pickle' keeps them",
-                noted[0],
+                "titan: until this cluster's upgrade is finished, arguments and results lose types "
+                "like Counter and NumPy scalars, and shared objects are copied; "
+                "serializer='pickle' keeps them"
             )
+        return self._carries_notes
+
+    async def _readable(self, specs: Sequence[JobSpec]) -> tuple[JobSpec, ...]:
+        """The calls as the cluster can store them: before version 8, without the notes of arguments."""
+        calls = (one.call for one in specs if one.call is not None)
+        if all(one.serializer for one in calls) or await self._has_notes():
+            return tuple(specs)
         return tuple(
             replace(one, call=replace(one.call, notes=b"")) if one.call is not None else one
             for one in specs
@@ -106,17 +110,24 @@ class ValuesApi(BlobsApi):
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _serialized(value: object, serializer: str) -> tuple[Buffers, bool]:
+def _serialized(value: T, serializer: str) -> tuple[Buffers, ValueRef[T]]:
     from titan.calls import pickles, values
     from titan.spec.call_values import CannotTravel
 
+    is_exact, has_notes = True, False
     if serializer:
         with_code = serializer == "cloudpickle"
-        return pickles.serialize(
-            value, "the value", with_code=with_code, prefix=values.PICKLED
-        ), True
-    try:
-        return values.encode_stored(value)
-    except CannotTravel as error:
-        error.add_note(f"hint: {error.advice('use client.put(value,')})")
-        raise
+        content = pickles.serialize(value, "the value", with_code=with_code, prefix=values.PICKLED)
+    else:
+        try:
+            content, survey = values.encode_stored(value)
+        except CannotTravel as error:
+            error.add_note(f"hint: {error.advice('use client.put(value,')})")
+            raise
+        is_exact = survey.is_exact
+        has_notes = not is_exact or bool(survey.shared) or survey.has_new_format
+    check_size(len(content), "the value")
+    digest, is_pickled = Digest(content.sha256()), bool(serializer)
+    return content, ValueRef(
+        digest, len(content), is_pickled=is_pickled, is_exact=is_exact, has_notes=has_notes
+    )

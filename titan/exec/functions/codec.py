@@ -214,7 +214,7 @@ def _arguments(
 def _plain_arguments(
     order: CallOrder, target: Target, data: Readable, given: list[Readable], blobs: list[Readable]
 ) -> tuple[list[Any], dict[str, Any]]:
-    arrival, referred = Arrival(), list[int]()
+    arrival, referred = Arrival(imports=True), list[int]()
     inputs = [arrival.load(one, order.input_notes.get(n, b"")) for n, one in enumerate(given)]
     stored: list[notes.Notes] = []
 
@@ -288,7 +288,7 @@ def _checked(result: Any, encoded: Noted, returns: Any, name: str) -> Noted:
     """If the annotation would change the result, say so in the log and refuse it to those who apply that.
     The call completes: its plain output is right for conditions and for people."""
     where, arrival = f"the result of {name}", Arrival()
-    data, noted = encoded.data, notes.opened(encoded.notes or encoded.inside)
+    data, noted = encoded.data, notes.opened(encoded.inside or encoded.notes)
     try:
         value = arrival.restored(as_received(data, returns, decode_result), noted.types)
         arrived = arrival.typed(value, returns, where=where, classes=[noted.classes])

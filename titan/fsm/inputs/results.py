@@ -16,6 +16,7 @@ from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, inputs_of
 from titan.fsm.state.records import instance_id
 from titan.fsm.state.watched import read_only
+from titan.fsm.workers.policies import has_notes
 from titan.ids import JobId
 from titan.spec.globs import first_match
 from titan.spec.json_text import decode_json
@@ -82,7 +83,7 @@ def of_job(turn: Turn, run: Run, job: Job) -> bytes:
 
 def with_notes(job: Job) -> object:
     """The output as a function receives it: a `Counter` and an equal dictionary are different inputs."""
-    return (job.output, job.output_notes) if job.output_notes else job.output
+    return (job.output, job.output_notes) if has_notes(job) else job.output
 
 
 def _stands_for(state: State, run: Run, job: Job) -> Sequence[JobId]:

@@ -6,6 +6,7 @@ from typing import Final
 
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, Worker
+from titan.spec.call_marks import NOT_NOTED
 from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
 from titan.spec.worker_policy import JobTraits
 
@@ -15,11 +16,23 @@ _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 def traits_of(run: Run, job: Job) -> JobTraits:
     """Reads the spec, not the demand: any job can require the `sandbox` capability."""
     features, version = job.features, 0
-    if features & Feature.NEEDS_WORKER_8:
+    if features & Feature.NEEDS_WORKER_8 or _takes_notes(run, job):
         version = LATEST_WORKER
     elif features & Feature.NEEDS_WORKER_7 or (run.has_transient and features & _TAKES_INPUTS):
         version = NEW_WORKER
     return JobTraits(run.namespace, bool(features & Feature.ISOLATED), version)
+
+
+def has_notes(job: Job) -> bool:
+    """Whether its result has types or shared objects that its plain output lacks."""
+    return job.output_notes not in (b"", NOT_NOTED)
+
+
+def _takes_notes(run: Run, job: Job) -> bool:
+    """A worker of version 7 would call the function with the plain outputs of its parents."""
+    if not job.features & Feature.TAKES_RESULTS:
+        return False
+    return any(has_notes(run.jobs[one]) for one in job.parents if one in run.jobs)
 
 
 def is_old(worker: Worker) -> bool:

@@ -28,6 +28,7 @@ from titan.master.discovery.routes import services_of
 from titan.master.leader.ranks import order_for_rank
 from titan.master.leader.volumes import folders_for
 from titan.spec import namespaces
+from titan.spec.call_marks import NOT_NOTED
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
 from titan.spec.globs import first_match, needs_of, read_input
 from titan.spec.manifest import Manifest, listed_bytes
@@ -37,7 +38,7 @@ from titan.spec.param_names import variables
 from titan.spec.service import DEFAULT_DRAIN_MS
 from titan.spec.version_gates import Since
 from titan.spec.versions import known_to, newest_part
-from titan.wire.messages import DescribeJob, KillAttempt, RunAttempt
+from titan.wire.messages import AttemptEnded, DescribeJob, KillAttempt, RunAttempt
 
 log = logging.getLogger(__name__)
 
@@ -165,6 +166,17 @@ def _order(
     if attempt.rank or attempt.ranks:
         return order_for_rank(state, attempt, order, reads=reads)
     return order
+
+
+def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:
+    """The notes to keep with a result. That an older worker has made none is noted, for its readers."""
+    if reads >= Since.VALUE_NOTES:
+        return ended.output_notes
+    attempt = state.attempts.get(ended.attempt)
+    if attempt is None or ended.exit_code or not (ended.output or ended.artifacts):
+        return b""
+    call = _decode_spec(state.runs[attempt.run].jobs[attempt.job].spec).call
+    return NOT_NOTED if call is not None and not call.serializer else b""
 
 
 def _has_result(state: State, run: Run, job: Job) -> bool:

@@ -41,7 +41,7 @@ from titan.ids import AttemptId, Digest, WorkerId
 from titan.limits import BUILD_TEXT_CHARS_MAX, DURATION_MS_MAX, RESTART_TIMEOUT_S_MAX
 from titan.master.leader import ranks, transient, volumes
 from titan.master.leader.bundle_archives import BundleArchives, unreadable_bundle
-from titan.master.leader.dispatch import kill_message, run_message
+from titan.master.leader.dispatch import kill_message, result_notes, run_message
 from titan.master.leader.last_inputs import with_last_inputs
 from titan.master.leader.proposer import Answer
 from titan.master.leader.rank_reports import RankReports
@@ -492,7 +492,7 @@ class WorkerSessions:
             memory_mb=message.memory_mb,
             log_bytes=message.log_bytes,
             output=message.output,
-            output_notes=message.output_notes,
+            output_notes=result_notes(self._state, message, reads=session.reads),
             log=message.log,
             log_times=message.log_times,
             artifacts=message.artifacts,

@@ -18,6 +18,7 @@ from titan.sdk.graph.projects import FunctionHome, home_by_value, home_in_module
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
+from titan.spec.call_marks import EMPTY_NOTES
 
 if TYPE_CHECKING:
     from titan.ids import Digest
@@ -58,6 +59,10 @@ class _Placeholders:
             return Large(self.stored.setdefault(given, len(self.stored)))
         self.inputs[given.id] = self._own(given)
         return Ref(self._places.setdefault(given.id, len(self._places)))
+
+    def notes(self) -> bytes:
+        """Empty notes keep a call off workers that would ignore those of its stored values."""
+        return EMPTY_NOTES if self.stored and any(one.has_notes for one in self.stored) else b""
 
     def for_fingerprint(self, given: Node[Any] | ValueRef[Any]) -> object:
         """A position alone would not tell two stored values apart."""
@@ -175,8 +180,8 @@ class Pipeline:
             workspace=task.task_options.get("workspace", False),
             setup=None if task.setup is None else self._setup(task.setup, home=home),
             keep_warm_ms=task.keep_warm_ms,
-            notes=given.notes,
             retry_on=task.retry_on,
+            notes=given.notes or where.notes(),
         )
         spec = task.spec("", call, [parent.id for parent in parents])
         if self._transient and "transient" not in task.task_options:

@@ -320,7 +320,7 @@ class Task(Generic[P, R]):
             whole.has_new_format |= survey.has_new_format
             if sent is value:  # it has no placeholders: what is known now need not fail there
                 self._parameters.check(value, data, place=place, survey=survey)
-            elif survey.has_named or survey.has_other:
+            if survey.has_kept or (sent is not value and (survey.has_named or survey.has_other)):
                 unchecked[place] = notes.classes_of(sent)
             return data
 

@@ -703,6 +703,10 @@ Worker and SDK internals:
   CALL_BLOB_BYTES_MIN: Smallest argument uploaded separately
   CALL_UPLOADS_AT_ONCE: Concurrent argument uploads
   CALL_INPUTS_BYTES_MAX: Upstream results sent with an attempt
+  CALL_INPUT_NOTES_BYTES_MAX: Type information of those results
+  CALL_NOTES_BYTES_MAX: Type information of arguments in a job's declaration; more is stored as a blob
+  OUTPUT_NOTES_BYTES_MAX: Type information of a result in the state; more is stored as a blob
+  CALL_REFUSAL_BYTES_MAX: Explanation of why a result is refused
   CALL_FRAME_BYTES_MAX: Message to or from a function process
   CALL_LOG_SWITCH_S: Wait for the masked log of a call to be finished
   WARM_TASKS_MAX: Tasks whose warm processes the scheduler remembers
