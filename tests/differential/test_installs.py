@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import subprocess
 import sys
 
@@ -107,3 +108,29 @@ async def test_a_secret_reaches_the_build_and_what_it_fetched_no_other_job(share
     for options in ((), ("--env", "UV_OFFLINE=1")):
         code, out, err = await on(shared, project, *options)
         assert (bool(code), out) == (True, ""), err
+
+
+async def test_a_pipeline_in_a_member_gets_the_versions_of_the_roots_lock(shared, tmp_path, url):
+    index = f'[tool.uv]\nindex = [{{url = "{url}/main", default = true}}]\n'
+    job = "{id: a, environment: auto, command: 'ls $VIRTUAL_ENV/lib/*/site-packages'}"
+    files = {"pyproject.toml": f'{index}workspace.members = ["api", "web"]'}
+    files |= {"web/pyproject.toml": 'project = {name = "web", version = "1"}'}
+    files |= {"api/pyproject.toml": MEMBER, "api/here": ""}
+    files |= {"api/p.yaml": f"defaults:\n  env: {{PIP_INDEX_URL: '{url}/main'}}\njobs: [{job}]"}
+    member = write(tmp_path / "project", files) / "api"
+    await locally(member, (uv_program(), "lock", "-P", "sample-lib==1.0"))
+    lock = member.parent / "uv.lock"
+    env = {"TITAN_MASTERS": ",".join(shared.addresses)}
+
+    async def log():
+        code, out, err = await titan("run", "p.yaml", cwd=member, env=env, timeout_s=200)
+        assert code == 0, (out, err)
+        run = re.search(r"\br-\w+", out + err)[0]
+        return "".join((await titan("logs", run, "a", env=env))[1:])
+
+    said = await log()
+    assert re.findall(r"(sample\S+)\.dist-info", said) == ["sample_dev-1.0", "sample_lib-1.0"], said
+    lock.write_text(lock.read_text().replace(".whl", ".whl.gone"))
+    said = await log()
+    assert "sample_lib-2.0.dist-info" in said
+    assert "not used: the workspace's uv.lock" in said

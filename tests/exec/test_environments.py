@@ -74,7 +74,10 @@ async def test_requirements_get_what_pip_installs(
         env = {"PIP_INDEX_URL": wheels.as_uri(), "PIP_EXTRA_INDEX_URL": dead}
         env |= {"PIP_FIND_LINKS": str(wheels), "UV_OFFLINE": "nonsense"}
         master.say(order(1, shell=b"python -m pip freeze", env=env, requirements=("titan_top",)))
-        assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
+        ended = await until(
+            lambda: master.result(1), timeout_s=100, last=lambda: log_text(running, 1)
+        )
+    assert ended.exit_code == 0, log_text(running, 1)
     assert log_text(running, 1).replace("-", "_").endswith("titan_early==1.0a1\ntitan_top==1.0\n")
 
 

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import io
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -214,6 +215,39 @@ async def test_indexes_come_from_pip_conf_unless_the_project_names_one(
     for option, value in (("", 1), (f"--index-url {(tmp_path / 'own').as_uri()}", 2)):
         files.write({"requirements.txt": f"{option}\ntiny\n"})
         assert (await files.run(command, environment=AUTO)).endswith(f"\n{value}\n")
+
+
+async def test_an_extra_index_of_the_site_gives_no_old_version_and_no_stranger(
+    files, start, tmp_path, monkeypatch
+):
+    copied = make_wheel(tmp_path / "main/tiny", "tiny")
+    shutil.copytree(copied.parent, tmp_path / "extra/tiny")
+    make_wheel(tmp_path / "extra/other", "other", code="VALUE = 'private'")
+    make_wheel(tmp_path / "main/other", "other")
+    for name in ("tiny", "other"):
+        make_wheel(tmp_path / "main" / name, name, version="2.0", code="VALUE = 'new'")
+    for folder in tmp_path.glob("[me][ax]*/*"):
+        hashes = {
+            one.name: hashlib.sha256(one.read_bytes()).hexdigest() for one in folder.iterdir()
+        }
+        links = "".join(f'<a href="{one}#sha256={hashes[one]}">{one}</a>' for one in hashes)
+        (folder / "index.html").write_text(links)
+    conf = (
+        f"[global]\nindex-url = file://{tmp_path}/main\nextra-index-url = file://{tmp_path}/extra"
+    )
+    (tmp_path / "pip.conf").write_text(conf)
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
+    (files.folder / "pyproject.toml").unlink()
+    files.worker = await start()
+    files.write({"requirements.txt": "tiny"})
+    log = await files.run("python -c 'import tiny; print(tiny.VALUE)'", environment=AUTO)
+    assert log.endswith("\nnew\n")
+    files.write({"requirements.txt": "tiny\nother"})
+    assert "other==2.0" in (await files.fail(environment=AUTO)).detail
+    how = {"environment": AUTO, "env": {"UV_INDEX_STRATEGY": "first-index"}}
+    assert (await files.run("python -c 'import other; print(other.VALUE)'", **how)).endswith(
+        "private\n"
+    )
 
 
 async def test_a_script_gets_its_inline_dependencies_and_the_build_is_not_its_output(project):

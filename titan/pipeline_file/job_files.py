@@ -58,8 +58,7 @@ class FilesReader:
             for read in listed:
                 self._in_project(read, "requirements_file")
                 self._check_requirements(read)
-            self._check_environments(reads)
-            return {}
+            return self._check_environments(reads)
         for read in reads:
             if environments.wanted(read.attrs.get("environment")):
                 self._blame(read, "environment", "needs the project; remove 'project: false'")
@@ -87,8 +86,11 @@ class FilesReader:
                 if is_run and read.attrs.get("isolation") != "container":
                     read.attrs.setdefault(name, value)
 
-    def _check_environments(self, reads: list[JobRead]) -> None:
-        """Report a missing or invalid declaration once, at the first job that uses it."""
+    def _check_environments(self, reads: list[JobRead]) -> dict[str, Path]:
+        """Report a missing or invalid declaration once, at the first job that uses it.
+
+        Returns the files from above the project that its environments need.
+        """
         users = {
             (
                 wanted,
@@ -102,11 +104,12 @@ class FilesReader:
             and read.attrs.get("type") not in UNATTENDED
         }
         if not users or not self._is_local:
-            return
+            return {}
         from titan.project.environment import find_declaration
-        from titan.project.outside_packages import check_self_contained
+        from titan.project.outside_packages import check_self_contained, lock_above
 
         problems, notes = {}, {}
+        above: dict[str, Path] = {}
         for (wanted, script, lines, has_inputs, is_sandboxed), read in users.items():
             found = None
             try:
@@ -114,6 +117,7 @@ class FilesReader:
                     self._folder, wanted, script=script, is_sandboxed=is_sandboxed
                 )
                 check_self_contained(self._folder, found, wanted=wanted, lines=lines)
+                above |= lock_above(self._folder, folder=found.folder)
                 if found.note:
                     notes[found.note] = read
             except InvalidSpec as error:
@@ -126,6 +130,7 @@ class FilesReader:
         for message, read in notes.items():
             place = read.places.get("environment", read.place)
             self._problems.note(message, field=f"{read.label}.environment", place=place)
+        return above
 
     def _check_requirements(self, read: JobRead) -> None:
         """Find now what the worker would refuse."""

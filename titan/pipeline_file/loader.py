@@ -82,7 +82,7 @@ class LoadedPipeline(NamedTuple):
                 f"{self.path} is a pipe, so it has no project folder",
                 hint="write 'project: false' into the pipeline, or save it as a file",
             )
-        bundle = bundle_project(self.project_dir, split=split)
+        bundle = bundle_project(self.project_dir, beside=self.files, split=split)
         missing = [
             (job, name)
             for job in self.spec.jobs

@@ -26,6 +26,9 @@ Kind = Literal["script", "uv", "poetry", "pdm", "pylock", "pyproject", "requirem
 
 PYPROJECT: Final = "pyproject.toml"
 REQUIREMENTS: Final = "requirements.txt"
+# Where a member that is uploaded alone has the lock file and the settings of its workspace.
+ABOVE: Final = ".titan/workspace"
+LOCK_ABOVE: Final = f"{ABOVE}/uv.lock"
 _LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml", "pdm.lock")
 _CONDA: Final = ("environment.yml", "environment.yaml")
 _UNSUPPORTED: Final = (
@@ -63,12 +66,14 @@ class Declaration:
     pins: str = ""  # a requirements file that is installed together with `pyproject.toml`
     # The workspace's members and the path dependencies, by name. No index may supply these.
     local: Mapping[str, str] = field(default_factory=dict)
+    member: str = ""  # the project's name in `LOCK_ABOVE`, if that applies
     passed_over: tuple[str, ...] = ()  # lock and environment files beside the one that `auto` chose
 
     @property
     def label(self) -> str:
         """For people."""
-        return f"{self.file} and {self.pins}" if self.pins else self.file
+        names = (self.file, self.pins, self.member and "the workspace's uv.lock")
+        return " and ".join(filter(None, names))
 
     @property
     def note(self) -> str:
@@ -293,12 +298,26 @@ class ProjectFiles:
                     _join(folder, one) for one in (*_LOCKS, *_UNSUPPORTED, *_CONDA, REQUIREMENTS)
                 )
                 unused = (one for one in others if self.has(one) and one not in found.files)
-                return replace(found, passed_over=tuple(unused))
+                return replace(found, passed_over=tuple(unused), member=self._member_above(found))
         where = "the project folder" if folder == "." else folder
         raise InvalidSpec(
             f"environment: {where} declares no dependencies",
             hint=f"Titan looks for {', '.join(DECLARING_FILES[:-1])} and a script's inline metadata",
         )
+
+    def _member_above(self, found: Declaration) -> str:
+        """The project's name if it is a member in `LOCK_ABOVE`, whose files are then added."""
+        name = canonical(str(table(found.pyproject, "project").get("name", "")))
+        if found.kind != "pyproject" or not self.has(LOCK_ABOVE):
+            return ""
+        entry = (
+            rf'^name = "{re.escape(name)}"\s+(?:version = .*\s+)?source = {{ (?:editable|virtual) '
+        )
+        if not re.search(entry, self.read(LOCK_ABOVE).decode(errors="replace"), re.MULTILINE):
+            return ""
+        for file in ("uv.lock", "uv.toml", PYPROJECT):
+            self._add(f"{ABOVE}/{file}")
+        return name
 
     def _includes(self, conda: str, pins: str) -> bool:
         """Whether the conda environment installs this requirements file."""

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from titan.errors import InvalidSpec
 from titan.project.environment import (
+    ABOVE,
     PYPROJECT,
     Declaration,
     ProjectFiles,
@@ -45,15 +46,25 @@ def check_self_contained(
     """
     root = root.resolve()
     top, names = needed_above(root, declaration, wanted=wanted, lines=lines)
-    if top == root:
-        return
+    if top == root or not (names or wanted.has("package") or wanted.has("all_packages")):
+        return  # a lock file alone travels with the project: see `lock_above`
     own = declaration.file if declaration.kind == "script" else declaration.folder
     source = os.path.relpath(root / own, top)
     hint = f"submit from {top} with `environment: {source}`"
-    if not names:
-        hint += f"; or name {declaration.file} in `environment` to do without the lock"
-    what = f"the source of {', '.join(names)}" if names else "the workspace's uv.lock"
+    what = f"the source of {', '.join(names)}" if names else "the workspace"
     raise InvalidSpec(f"environment: {what} is outside the uploaded folder", hint=hint)
+
+
+def lock_above(root: Path, *, folder: str = ".") -> dict[str, Path]:
+    """The files to add to the bundle of `root`, if `folder` is a member of a locked workspace above it."""
+    root = root.resolve()
+    if (root / folder / "uv.lock").exists() or not (root / folder / PYPROJECT).is_file():
+        return {}
+    workspace = _workspace_of(root / folder)
+    if workspace is None or workspace.is_relative_to(root) or not (workspace / "uv.lock").is_file():
+        return {}
+    files = (workspace / name for name in ("uv.lock", "uv.toml", PYPROJECT))
+    return {f"{ABOVE}/{file.name}": file for file in files if file.is_file()}
 
 
 def needed_above(
@@ -79,11 +90,12 @@ def needed_above(
 
 def _workspace_above(root: Path, declaration: Declaration) -> Path | None:
     """A project with a lock file of its own does not depend on a workspace above it."""
-    if declaration.kind != "pyproject":
-        return None
-    folder = os.path.relpath(root / declaration.folder, root.anchor)
-    found = ProjectFiles(Path(root.anchor)).workspace_of(folder)
-    return Path(root.anchor, found) if found else None
+    return _workspace_of(root / declaration.folder) if declaration.kind == "pyproject" else None
+
+
+def _workspace_of(folder: Path) -> Path | None:
+    found = ProjectFiles(Path(folder.anchor)).workspace_of(os.path.relpath(folder, folder.anchor))
+    return Path(folder.anchor, found) if found else None
 
 
 def _of_poetry(poetry: Mapping[str, Any]) -> dict[str, Any]:

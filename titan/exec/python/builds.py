@@ -54,6 +54,7 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
     prefixes: tuple[str, ...] = ()  # what its interpreter needs in a sandbox
     projects: dict[str, bool] = {}  # folders that each attempt installs, and whether as editable
     required_uv: str = ""  # the requirement for the uv that installs them
+    note: str = ""  # for the log of every job that uses it
     variables: dict[str, str] = {}  # that conda's activation sets
     paths: tuple[str, ...] = ()  # of a snapshot: see `snapshots.py`
     relocated: tuple[str, ...] = ()

@@ -182,6 +182,8 @@ class Environments:
             target.log.say(declaration.note)
         shared, layer = await self._layer_for(recipe, target, python=base, user=user)
         python.environment, python.layer = shared, layer
+        if shared.contents.note:
+            target.log.say(shared.contents.note)
         if recipe.declaration is None:
             return
         # The project's own code must be importable in the layer.

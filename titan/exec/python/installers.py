@@ -18,7 +18,7 @@ from titan.exec.attempt_errors import NotPrepared
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import below
 from titan.exec.python.builds import Builder
-from titan.project.environment import Declaration, requirement_lines, table
+from titan.project.environment import ABOVE, Declaration, requirement_lines, table
 from titan.spec.secret_forms import forms_of
 
 # The same in pip's and in uv's words. They are for `uv pip`: a lock file names its own indexes.
@@ -179,7 +179,7 @@ def without_editable_git(data: bytes) -> bytes:
 
 def required_uv(declaration: Declaration) -> str:
     """The requirement for uv, if the project has a `required-version`."""
-    for folder in (Path(declaration.file).parent, Path(declaration.folder), Path()):
+    for folder in (Path(declaration.file).parent, Path(declaration.folder), Path(), Path(ABOVE)):
         for name, keys in (("uv.toml", ()), ("pyproject.toml", ("tool", "uv"))):
             with contextlib.suppress(ValueError):
                 document = tomllib.loads(declaration.files.get(str(folder / name), b"").decode())
@@ -196,15 +196,20 @@ def give_to(user: JobUser | None, root: Path) -> None:
         os.chown(root, user.uid, -1)
 
 
+def uv_configs(env: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """The worker's `uv.toml` files, the one that prevails first."""
+    own = f"{env.get('HOME', '')}/.config/uv/uv.toml"
+    for path in (env["UV_CONFIG_FILE"],) if "UV_CONFIG_FILE" in env else (own, "/etc/uv/uv.toml"):
+        with contextlib.suppress(OSError, ValueError):
+            yield tomllib.loads(Path(path).read_text())
+
+
 def mirror_of(env: Mapping[str, str]) -> str:
     """The index that replaces PyPI in uv's or pip's settings; "" without one."""
     found = env.get("UV_DEFAULT_INDEX") or env.get("UV_INDEX_URL") or ""
-    own = f"{env.get('HOME', '')}/.config/uv/uv.toml"
-    for path in (env["UV_CONFIG_FILE"],) if "UV_CONFIG_FILE" in env else (own, "/etc/uv/uv.toml"):
-        with contextlib.suppress(OSError, ValueError, LookupError):
-            config = tomllib.loads(Path(path).read_text())
-            defaults = (one["url"] for one in config.get("index", ()) if one.get("default"))
-            found = found or next(defaults, config.get("index-url", ""))
+    for config in uv_configs(env):
+        defaults = (one.get("url", "") for one in config.get("index", ()) if one.get("default"))
+        found = found or next(defaults, config.get("index-url", ""))
     found = found or env.get("PIP_INDEX_URL", "")
     return "" if "://pypi.org/" in found else found
 

@@ -9,9 +9,12 @@ from typing import Any, Final
 from titan.errors import InvalidSpec
 from titan.exec.python.builds import BuildFailed
 from titan.project.environment import (
+    ABOVE,
+    PYPROJECT,
     Declaration,
     canonical,
     extras_of,
+    groups_of,
     named_in,
     only_groups,
     parse_toml,
@@ -35,6 +38,22 @@ def uv_selection(wanted: EnvironmentSpec) -> list[str]:
         option = f"--{key.replace('_', '-')}"
         words += [f"{option}={name}" for name in wanted.names(key)] if key in NAMING else [option]
     return words
+
+
+def member_selection(declaration: Declaration, wanted: EnvironmentSpec) -> list[str]:
+    """The same for a member whose `pyproject.toml`, with its default groups, uv does not see."""
+    words = [f"--package={declaration.member}", "--no-default-groups"]
+    groups = groups_of(declaration, wanted)
+    if only_groups(wanted):
+        return words + [f"--only-group={name}" for name in groups]
+    words += [f"--group={name}" for name in groups]
+    return words + [f"--extra={name}" for name in extras_of(declaration, wanted)]
+
+
+def overrides_above(declaration: Declaration) -> list[str]:
+    """The `override-dependencies` of the workspace whose member was uploaded alone."""
+    root = _document(declaration, f"{ABOVE}/{PYPROJECT}")
+    return [str(one) for one in table(root, "tool", "uv").get("override-dependencies", ())]
 
 
 def poetry_requirements(declaration: Declaration) -> list[str]:
@@ -82,7 +101,11 @@ def for_mirror(lines: Iterable[str], names: set[str]) -> list[str]:
 
 
 def _lock(declaration: Declaration) -> dict[str, Any]:
+    return _document(declaration, declaration.file)
+
+
+def _document(declaration: Declaration, name: str) -> dict[str, Any]:
     try:
-        return parse_toml(declaration.files[declaration.file], name=declaration.file)
+        return parse_toml(declaration.files.get(name, b""), name=name)
     except InvalidSpec as error:
         raise BuildFailed(str(error)) from None

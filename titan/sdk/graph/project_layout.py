@@ -161,15 +161,20 @@ def packed(
     """The bundle, with `pinned` in place of those files. Raises as `bundle_project`."""
     from titan.project.bundle import bundle_project
 
+    beside: dict[str, Path | bytes] = dict(pinned)
+    if any(os.path.isfile(above / "uv.lock") for above in layout.root.parents):  # noqa: PTH113
+        from titan.project.outside_packages import lock_above
+
+        beside |= lock_above(layout.root)
     if not layout.imports:
-        return bundle_project(layout.root, beside=pinned, split=split, watch=watch).shared()
-    return _pack_with_imports(layout, pinned=pinned, cwd=cwd, watch=watch, split=split).shared()
+        return bundle_project(layout.root, beside=beside, split=split, watch=watch).shared()
+    return _pack_with_imports(layout, pinned=beside, cwd=cwd, watch=watch, split=split).shared()
 
 
 def _pack_with_imports(
     layout: ProjectLayout,
     *,
-    pinned: Mapping[str, bytes],
+    pinned: Mapping[str, Path | bytes],
     cwd: Path,
     watch: ProjectWatch,
     split: bool,

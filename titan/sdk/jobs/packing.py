@@ -88,8 +88,10 @@ def _pack_project(jobs: Sequence[TitanJob], project: Project) -> Packed:
     bundle = project.pack()
     try:
         specs = tuple(job.to_spec(file=_place_in(project, job, bundle)) for job in jobs)
-        if project.folder is not None:
-            _check_environments(specs, project.folder)
+        above = {} if project.folder is None else _check_environments(specs, project.folder)
+        if above and project.is_whole and bundle is not None:
+            bundle.close()
+            bundle = project._replace(beside={**project.beside, **above}).pack()
     except BaseException:
         if bundle is not None:
             bundle.close()
@@ -97,20 +99,23 @@ def _pack_project(jobs: Sequence[TitanJob], project: Project) -> Packed:
     return Packed(specs, bundle, {})
 
 
-def _check_environments(specs: Sequence[JobSpec], folder: Path) -> None:
-    """Refuse what a worker cannot notice. It reports the other mistakes itself."""
+def _check_environments(specs: Sequence[JobSpec], folder: Path) -> dict[str, Path]:
+    """Refuse what a worker cannot notice, and return the files from above that it needs."""
+    above: dict[str, Path] = {}
     users = ((environments.wanted(one.environment), one.file, one.requirements) for one in specs)
     for wanted, script, lines in dict.fromkeys(users):
         if wanted is None:
             continue
         from titan.project.environment import find_declaration
-        from titan.project.outside_packages import check_self_contained
+        from titan.project.outside_packages import check_self_contained, lock_above
 
         try:
             found = find_declaration(folder, wanted, script=script)
         except InvalidSpec:  # the job's inputs may include the declaration
             continue
         check_self_contained(folder, found, wanted=wanted, lines=lines)
+        above |= lock_above(folder, folder=found.folder)
+    return above
 
 
 def _place_in(project: Project, job: TitanJob, bundle: Bundle | None) -> str | None:
