@@ -10,7 +10,7 @@ jobs:
   - id: publish-gate
     type: gate
     depends_on: pack
-    message: Publish what was packed?
+    approval_message: Publish what was packed?
     approval_timeout: 3600
     approvers: {roles: [release]}
     form:

@@ -30,7 +30,7 @@ def main() -> None:
                 ticket["id"],
                 HERE / "work.py",
                 args=[ticket["text"]],
-                requirement=chosen[ticket["id"]],
+                worker_tags=chosen[ticket["id"]],
             )
             for ticket in tickets
         ]

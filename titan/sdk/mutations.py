@@ -126,8 +126,8 @@ class MutationsApi(CodeApi):
     async def set_job(self, run: object, job: str, **fields: Any) -> int:
         """Updates a job that has not started. Returns the run's new revision.
 
-        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
-        (seconds), `args` and `env`.
+        Accepts `worker_tags`, `resources`, `priority`, `depends_on`, `affinity`, `retries`,
+        `timeout`, `args` and `env`.
         """
         return await self.mutate(run, RunEdits().set(job, **fields))
 

@@ -82,7 +82,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
-          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+          `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
         - `labels`: key-value strings that `list_runs` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
         - `description`: what the pipeline does, for people.

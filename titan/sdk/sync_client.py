@@ -829,8 +829,8 @@ class TitanClient(ClientBase):
     def set_job(self, run: object, job: str, **fields: Any) -> int:
         """Updates a job that has not started. Returns the run's new revision.
 
-        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
-        (seconds), `args` and `env`.
+        Accepts `worker_tags`, `resources`, `priority`, `depends_on`, `affinity`, `retries`,
+        `timeout`, `args` and `env`.
         """
         return self._call(self._there().set_job(run, job, **fields))
 
@@ -996,7 +996,7 @@ class TitanClient(ClientBase):
 
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
-          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+          `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
         - `labels`: key-value strings that `list_runs` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
         - `description`: what the pipeline does, for people.

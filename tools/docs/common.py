@@ -95,7 +95,8 @@ def _alternatives(schema: Mapping[str, Any]) -> Iterator[str]:
         yield f"[{name}](#schema-{name})"
     elif "anyOf" in schema:
         for option in schema["anyOf"]:
-            yield from _alternatives(option)
+            if not option.get("deprecated"):
+                yield from _alternatives(option)
     elif "enum" in schema:
         yield code(*("null" if value is None else value for value in schema["enum"]))
     else:

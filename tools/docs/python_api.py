@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Iterator
 
 from titan import sdk, testing
+from titan.sdk.jobs.job import OLDER_NAMES
 from titan.sdk.sync_client import Lock
 from tools.client_nouns import NOUNS, class_name
 from tools.docs.common import required
@@ -31,7 +32,11 @@ def render() -> Iterator[str]:
         if twin := name.startswith("Async") and public.get(name[5:], sdk.TitanClient):
             members = [member for member in members if not hasattr(twin, member)]
         options = f"{{members: {members or 'false'}, inherited_members: {members}}}"
+        if name == "TitanJob":  # its own signature also has the older spellings
+            options = f"{options[:-1]}, merge_init_into_class: false}}"
         yield f"::: {value.__module__}.{name}\n    options: {options}"
+        if name == "TitanJob":
+            yield _job_signature()
         if twin:
             link = f"[`{twin.__name__}`](#{twin.__module__}.{twin.__name__})"
             yield f"For the methods that `{name}` shares with the synchronous API, see {link}."
@@ -39,6 +44,17 @@ def render() -> Iterator[str]:
             for noun in NOUNS:
                 options = f"{{heading: client.{noun}, toc_label: client.{noun}}}"
                 yield f"::: titan.sdk.nouns.sync_verbs.{class_name(noun)}\n    options: {options}"
+
+
+def _job_signature() -> str:
+    given = inspect.signature(sdk.TitanJob).parameters
+    lines = ["id: str", f"file: {given['file'].annotation} = None", "*"]
+    lines += [
+        f"{name}: {one.annotation} = {one.default!r}"
+        for name, one in given.items()
+        if name not in ("id", "file", *OLDER_NAMES.values())
+    ]
+    return "```python\nTitanJob(\n" + "".join(f"    {line},\n" for line in lines) + ")\n```"
 
 
 def _members(value: object) -> list[str]:

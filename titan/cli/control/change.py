@@ -129,7 +129,7 @@ def set_command(
             fields[name] = listed
     if resources:
         fields["resources"] = {
-            name: _number(value, what=name)
+            name: value if name == "memory" and value[-1:].isalpha() else _number(value, what=name)
             for name, value in _pairs(resources, what="--resource").items()
         }
     if env:

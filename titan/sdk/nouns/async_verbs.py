@@ -137,7 +137,7 @@ class AsyncRuns:
 
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
-          `{jobs, depth, wall_s, cpu_s, units, on_limit}`.
+          `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
         - `labels`: key-value strings that `runs.list` can filter by.
         - `notify`: maps events to notification channels, such as `{"failed": "ops"}`.
         - `description`: what the pipeline does, for people.
@@ -410,8 +410,8 @@ class AsyncJobs:
     async def set(self, run: object, job: str, **fields: Any) -> int:
         """Updates a job that has not started. Returns the run's new revision.
 
-        Accepts `requirement`, `resources`, `priority`, `parents`, `affinity`, `retries`, `timeout`
-        (seconds), `args` and `env`.
+        Accepts `worker_tags`, `resources`, `priority`, `depends_on`, `affinity`, `retries`,
+        `timeout`, `args` and `env`.
         """
         return await self._client.set_job(run=run, job=job, **fields)
 

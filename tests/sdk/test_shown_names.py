@@ -1,0 +1,66 @@
+"""The manual, the README and the examples show only the names of docs/reference/conventions.md."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.cli.test_conventions import ROOT
+from tools.client_nouns import NOUNS
+from tools.docs import python_api
+
+SHOWN = ("README.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "examples/**/*.yaml")
+ABOUT_OLDER_NAMES = ("conventions.md", "upgrades.md", "migrating-from-v1.md")
+# The same words as names of MCP tools, fields of JSON output and codes.
+OTHER_MEANINGS = {
+    "docs/agents/mcp.md": {"list_schedules", "list_services", "list_workers", "store_get", "store_put"},
+    "docs/concepts/scheduling.md": {"parents", "capability"},
+    "docs/run/attention.md": {"trigger"},
+    "docs/run/parameters.md": {"trigger"},
+    "docs/workflows/commands.md": {"memory_mb"},
+    "docs/workflows/coordination.md": {"store_cas"},  # of a transaction
+}  # fmt: skip
+FLAT = {
+    flat
+    for verbs in NOUNS.values()
+    for verb, flat in verbs.items()
+    if "_" in flat[1:] and flat != verb
+}
+UNIQUE = (
+    r"retry_backoff(?:_cap)?_ms|memory_mb|output_mb|wall_s|cpu_s|hitl_message|max_wait_seconds"
+    r"|job_type|RUN_PAYLOAD|DEPLOY_PAYLOAD"
+)
+COMMON = "job_id|filename|parents|requirement|capability|trigger"
+HIDDEN = re.compile(
+    rf"\b({UNIQUE})\b|`({COMMON})`|(?:[(,] ?|^ +)({COMMON})=(?!True)"
+    rf"|^[ -]+({COMMON}|script|message): |(?:`|client\.|store\.)({'|'.join(FLAT)})[`(]",
+    re.MULTILINE,
+)
+
+
+def hidden_in(text):
+    return {found[found.lastindex] for found in HIDDEN.finditer(text)}
+
+
+def test_no_page_or_example_has_a_hidden_spelling():
+    paths = [
+        one for pattern in SHOWN for one in ROOT.glob(pattern) if one.name not in ABOUT_OLDER_NAMES
+    ]
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
+    found = {
+        name: hidden_in(text) - OTHER_MEANINGS.get(name, set()) for name, text in texts.items()
+    }
+    assert {name: words for name, words in found.items() if words} == {}
+
+
+@pytest.mark.parametrize("name", ["nouns/sync_verbs.py", "graph/task.py", "jobs/job.py"])
+def test_no_docstring_of_the_reference_has_one(name):
+    text = (ROOT / "titan/sdk" / name).read_text()
+    assert hidden_in("\n".join(re.findall(r'"""(.*?)"""', text, re.DOTALL))) == set()
+
+
+def test_the_reference_shows_the_canonical_arguments_of_a_job():
+    (signature,) = (part for part in python_api.render() if "TitanJob(" in part)
+    assert "retry_backoff:" in signature
+    assert not re.search(rf"\b({UNIQUE}|{COMMON})\b", signature)
