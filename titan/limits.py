@@ -468,6 +468,7 @@ CALL_GROWTH_BYTES_MAX: Final = (
     256 * MIB
 )  # by which a function's process may grow before it is replaced
 CALL_PROCESS_IDLE_S: Final = 60.0  # an idle function process is kept warm so long
+CALL_PROCESS_OUTDATED_S: Final = 0.5  # an active run leaves its processes idle for less
 CALL_PROCESSES_IDLE_MAX: Final = 8  # idle ones of all bundles together; the longest idle goes
 CALL_PROCESSES_WARM_MAX: Final = 64  # the same for tasks with `setup` or `keep_warm`
 CALL_KEEP_WARM_S_MAX: Final = 86_400  # a forgotten model frees its memory within a day

@@ -142,6 +142,7 @@ class FunctionPool(Resource[Execution]):
         self.warm_starts += process.is_warm
         process.serve(execution)
         self._idle.trim()
+        self._idle.retire_outdated(process)
 
     def _watch_folder(self, process: FunctionProcess) -> None:
         process.folder = CallFolder(process.workspace.cwd, events=self._events)

@@ -12,11 +12,14 @@ from collections.abc import Iterable, Mapping
 
 from titan.exec.functions.orders import is_shared, process_env
 from titan.exec.lifecycle.function_process import FunctionProcess
+from titan.exec.workspaces.pool import LIKENESS_MIN
 from titan.limits import (
     CALL_KEEP_WARM_S_MAX,
     CALL_PROCESS_IDLE_S,
+    CALL_PROCESS_OUTDATED_S,
     CALL_PROCESSES_IDLE_MAX,
     CALL_PROCESSES_WARM_MAX,
+    WORKSPACE_SPARE_FILES_MAX,
 )
 from titan.spec import namespaces
 from titan.spec.durations import in_words
@@ -141,6 +144,26 @@ class IdleProcesses:
             idle = [one for one in self._oldest_first() if one.is_warm == warm]
             for process in idle[: max(0, len(idle) - count_max)]:
                 self.retire(process, f"the worker keeps at most {count_max} idle processes")
+
+    def retire_outdated(self, new: FunctionProcess) -> None:
+        """Free the copies of a large project that is being edited, so that the next version needs only
+        its differences written. The version before the new one stays, for runs that still use it."""
+        project, namespace = new.workspace.project, new.order.env.get(namespaces.VARIABLE)
+        if project is None or len(project.items) <= WORKSPACE_SPARE_FILES_MAX:
+            return
+        others = [
+            one
+            for one in self._oldest_first()
+            if not one.is_warm
+            and one.order.bundle != new.order.bundle
+            and one.order.env.get(namespaces.VARIABLE) == namespace
+            and (other := one.workspace.project) is not None
+            and other.likeness(project) >= LIKENESS_MIN
+        ]
+        before_s = time.monotonic() - CALL_PROCESS_OUTDATED_S
+        for process in others:
+            if process.order.bundle != others[-1].order.bundle and process.idle_since_s < before_s:
+                self.retire(process, "its project has been edited twice")
 
     def make_room(
         self, *, free_mb: int, free_shares: Mapping[str, int], spared: FunctionProcess | None

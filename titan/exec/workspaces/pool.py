@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 
 _EMPTY: Final = Digest("")
 _ANYONE: Final = Tenant()
-_LIKENESS_MIN: Final = 0.5  # below it, a copy is worth more to the jobs of its own project
+LIKENESS_MIN: Final = 0.5  # below it, a copy is worth more to the jobs of its own project
 
 
 class WorkspacePool:
@@ -138,7 +138,7 @@ class WorkspacePool:
         while True:
             idle = {one: likeness(one.project, one.copy.tenant) for one in self._free if one.copy}
             best = max(reversed(idle), key=idle.__getitem__, default=None)
-            if best is not None and idle[best] >= _LIKENESS_MIN:
+            if best is not None and idle[best] >= LIKENESS_MIN:
                 self._free.drop(best)
                 try:
                     if best.copy is not None and best.copy.has_changed_idle():
@@ -148,7 +148,7 @@ class WorkspacePool:
                     continue
                 finally:
                     self._remove(best)
-            soon = [one for one, of in self._cleaning.items() if likeness(*of) >= _LIKENESS_MIN]
+            soon = [one for one, of in self._cleaning.items() if likeness(*of) >= LIKENESS_MIN]
             if not soon:
                 return None
             await asyncio.wait(soon, return_when=asyncio.FIRST_COMPLETED)
