@@ -34,10 +34,14 @@ async def test_a_pipelines_name_leads_to_the_next_step(shared: Cluster, tmp_path
         "name: etl\nparameters: {day: mon}\n"
         "jobs: [{id: load, foreach: [a, b, c], command: exit 3, retries: 0}]"
     )
-    for day in ("tue", "wed"):
+    for day, refusal in (("tue", 2), ("wed", 5)):
         assert (await titan("run", str(file), "--param", f"day={day}", env=env))[0] == 1
-    code, _, said = await titan("pause", "etl", env=env)
-    assert (code, "titan pause --pipeline etl" in said, "FAILED" in said) == (5, True, False)
+        code, _, said = await titan("pause", "etl", env=env)
+        assert (code, "titan pause --pipeline etl" in said, "FAILED" in said) == (
+            refusal,
+            True,
+            False,
+        )
     code, _, said = await titan("rerun", "etl", env=env)
     assert (code, re.findall(r"FAILED +[\d-]{10} [\d:]{8} +day=(\w+)", said)) == (5, ["wed", "tue"])
     said = (await titan("why", "etl", env=env))[1]

@@ -14,7 +14,7 @@ from titan.api.pauses import PauseView, how_to_end, how_to_resume, pause_words, 
 from titan.cli import ask, output
 from titan.cli.options import Decorator, client_options
 from titan.cli.targets import complete_run, run_named
-from titan.errors import Conflict, NotFound, UserError
+from titan.errors import UserError
 from titan.ids import is_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.names import Pick
@@ -116,7 +116,7 @@ def _offering_pipeline(typed: str, *, verb: str) -> Iterator[None]:
 
     try:
         yield
-    except (Conflict, NotFound) as error:
+    except UserError as error:
         is_known, is_active = ask.run(look) if typed and not is_run_id(typed) else (False, False)
         if not is_known:
             raise
