@@ -31,7 +31,7 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
       title={`Workers (${workers.size})`}
       actions={
         (workers.size > FILTERED || text !== "") && (
-          <input type="search" className="panel-search" placeholder="name, state, capability" aria-label="Filter workers" value={text} onChange={(event) => setText(event.target.value)} />
+          <input type="search" className="panel-search" placeholder="name, state, tag" aria-label="Filter workers" value={text} onChange={(event) => setText(event.target.value)} />
         )
       }
     >
