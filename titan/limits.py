@@ -60,6 +60,7 @@ REQUIREMENT_CHARS_MAX: Final = 4096  # with a handful of hashes
 YAML_BYTES_MAX: Final = 16 * MIB
 BUNDLE_BYTES_MAX: Final = 256 * MIB  # a project, packed; data sets belong where workers reach them
 BUNDLE_FILES_MAX: Final = 100_000
+GIT_COMMITS_MAX: Final = 10_000  # uploaded for a version from Git: about 4 MB
 BUNDLE_LISTING_BYTES_MAX: Final = 64 * MIB  # names, or times, of a split bundle; held in memory
 BUNDLE_TRANSFERS_AT_ONCE: Final = 16  # parts of one bundle; each has up to 4 MiB
 BUNDLE_ARCHIVES_MAX: Final = 256  # remembered conversions for old workers

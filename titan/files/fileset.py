@@ -45,6 +45,7 @@ from titan.spec.manifest import (
 )
 from titan.spec.problems import did_you_mean
 
+GIT_MARKER: Final = "titan"  # in a `.git` that was uploaded for the version of the project
 _NAMES_MAX: Final = 1000  # looked at for the one that was meant
 _READ_BYTES: Final = 64 * 1024
 Store = Callable[[Digest, Path], Awaitable[None]]
@@ -271,6 +272,8 @@ def _below(
             if not is_copy:
                 astray.append(path)
             continue
+        if source.name == ".git" and os.path.lexists(source / GIT_MARKER):
+            continue  # a download of it would overwrite the user's own repository
         if is_copy and links is not None:
             links.count_copy()
         if path and (stat.S_ISREG(seen.st_mode) or stat.S_ISDIR(seen.st_mode)):

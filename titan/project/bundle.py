@@ -45,6 +45,7 @@ from titan.limits import (
 from titan.project.bundle_entry import Entry, changed, unreadable
 from titan.project.bundle_split import Parts, is_worth_splitting
 from titan.project.git_index import refuse_lfs_pointers
+from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.stat_index import StatIndex, Status
 
@@ -155,6 +156,7 @@ def bundle_project(
     if watch is not None:
         watch.settle()
     refuse_lfs_pointers(root, ((entry.name, entry.size) for entry in found))
+    found += repositories(root, entries, added=[*beside, *links], watch=watch)
     found += (Entry(name, target=target) for name, target in links.items())
     found += (_file_entry(name, source) for name, source in beside.items())
     times = {os.fsencode(one.name): one.mtime_ns for one in found if one.mtime_ns is not None}

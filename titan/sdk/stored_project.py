@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from titan.errors import UserError
 from titan.project import import_roots
 from titan.project.bundle import Bundle, bundle_files, bundle_project
+from titan.project.git_versions import is_in_repository
 
 _GENERATED: Final = ".titan"  # what the client has put beside the project's own files
 EXTERNAL_LIST: Final = f"{_GENERATED}/external"  # the top-level names that `--in` has brought
@@ -41,6 +42,8 @@ class StoredProject(NamedTuple):
                     *os.fsdecode(listing.read() if listing else b"").split("\0"),
                 }
                 for member in tar:
+                    if is_in_repository(member.name) and member.name.split("/")[0] not in external:
+                        continue  # made anew whenever the project is packed
                     if member.issym():
                         links[member.name] = member.linkname
                     elif (content := tar.extractfile(member)) is None:

@@ -52,12 +52,6 @@ _EDITABLE_GIT: Final = re.compile(rb"^(?:-e|--editable)[ =]*(?=git\+)", re.MULTI
 _BUILD_SETTINGS: Final = re.compile(
     r"CC|CXX|C(?:XX|PP)?FLAGS|LDFLAGS|CMAKE_ARGS|UV_TORCH_BACKEND|SETUPTOOLS_SCM_PRETEND_\w+"
 )
-_VERSION_FROM_GIT: Final = re.compile(rb"setuptools[-_]scm|hatch-vcs|flit[-_]scm|\"scm\"|\bpbr\b")
-UNKNOWN_VERSION: Final = "0.0.0"
-_NO_GIT: Final = dict.fromkeys(
-    ("PDM_BUILD_SCM_VERSION", "UV_DYNAMIC_VERSIONING_BYPASS", "POETRY_DYNAMIC_VERSIONING_BYPASS"),
-    UNKNOWN_VERSION,
-)
 _POETRY_RANGE: Final = re.compile(r"([\^~])(?!=) *(\d+)\.(\d+)(\.\d+)?")
 _OPTIONS: Final = ("index-url", "extra-index-url", "find-links", "trusted-host", "no-index", "cert")
 
@@ -131,7 +125,7 @@ def uv_env(builder: Builder, settings: Settings) -> dict[str, str]:
     builder.hidden = forms_of(settings.secret)
     with contextlib.nullcontext() if builder.user is None else builder.user.acting(0):
         configured = as_variables(builder.env)
-    env = {**_NO_GIT, **configured, **builder.env, **settings.variables}
+    env = {**configured, **builder.env, **settings.variables}
     if "PIP_INDEX_URL" in settings.variables:  # the job's index replaces the worker's
         for name in {"UV_DEFAULT_INDEX", "UV_INDEX_URL"} - settings.variables.keys():
             env.pop(name, None)
@@ -274,36 +268,6 @@ def _poetry_range(found: re.Match[str]) -> str:
     sign, major, minor, patch = found.groups("")
     end = f"{int(major) + 1}" if sign == "^" else f"{major}.{int(minor) + 1}"
     return f">={major}.{minor}{patch},<{end}"
-
-
-@contextlib.contextmanager
-def versions_without_git(folders: Iterable[Path]) -> Iterator[list[Path]]:
-    """Let projects build that take their version from Git, whose history is not uploaded.
-
-    Their backends fall back to `PKG-INFO`. A variable would also apply to dependencies built from source.
-    """
-    made = []
-    for folder in folders:
-        texts = (folder / name for name in ("pyproject.toml", "setup.py", "setup.cfg"))
-        if any(path.is_file() and _VERSION_FROM_GIT.search(path.read_bytes()) for path in texts):
-            with contextlib.suppress(FileExistsError), (folder / "PKG-INFO").open("x") as file:
-                file.write(f"Metadata-Version: 1.0\nName: {_name_of(folder)}\n")
-                file.write(f"Version: {UNKNOWN_VERSION}\n")
-                (folder / "PKG-INFO").chmod(0o644)
-                made.append(folder)
-    try:
-        yield made
-    finally:
-        for folder in made:
-            (folder / "PKG-INFO").unlink(missing_ok=True)
-
-
-def _name_of(folder: Path) -> str:
-    with contextlib.suppress(OSError):
-        text = (folder / "pyproject.toml").read_text(errors="replace").partition("[project]")[2]
-        if found := re.search(r"""^name *= *["']([\w.-]+)""", text, re.MULTILINE):
-            return found[1]
-    return "unknown"
 
 
 def as_variables(env: Mapping[str, str]) -> dict[str, str]:

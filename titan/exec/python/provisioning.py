@@ -28,6 +28,7 @@ from titan.exec.python.builds import Builder, BuildFailed, Contents, FatalExit, 
 from titan.exec.python.layers import Layer
 from titan.exec.python.setup_traces import Trace
 from titan.exec.python.toolbox import Toolbox
+from titan.exec.python.versions import Versions
 from titan.exec.python.virtualenvs import FILES, Virtualenv, Virtualenvs
 from titan.exec.warden.helpers import HelperFailed
 from titan.exec.workspaces.workspace import Workspace, refuse_link
@@ -168,6 +169,8 @@ class Provisioner:
         order, cwd, layer = target.order, target.workspace.cwd, target.layer
         assert layer is not None
         folders = environment.contents.projects
+        if note := Versions(cwd, folders, env=self._projects.env).note:
+            target.log.say(note)
         # Most editable installs only add a path, and stay valid while the code changes.
         any_code = _digest(environment.root.name, [_top_names(cwd / name) for name in folders])
         same_bundle = _digest(any_code, order.bundle)
@@ -205,7 +208,7 @@ class Provisioner:
         await undisturbed(target.hand_over)
         before = await undisturbed(snapshots.list_tree, cwd)
         argv = ["pip", "install", "--quiet", "--no-deps"]
-        argv += ["--reinstall", "--python", layer.python, "--prefix", str(stage)]
+        argv += ["--reinstall", "--python", layer.python]
         async with (
             self._running(target, self._projects) as builder,
             self._toolbox.uv(contents.required_uv, project=cwd, builder=builder) as uv,
@@ -214,15 +217,27 @@ class Provisioner:
             env |= {os.fsdecode(name): os.fsdecode(text) for name, text in layer.defaults.items()}
             env["PATH"] = os.fsdecode(layer.path) + env.get("PATH", "")
             argv += installers.index_options(env)
+            failure = "the project could not be installed"
+
+            async def install(*packages: str, prefix: Path) -> None:
+                words = [uv, *argv, "--prefix", str(prefix), *packages]
+                await builder.run(words, env=env, cwd=cwd, how=how, failure=failure)
+
+            async def install_copy(package: Path, prefix: Path) -> None:
+                await undisturbed(target.hand_over)
+                await install("-e", str(package), prefix=prefix)
+
+            versions = Versions(cwd, folders, env=env)
+            await versions.record_those_from_above(
+                stage.with_name("titan-version"), install=install_copy
+            )
+            await undisturbed(target.hand_over)
+            packages = []
             for name, is_editable in folders.items():
-                argv += ["-e", f"./{name}"] if is_editable else [f"./{name}"]
-            with installers.versions_without_git(cwd / name for name in folders) as unversioned:
-                if unversioned:
-                    builder.say(
-                        "Git history is not uploaded, so the project's version is a stand-in"
-                    )
-                failure = "the project could not be installed"
-                await builder.run([uv, *argv], env=env, cwd=cwd, how=how, failure=failure)
+                packages += ["-e", f"./{name}"] if is_editable else [f"./{name}"]
+            with versions.stand_ins() as stand_ins:
+                env = stand_ins | env
+                await install(*packages, prefix=stage)
         changes = await undisturbed(snapshots.changes_in, cwd, before)
         paths = changes.created + changes.modified
         capture = _Capture(

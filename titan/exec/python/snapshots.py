@@ -53,7 +53,8 @@ def changes_in(root: Path, before: Listing) -> Changes:
                     if entry.name != "__pycache__" and _is_copyable(entry):
                         created.append(name)
                 elif _signature(entry) != before[name]:
-                    modified.append(name)
+                    if not f"/{name}".endswith("/.git/index"):  # `git status` refreshes it
+                        modified.append(name)
                 elif not before[name] and entry.name != "__pycache__":
                     waiting.append(entry.path)
     removed = [name for name in left if "__pycache__/" not in name]

@@ -136,6 +136,11 @@ class Virtualenvs:
             await self._join(recipe, log=log)
         return found
 
+    @property
+    def env(self) -> Mapping[str, str]:
+        """The worker's variables for installers."""
+        return self._env
+
     def builder(self, log: Path) -> Builder:
         """What runs the programs of a build."""
         return Builder(self._tools, env=self._env, log=log, timeout_s=self._build_s)

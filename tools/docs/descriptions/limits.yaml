@@ -72,6 +72,7 @@ Files and outputs:
   BUNDLE_BYTES_MAX: Packed project
   BUNDLE_UNPACKED_BYTES_MAX: Unpacked project
   BUNDLE_FILES_MAX: Files per project
+  GIT_COMMITS_MAX: Commits that are uploaded for a version from Git
   BUNDLE_LISTING_BYTES_MAX: Size of a project's list of files
   BUNDLE_TRANSFERS_AT_ONCE: Concurrent transfers of a project's parts
   BUNDLE_ARCHIVES_MAX: Projects that the leader remembers converting for older workers

@@ -1,0 +1,216 @@
+"""The Git repository that travels with a project whose version comes from Git.
+
+Each build backend has its own rules for tags, versions and the files of a package, so none of them is
+imitated. The bundle gets a `.git` in which Git gives the same answers as in the user's: commits, tags, the
+index, and whether the tree is dirty. It has no file contents, remotes, hooks or credentials. The user's
+repository is only read.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from titan.files.fileset import GIT_MARKER
+from titan.limits import GIT_COMMITS_MAX, MIB
+from titan.project.bundle_entry import Entry
+from titan.project.outer_rules import work_tree_of
+
+if TYPE_CHECKING:
+    from titan.project.watch import ProjectWatch
+
+log = logging.getLogger(__name__)
+
+_METADATA: Final = ("pyproject.toml", "setup.py", "setup.cfg")
+_FROM_GIT: Final = re.compile(
+    rb"(?:setuptools|flit)[-_]scm|use_scm_version|hatch[-_]vcs|[\"']scm[\"']|\bpbr\b|dunamai"
+    rb"|(?:dynamic|git|vcs)[-_]versioning|versioningit|versioneer"
+)
+_TIMEOUT_S: Final = 60.0
+_ELSEWHERE: Final = ".titan/changed-elsewhere"  # in the index only: it makes the tree dirty
+_STATE: Final = ("HEAD", "index", "logs/HEAD", "packed-refs", "refs/tags", "shallow", "reftable")
+
+
+def version_settings(folder: Path) -> bytes:
+    """The text of the package's metadata files if its version comes from Git, else empty."""
+    text = b""
+    for path in (folder / name for name in _METADATA):
+        if os.path.isfile(path) and os.access(path, os.R_OK):  # noqa: PTH113 - never raises
+            with path.open("rb") as file:
+                text += file.read(MIB)
+    return text if _FROM_GIT.search(text) else b""
+
+
+def is_in_repository(name: str) -> bool:
+    """Whether this name in a bundle is part of a `.git`, and so no file of the project."""
+    return ".git/" in name and "/.git/" in f"/{name}"
+
+
+def repositories(
+    root: Path, entries: Sequence[Entry], *, added: Collection[str], watch: ProjectWatch | None
+) -> list[Entry]:
+    """The entries of a `.git` for each work tree with such a package. `added` are not the user's."""
+    settings: dict[Path, bytes] = {}
+    folders = {(root / one.name).parent for one in entries if one.name.endswith(_METADATA)}
+    for folder in sorted(folders):
+        if (text := version_settings(folder)) and (top := work_tree_of(folder)) is not None:
+            home = top if top.is_relative_to(root) else root
+            settings[home] = settings.get(home, b"") + text
+    found = []
+    for home, text in settings.items():
+        above = "" if home == root else f"{home.relative_to(root)}/"
+        files = {one.name.removeprefix(above): one for one in entries if one.name.startswith(above)}
+        try:
+            made = _repository(home, files, settings=text, watch=watch)
+        except (OSError, subprocess.SubprocessError) as error:
+            said = os.fsdecode(getattr(error, "stderr", None) or b"").partition("\n")[0]
+            if watch is None or watch.is_first:
+                log.warning("cannot read the project's version from Git: %s", said or error)
+            continue
+        hidden = (".titan", *(name for name in added if not above and name not in files))
+        made["info/exclude"] = _lines("/" + re.sub(r"[][*?\\]", r"\\\g<0>", one) for one in hidden)
+        if any(name.startswith(f"{above}.git/") for name in added):
+            continue  # the user sends the real one, as with `--in .git`
+        found.append(Entry(f"{above}.git/refs"))
+        found += (Entry(f"{above}.git/{name}", data, len(data)) for name, data in made.items())
+    return found
+
+
+def _repository(
+    home: Path, files: Mapping[str, Entry], *, settings: bytes, watch: ProjectWatch | None
+) -> dict[str, bytes]:
+    """The files of the `.git` for the folder `home`, which becomes the top of the work tree."""
+    paths = (word for name in _STATE for word in ("--git-path", name))
+    prefix, *state = _ask(home, "rev-parse", "--show-prefix", *paths).splitlines()
+    if watch is not None:
+        watch.depends_on(home / path for path in state)
+    head, branch = _ask(home, "rev-parse", "HEAD", "--symbolic-full-name", "HEAD").split()
+    counts_paths = b"distance_scope" in settings
+    if prefix and counts_paths:
+        raise OSError("`distance_scope` needs the whole repository; submit from its top")
+    form = "--format=%(objectname) %(refname) %(*objectname)"
+    tags = _ask(home, "for-each-ref", "--merged", head, form, "refs/tags")
+    shallow = home / state[_STATE.index("shallow")]
+    cut = shallow.read_text() if shallow.exists() else ""
+    made = dict(_history(home, head, prefix, tags, cut=cut, with_old_trees=counts_paths))
+    made["HEAD"] = _lines([head if branch == "HEAD" else f"ref: {branch}"])
+    if branch != "HEAD":
+        made[branch] = _lines([head])
+    abbreviated = _ask(home, "rev-parse", "--short", head).strip()
+    made["config"] = _config(head) + _lines([f"[core]\nabbrev = {len(abbreviated)}"])
+    made["index"] = _index(home, files, head=head, prefix=prefix, settings=settings)
+    made[GIT_MARKER] = b"Titan made this repository for the project's version. It has no blobs.\n"
+    return made
+
+
+@functools.lru_cache(maxsize=2)  # a loop of submissions packs the project after each edit
+def _history(
+    home: Path, head: str, prefix: str, tags: str, *, cut: str, with_old_trees: bool
+) -> Mapping[str, bytes]:
+    """The objects and the tags. The same commit and tags give the same bytes."""
+    rows = _ask(home, "rev-list", "--parents", f"--max-count={GIT_COMMITS_MAX}", head).splitlines()
+    parents = {words[0]: words[1:] for words in map(str.split, rows)}
+    kept = [words for words in map(str.split, tags.splitlines()) if _target(words) in parents]
+    if tags and not kept:
+        raise OSError(f"none of the last {GIT_COMMITS_MAX} commits has a tag")
+    refs = [f"{words[0]} {words[1]}" for words in kept]
+    whole, tree = _ask(home, "rev-parse", f"{head}^{{tree}}", f"{head}:{prefix}").split()
+    if prefix:
+        refs.append(f"{tree} refs/replace/{whole}")
+    listing = ("rev-list", "--objects", "--no-object-names", "--filter=blob:none", "--no-walk")
+    starts = _lines(parents if with_old_trees else [tree])
+    trees = _ask(home, *listing, "--stdin", stdin=starts).split()
+    objects = dict.fromkeys((*parents, *(words[0] for words in kept), whole, *trees))
+    plain = ("--stdout", "-q", "--no-reuse-object", "--window=0", "--threads=1", "--compression=1")
+    pack = _git(home, "pack-objects", *plain, stdin=_lines(objects))
+    with tempfile.TemporaryDirectory(prefix="titan-git-") as scratch:
+        folder = _empty(Path(scratch), head=head)
+        (folder / "a.pack").write_bytes(pack)
+        name = _git(folder, "index-pack", "a.pack", is_own=True).decode().strip()
+        index = (folder / "a.idx").read_bytes()
+    made = {f"objects/pack/pack-{name}.pack": pack, f"objects/pack/pack-{name}.idx": index}
+    ends = [one for one, its in parents.items() if one in cut or not parents.keys() >= {*its}]
+    return made | {"packed-refs": _lines(refs)} | ({"shallow": _lines(ends)} if ends else {})
+
+
+def _target(tag: Sequence[str]) -> str:
+    return tag[2] if tag[2:] else tag[0]
+
+
+def _index(
+    home: Path, files: Mapping[str, Entry], *, head: str, prefix: str, settings: bytes
+) -> bytes:
+    """An index by which the uploaded files are dirty exactly if the user's work tree is."""
+    counts_untracked = b"dynamic-versioning" in settings and b"ignore-untracked" not in settings
+    untracked = f"--untracked-files={'all' if counts_untracked else 'no'}"
+    status = _ask(home, "status", "--porcelain", "-z", "--no-renames", untracked).split("\0")[:-1]
+    changed = {row[3:].removeprefix(prefix) for row in status if row[3:].startswith(prefix)}
+    rows = _ask(home, "ls-files", "--stage", "-z").split("\0")[:-1]
+    tracked = {name: about.split() for about, _, name in (row.partition("\t") for row in rows)}
+    clean = [name for name in tracked if name not in changed]
+    sent = [name for name in clean if name in files and files[name].source is not None]
+    blobs = _lines(tracked[name][1] for name in sent)
+    sizes = _ask(home, "cat-file", "--batch-check=%(objectsize)", stdin=blobs).splitlines()
+    # The others are left out, or differ from their blobs by the user's settings, as with Git LFS.
+    same = {
+        name
+        for name, size in zip(sent, sizes, strict=True)
+        if size == str(files[name].size)
+        and tracked[name][0] == ("100755" if files[name].is_executable else "100644")
+    }
+    is_shown = any(name in files and files[name].source is not None for name in changed)
+    skipped = [name for name in clean if name not in same]
+    if status and not is_shown:
+        skipped.append(_ELSEWHERE)
+        rows.append(f"100644 {head} 0\t{_ELSEWHERE}")
+    with tempfile.TemporaryDirectory(prefix="titan-git-") as scratch:
+        folder = _empty(Path(scratch), head=head)
+        update = functools.partial(_git, folder, "update-index", "-z", is_own=True)
+        update("--force-write-index", "--index-info", stdin=_lines(rows, end="\0"))
+        update("--skip-worktree", "--stdin", stdin=_lines(skipped, end="\0"))
+        return (folder / ".git/index").read_bytes()
+
+
+def _config(head: str) -> bytes:
+    is_sha256 = len(head) == 64
+    more = "1\n[extensions]\nobjectformat = sha256" if is_sha256 else "0"
+    return _lines([f"[core]\nrepositoryformatversion = {more}"])
+
+
+def _empty(folder: Path, *, head: str) -> Path:
+    for name in ("objects", "refs"):
+        (folder / ".git" / name).mkdir(parents=True)
+    (folder / ".git/HEAD").write_bytes(_lines([head]))
+    (folder / ".git/config").write_bytes(_config(head))
+    return folder
+
+
+def _lines(lines: Iterable[str], *, end: str = "\n") -> bytes:
+    return os.fsencode("".join(line + end for line in lines))
+
+
+def _ask(folder: Path, *arguments: str, stdin: bytes = b"") -> str:
+    return os.fsdecode(_git(folder, *arguments, stdin=stdin))
+
+
+def _git(folder: Path, *arguments: str, stdin: bytes = b"", is_own: bool = False) -> bytes:
+    """In a repository that `is_own`, the user's settings must not change the formats."""
+    env = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("GIT_") or (name.startswith("GIT_CONFIG") and not is_own)
+    }
+    if is_own:
+        env |= {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
+    options = ("--no-optional-locks", "--no-replace-objects", "-c", "core.fsmonitor=")
+    command = ["git", "-C", str(folder), *options, *arguments]
+    return subprocess.run(
+        command, input=stdin, capture_output=True, env=env, timeout=_TIMEOUT_S, check=True
+    ).stdout
