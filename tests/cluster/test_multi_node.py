@@ -88,14 +88,16 @@ async def test_users_hear_of_what_happens_on_other_ranks(pair, tmp_path):
     assert b"--rank 1" in err
 
 
-async def test_files_come_from_all_ranks_and_each_resumes_from_its_own_checkpoint(pair, tmp_path):
-    # Both ranks fail at once, then rank 0 alone while rank 1 saves on SIGTERM. Only rank 0 saves `model`.
+async def test_files_come_from_all_ranks_and_all_resume_from_the_same_checkpoint(pair, tmp_path):
+    # Both ranks fail at once, then rank 0 alone while rank 1 saves on SIGTERM. Only rank 0 saves
+    # `model`. Both save `step`, and rank 1 is ahead.
     train = f"""
         r=$NODE_RANK n=$TITAN_ATTEMPT_NUMBER c=$TITAN_CHECKPOINT_DIR
-        echo found $(cat $c/position $c/model 2>/dev/null)
+        echo found $(cat $c/position-* $c/model $c/step 2>/dev/null)
         [ $r = 1 ] || echo model-$n > $c/model
-        [ $r$n = 12 ] || echo $r-$n > $c/position
-        [ $n = 1 ] || trap 'echo stopped > $c/position; exit 1' TERM
+        [ $r$n = 12 ] || echo $r-$n > $c/position-$r
+        [ $r$n = 12 ] || echo step-$((n + r)) > $c/step
+        [ $n = 1 ] || trap 'echo stopped > $c/position-$r; exit 1' TERM
         touch {tmp_path}/$n.$r; until [ -e {tmp_path}/$n.$((1 - r)) ]; do sleep 0.02; done
         [ $r$n != 12 ] || {{ sleep 60 & wait; }}
         [ $n = 3 ] || exit 1
@@ -104,7 +106,7 @@ async def test_files_come_from_all_ranks_and_each_resumes_from_its_own_checkpoin
         [ $r = 0 ] || touch last
     """
     stale = "mkdir out; echo old > out/part-0; echo old > out/part-1"
-    merge = "echo $(cat out/* many/1-150) $(ls many | wc -l) $(cat rank-*/own)"
+    merge = "echo $(cat out/* many/1-150) $(ls many | wc -l) $(cat rank-*/own rank-*/out/*)"
     files = {"in": ["seed:out"], "out": ["out", "many", "own", "last"]}
     wanted = ["train:out", "train:many", "train:rank-*"]
     jobs = [
@@ -122,11 +124,62 @@ async def test_files_come_from_all_ranks_and_each_resumes_from_its_own_checkpoin
         for rank in (0, 1)
     ]
     assert [text.splitlines()[0] for text in found] == [
-        "found 0-1 model-1",
-        "found 1-1 model-1",
-        "found 0-2 model-2",
-        "found stopped model-2",
+        "found 0-1 1-1 model-1 step-1",
+        "found 0-1 1-1 model-1 step-1",
+        "found 0-2 stopped model-2 step-2",
+        "found 0-2 stopped model-2 step-2",
     ]
     mixed = await client.get_job("mixed", run)
-    assert await client.fetch_logs("merge", run) == "new-0 new-1 same 0 1-150 300 0 1\n"
+    assert await client.fetch_logs("merge", run) == "new-0 new-1 same 0 1-150 300 0 1 0 1\n"
     assert (mixed.state, mixed.history[-1].cause) == ("FAILED", "start_failed")
+
+
+TASK = """
+import os, pathlib, sys, time
+from titan.sdk import current
+rank, folder = os.environ["NODE_RANK"], pathlib.Path(os.environ["TITAN_CHECKPOINT_DIR"])
+gates = pathlib.Path(sys.argv[1])
+if (gates / "rerun").exists():
+    (gates / f"running-{rank}").touch()
+    while rank == "0" and not (gates / "go").exists():
+        time.sleep(0.02)
+    pathlib.Path(f"part-{rank}").write_text(" ".join(sorted(os.listdir(folder))) + ";")
+    sys.exit()
+(folder / f"saved-{rank}").touch()
+current().checkpoint()
+(folder / f"saved-{rank}").unlink()
+folder.rmdir()  # so the worker publishes nothing more
+(gates / rank).touch()
+while not (gates / str(1 - int(rank))).exists():
+    time.sleep(0.02)
+sys.exit(1)
+"""
+
+
+async def test_the_files_of_ranks_survive_a_rerun_a_new_leader_and_the_cache(pair, tmp_path):
+    client, command = pair.client, [sys.executable, "-c", TASK, str(tmp_path)]
+    files = {"out": ["part-*"]}
+    jobs = [
+        TitanJob("train", command=command, nodes=2, retries=0, cache=600, artifacts=files),
+        TitanJob(
+            "use", command="cat part-*", parents=["train"], artifacts={"in": ["train:part-*"]}
+        ),
+    ]
+    run = await client.submit_dag("shards", jobs)
+    assert (await pair.wait_over(run.id, timeout_s=40)).state == "FAILED"
+    (tmp_path / "rerun").touch()
+    await client.rerun(run)
+
+    async def exit_codes() -> list[int]:
+        return [one.exit_code for one in (await client.get_job("train", run)).ranks]
+
+    await pair.wait_until(exit_codes, lambda codes: codes == [None, 0], timeout_s=30)
+    (await pair.kill_leader()).start()
+    (tmp_path / "go").touch()
+    assert (await pair.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
+    (tmp_path / "running-1").unlink()
+    cached = await client.submit_dag("shards", jobs)
+    await pair.wait_over(cached.id, timeout_s=30)
+    assert not (tmp_path / "running-1").exists()
+    for one in (run, cached):
+        assert await client.fetch_logs("use", one) == "saved-0 saved-1;" * 2

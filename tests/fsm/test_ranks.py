@@ -132,7 +132,10 @@ def test_the_files_of_each_rank_are_held_for_as_long_as_they_are_needed(machine)
     machine.do(ReleaseAttempt(attempt=first, cause="lost"))
     assert machine.state.blob_refs == {"a" * 64: 1}
     again = machine.do(assignment(run))
-    assert [order_of(machine, again + n).own_checkpoint for n in range(3)] == [None, saved, None]
+    assert [order_of(machine, again + n).rank_checkpoints for n in range(3)] == [{1: saved}] * 3
+    assert not ranks.has_missed_start(machine.state, machine.state.attempts[again + 2])
+    machine.do(PublishCheckpoint(attempt=again + 1, manifest=saved, taken_ms=1, is_own=True))
+    assert ranks.has_missed_start(machine.state, machine.state.attempts[again + 2])
     assert ranks.why_not_resumed(machine.state, machine.state.attempts[again + 1], reads=7)
 
 

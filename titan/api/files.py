@@ -80,9 +80,7 @@ class PublishCheckpoint(ClientCommand, frozen=True, kw_only=True, tag="checkpoin
     attempt: AttemptId
     manifest: Manifest
     taken_ms: int
-    is_own: Since8[bool] = (
-        False  # of a rank other than 0: without the files that it got from rank 0
-    )
+    is_own: Since8[bool] = False  # of a rank: without the files that it got from other ranks
 
 
 class KeepRankFiles(Command, frozen=True, kw_only=True, tag="attempt.rank_files"):

@@ -97,7 +97,7 @@ class Handover:
             if order is not None and (process or result):
                 # The inputs are in place. Without `checkpoint`, the next worker publishes what it finds.
                 order = msgspec.structs.replace(
-                    order, inputs={}, results=(), checkpoint=None, own_checkpoint=None
+                    order, inputs={}, results=(), checkpoint=None, rank_checkpoints={}
                 )
                 gpus = execution.gpus
                 yield Record(order=order, status=status, gpus=gpus, process=process, result=result)

@@ -1,8 +1,8 @@
 """Files that a rank of a multi-node job was given and has not changed. They are not its own work.
 
-Every rank gets the project, the inputs and the checkpoint of rank 0. Its unchanged copy must never replace
-what another rank has written. The notes lie in the workspace, where a restarted worker and the task's SDK
-find them. Everything blocks.
+Every rank gets the project, the inputs and the checkpoints of all ranks. Its unchanged copy must never
+replace what another rank has written. The notes lie in the workspace, where a restarted worker and the
+task's SDK find them. Everything blocks.
 """
 
 from __future__ import annotations

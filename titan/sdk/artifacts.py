@@ -252,7 +252,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             )
         root, taken_ms = Path(folder), time.time_ns() // 1_000_000
         look = await asyncio.to_thread(look_at, root)
-        # A rank other than 0 publishes only what it has written itself.
+        # A rank publishes only what it has written itself.
         given = Path(os.environ.get("TITAN_CHECKPOINT_DIR", root)).parent / GIVEN_CHECKPOINT
         is_own = given.exists() and await self._has_version(Since.RANK_CHECKPOINTS)
         found = all_found(await asyncio.to_thread(own_checkpoint, given, look) if is_own else look)

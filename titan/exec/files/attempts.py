@@ -106,6 +106,7 @@ class AttemptFiles:
             AttemptId, str
         ] = {}  # ended attempts that wait for space on the masters
         self._queued: set[AttemptId] = set()
+        self._resume_remarks: dict[AttemptId, str] = {}
         self._transient = transient
         self.values = CallValues(cache, transient)
         self.checkpoints = Checkpoints(
@@ -128,12 +129,21 @@ class AttemptFiles:
                 project=workspace.mtimes,
                 movable=order.last_inputs,
             )
-        if order.rank:
-            own, folder = order.own_checkpoint or Manifest(), workspace.checkpoint
-            given = await inputs.place_all(own, folder, cache=self._cache, over=order.checkpoint)
-            await undisturbed(ranks.note_checkpoint, workspace, given)
+        if ranks.shares_checkpoint(order):
+            await self._resume_rank(order, workspace)
         elif order.checkpoint is not None:
             await inputs.place_all(order.checkpoint, workspace.checkpoint, cache=self._cache)
+
+    async def _resume_rank(self, order: RunAttempt, workspace: Workspace) -> None:
+        manifests = {0: order.checkpoint or Manifest(), **order.rank_checkpoints}
+        saved = {
+            rank: await inputs.everything_in(one, cache=self._cache)
+            for rank, one in manifests.items()
+        }
+        resumed = ranks.resume(order, saved)
+        await inputs.place(resumed.files, workspace.checkpoint, cache=self._cache)
+        await undisturbed(ranks.note_checkpoint, workspace, resumed.given)
+        self._resume_remarks[order.attempt] = resumed.remark
 
     def starts(self, order: RunAttempt, workspace: Workspace) -> None:
         """The process is about to start."""
@@ -152,16 +162,17 @@ class AttemptFiles:
             is_filled=is_filled,
             is_fenced=order.spec.isolation != "process",
             with_metadata=order.version >= Since.FILE_METADATA,
-            given=workspace.root / GIVEN_CHECKPOINT if order.rank else None,
+            given=workspace.root / GIVEN_CHECKPOINT if ranks.shares_checkpoint(order) else None,
         )
 
     def needs_finishing(
         self, order: RunAttempt, workspace: Workspace, *, went_well: bool, has_failed: bool = False
     ) -> bool:
         """Whether files have to be stored before the attempt's end may be told."""
+        if order.is_rank or order.rank:
+            return True
         if went_well:
-            is_rank = order.is_rank or bool(order.rank)
-            return is_rank or _has_artifacts(order) or workspace.has_large_output()
+            return _has_artifacts(order) or workspace.has_large_output()
         return (has_failed and _keeps_after_failure(order)) or self.checkpoints.has_news(
             order.attempt
         )
@@ -183,6 +194,12 @@ class AttemptFiles:
         # A rank that has succeeded runs again if another one fails.
         if (order.is_rank or not went_well) and self.checkpoints.has_news(order.attempt):
             await self.checkpoints.publish(order.attempt)
+        resumed = self._resume_remarks.get(order.attempt, "")
+        dropped = ""
+        if not ranks.keeps_checkpoint(order):
+            dropped = await asyncio.to_thread(ranks.dropped_by_old_masters, order, workspace)
+        for line in filter(None, (resumed, "" if went_well else dropped)):
+            say(line)
         if went_well:
             self._free_last_inputs(order)
         elif not (has_failed and _keeps_after_failure(order)):
@@ -210,8 +227,9 @@ class AttemptFiles:
                 ending = self._not_stored(order.attempt, error)
         if not went_well and ending.cause == NOT_STORED:
             say(f"artifacts were not stored: {ending.detail}")
-        if went_well and not ending.cause and not ranks.keeps_checkpoint(order):
-            dropped = await asyncio.to_thread(ranks.dropped_by_old_masters, order, workspace)
+        if went_well and not ending.cause:
+            if not order.rank or not ranks.keeps_checkpoint(order):  # once for the job
+                ending = ending._replace(detail="; ".join(filter(None, (resumed, ending.detail))))
             ending = ending._replace(detail=dropped or ending.detail)
         return ending
 
@@ -295,6 +313,7 @@ class AttemptFiles:
     def over(self, attempt: AttemptId) -> None:
         """Nothing of the attempt is left."""
         self.checkpoints.forget(attempt)
+        self._resume_remarks.pop(attempt, None)
         self._waiting.pop(attempt, None)
 
     async def _store_declared(

@@ -47,7 +47,7 @@ class _Watched:
         self.digests: dict[Seen, Digest] = {}
         self.busy = asyncio.Lock()
         self.with_metadata = False  # whether the cluster stores modification times
-        self.given: Path | None = None  # of a rank other than 0: notes what is not its own
+        self.given: Path | None = None  # of a rank: notes what is not its own
         self.complaint = ""  # what the log was told last
 
     @functools.cached_property

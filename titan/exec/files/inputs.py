@@ -271,23 +271,13 @@ def _batches(chosen: Iterable[Placed]) -> Iterator[list[Placed]]:
         yield batch
 
 
-async def place_all(
-    manifest: Manifest, folder: Path, *, cache: FileCache, over: Manifest | None = None
-) -> set[str]:
-    """Copy a whole set into the folder, `over` another one. Returns the paths that are the other's."""
-    chosen = await _everything(manifest, cache=cache)
-    own = {one.target for one in chosen}
-    files = {one.target for one in chosen if not one.entry.is_folder}
-    below = [
-        one
-        for one in ([] if over is None else await _everything(over, cache=cache))
-        if one.target not in own and not ancestor_in(one.target, files)
-    ]
-    await place(sorted([*chosen, *below], key=lambda one: one.target), folder, cache=cache)
-    return {one.target for one in below}
+async def place_all(manifest: Manifest, folder: Path, *, cache: FileCache) -> None:
+    """Copy a whole set into the folder."""
+    await place(await everything_in(manifest, cache=cache), folder, cache=cache)
 
 
-async def _everything(manifest: Manifest, *, cache: FileCache) -> list[Placed]:
+async def everything_in(manifest: Manifest, *, cache: FileCache) -> list[Placed]:
+    """The whole set, under its own paths."""
     entries, times, _ = await _listing_of(manifest, cache=cache)
     return [
         Placed(one, one.path, manifest.pack or one.digest, times.get(one.path)) for one in entries

@@ -1,9 +1,15 @@
-"""Which files in its workspace a rank of a multi-node job has written itself. Everything blocks."""
+"""Which files in its workspace a rank of a multi-node job has written itself, and which it resumes from.
+
+Functions that take a workspace block.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping, Sequence
+from typing import NamedTuple
 
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.files.inputs import Placed
 from titan.exec.workspaces.workspace import Workspace, refuse_link
 from titan.files import fileset, given_files
 from titan.files.fileset import Found
@@ -19,8 +25,51 @@ def keeps_checkpoint(order: RunAttempt) -> bool:
     return not order.rank or order.version >= Since.RANK_CHECKPOINTS
 
 
+def shares_checkpoint(order: RunAttempt) -> bool:
+    """Whether its checkpoint folder can hold files of other ranks."""
+    return bool(order.rank) or (order.is_rank and order.version >= Since.RANK_CHECKPOINTS)
+
+
+class Resumed(NamedTuple):
+    """The checkpoint folder of a rank."""
+
+    files: list[Placed]
+    given: set[str]  # the paths that other ranks have saved
+    remark: str
+
+
+def resume(order: RunAttempt, saved: Mapping[int, Sequence[Placed]]) -> Resumed:
+    """Merge the checkpoints of all ranks. Raises `CannotStart`.
+
+    Every rank gets the same files. Ranks publish at different moments, so with a folder of its own each
+    could resume at another step. Different contents under one name may be one state at two steps, or
+    the states of two ranks. Edition 1 takes the former and gives all ranks the version of the lowest.
+    """
+    chosen: dict[str, tuple[int, Placed]] = {}
+    differing = []
+    for rank, files in sorted(saved.items()):
+        for one in files:
+            first = chosen.setdefault(one.target, (rank, one))[1]
+            if first.entry.is_folder != one.entry.is_folder:
+                raise CannotStart(f"ranks saved {one.target!r} as a file and as a folder")
+            if first.entry.digest != one.entry.digest:
+                differing.append(one.target)
+    remark = ""
+    if differing:
+        path = min(differing)
+        what = f"ranks saved different checkpoints as {path!r}"
+        how = "name each rank's own state by $NODE_RANK, and let one rank save shared state"
+        if order.spec.edition > 1:
+            raise CannotStart(what, hint=how)
+        remark = f"{what}, and all resumed from that of rank {chosen[path][0]}; {how}"
+    elif order.checkpoint is not None and not keeps_checkpoint(order):
+        remark = "resumed from the checkpoint of rank 0 alone, until all masters are upgraded"
+    given = {path for path, (rank, _) in chosen.items() if rank != order.rank}
+    return Resumed([chosen[path][1] for path in sorted(chosen)], given, remark)
+
+
 def note_checkpoint(workspace: Workspace, given: Container[str]) -> None:
-    """These paths in the checkpoint folder came from rank 0."""
+    """These paths in the checkpoint folder came from other ranks."""
     found = fileset.all_found(fileset.look_at(workspace.checkpoint))
     given_files.note(workspace.root / GIVEN_CHECKPOINT, (one for one in found if one.path in given))
 

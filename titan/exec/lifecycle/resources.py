@@ -215,7 +215,7 @@ class FileResource(Resource[Execution]):
 
     def acquire(self, execution: Execution) -> Wait | None:
         order = execution.order
-        if order.spec.artifacts_in or order.checkpoint is not None or order.rank:
+        if order.spec.artifacts_in or order.checkpoint is not None or order.rank or order.is_rank:
             return self.files.prepare(order, execution.workspace)
         return None
 

@@ -48,10 +48,10 @@ def has_offline_peer(state: State, attempt: Attempt) -> bool:
     return any(not state.workers[peer.worker].online for peer in peers_of(state, attempt))
 
 
-def checkpoint_of(state: State, attempt: Attempt) -> RankCheckpoint | None:
-    """Return what a rank other than 0 has saved itself."""
+def checkpoints_of(state: State, attempt: Attempt) -> dict[int, RankCheckpoint]:
+    """Return what the ranks other than 0 have saved themselves."""
     checkpoint = state.checkpoints.get(attempt.run, {}).get(attempt.job)
-    return None if checkpoint is None else checkpoint.ranks.get(attempt.rank)
+    return {} if checkpoint is None else checkpoint.ranks
 
 
 def note_end(

@@ -30,7 +30,7 @@ from titan.spec.manifest import (
     manifest_of,
 )
 
-# Logs are expected to differ, and nobody computes a result from them. That of the first rank will do.
+# Logs are expected to differ, and nobody computes a result from them. Jobs may take the first rank's.
 _LOGS: Final = ("**/*.log", "**/log.txt", "**/logs/*")
 
 

@@ -13,7 +13,7 @@ from titan.wire.messages import RunAttempt
 
 
 def order_for_rank(state: State, attempt: Attempt, order: RunAttempt, *, reads: int) -> RunAttempt:
-    """Add the rendezvous variables and the rank's own checkpoint."""
+    """Add the rendezvous variables and the checkpoints of the other ranks."""
     first = ranks.first_of(state, attempt)
     hosts = [worker.host if worker else "" for worker in _workers(state, first)]
     spec = order.spec
@@ -26,14 +26,14 @@ def order_for_rank(state: State, attempt: Attempt, order: RunAttempt, *, reads: 
     spec = replace(spec, artifacts_optional=tuple(sorted(optional)))
     if reads < KeepRankFiles.since:  # such a worker stores files only if it thinks it is rank 0
         return replace(order, spec=spec, port=0)
-    own = ranks.checkpoint_of(state, attempt)
+    saved = ranks.checkpoints_of(state, attempt)
     return replace(
         order,
         spec=spec,
         port=0,
         is_rank=True,
         rank=attempt.rank,
-        own_checkpoint=None if own is None else own.manifest,
+        rank_checkpoints={rank: one.manifest for rank, one in saved.items()},
     )
 
 
@@ -73,19 +73,19 @@ def _is_loopback(host: str) -> bool:
 
 
 def has_missed_start(state: State, attempt: Attempt) -> bool:
-    """Whether rank 0 has replaced the checkpoint that the other ranks started from."""
+    """Whether a rank has changed the checkpoint that it started from, which all must share."""
     checkpoint = state.checkpoints.get(attempt.run, {}).get(attempt.job)
-    return checkpoint is not None and checkpoint.attempt == attempt.id - attempt.rank
+    return checkpoint is not None and checkpoint.last_attempt >= attempt.id - attempt.rank
 
 
 def why_not_resumed(state: State, attempt: Attempt, *, reads: int) -> str:
-    """Why the rank would not find its own checkpoint; "" if it will, or has none."""
-    own = ranks.checkpoint_of(state, attempt)
-    if own is not None and own.is_mixed:
+    """Why the rank would not find the checkpoints of all ranks; "" if it will."""
+    saved = ranks.checkpoints_of(state, attempt)
+    if any(one.is_mixed for one in saved.values()):
         return (
             "an older worker saved its checkpoint together with a copy of rank 0's; "
             "upgrade the workers and submit the job again"
         )
-    if own is not None and reads < KeepRankFiles.since:
+    if saved and reads < KeepRankFiles.since:
         return f"worker {state.workers[attempt.worker].name} is too old to restore its checkpoint"
     return ""

@@ -182,7 +182,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     is_recomputed: bool = False  # its result is compared with a lost transient one
     last_inputs: tuple[Digest, ...] = ()  # large inputs that no other job of the run still needs
     is_rank: bool = False  # its artifacts are merged with those of other ranks
-    own_checkpoint: Manifest | None = None  # of a rank other than 0: laid over `checkpoint`
+    rank_checkpoints: dict[int, Manifest] = {}  # of ranks other than 0, beside `checkpoint`
     result_notes: dict[int, bytes] = {}  # the notes of `results`, by their place
 
     @property
