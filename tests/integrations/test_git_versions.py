@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import sys
 
@@ -76,9 +75,8 @@ async def test_a_job_installs_and_builds_the_local_version(shared, tmp_path, bac
     assert local.startswith("1.2.")
     script = f'rm -r {tmp_path}/dist; python -c "$1"; python -c "$2" "$3"'
     words = ("sh", "-ec", script, "-", INSTALLED, show, uv_program())
-    site = [f"--env={name}" for name in os.environ if name.startswith(("SSL_CERT_", "UV_"))]
     env = {"TITAN_MASTERS": ",".join(shared.addresses)}
     code, out, err = await titan(
-        "run", "--environment", "auto", *site, "--", *words, cwd=project, env=env, timeout_s=200
+        "run", "--environment", "auto", "--", *words, cwd=project, env=env, timeout_s=200
     )
     assert (code, out) == (0, f"{local.split()[0]}\n{local}"), err

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+EXPORTED: Final = "titan-exported"  # in the `.git` of a subfolder: the files that packages may have
 _METADATA: Final = ("pyproject.toml", "setup.py", "setup.cfg")
 _FROM_GIT: Final = re.compile(
     rb"(?:setuptools|flit)[-_]scm|use_scm_version|hatch[-_]vcs|[\"']scm[\"']|\bpbr\b|dunamai"
@@ -106,6 +107,8 @@ def _repository(
     abbreviated = _ask(home, "rev-parse", "--short", head).strip()
     made["config"] = _config(head) + _lines([f"[core]\nabbrev = {len(abbreviated)}"])
     made["index"] = _index(home, files, head=head, prefix=prefix, settings=settings)
+    if prefix:
+        made[EXPORTED] = _git(home, "ls-files", "-z", "--", ".", ":(exclude,attr:export-ignore)")
     made[GIT_MARKER] = b"Titan made this repository for the project's version. It has no blobs.\n"
     return made
 

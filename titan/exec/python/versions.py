@@ -7,6 +7,7 @@ are built from source, so variables are the last resort.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -16,7 +17,7 @@ from typing import Final
 
 from titan.exec.host.trees import remove_tree
 from titan.exec.python.snapshots import copy_paths
-from titan.project.git_versions import version_settings
+from titan.project.git_versions import EXPORTED, version_settings
 from titan.wire.in_threads import undisturbed
 
 UNKNOWN: Final = "0.0.0"
@@ -79,6 +80,9 @@ class Versions:
         Its backend computes it in a copy that has a repository where it looks. `install` gets that
         copy of the package, and a prefix to install it into.
         """
+        for folder in self._above:
+            if re.search(rb"setuptools[-_]scm", self._settings[folder]):
+                self._list_files(folder)
         for folder, count in self._above.items():
             inner, prefix = scratch.joinpath(*[".titan"] * count), scratch / ".titan-version"
             for copy in (scratch, inner):
@@ -88,6 +92,18 @@ class Versions:
             for info in prefix.glob("lib/*/site-packages/*.dist-info"):
                 _write_version(self._root / folder, info.stem.rpartition("-")[2])
             await undisturbed(remove_tree, scratch)
+
+    def _list_files(self, folder: str) -> None:
+        """Since version 10, setuptools-scm looks for a package's files only where `root` points."""
+        listing = (self._root / ".git" / EXPORTED).resolve()
+        if not listing.is_relative_to(self._root.resolve()) or not listing.is_file():
+            return
+        paths = map(Path, os.fsdecode(listing.read_bytes()).split("\0")[:-1])
+        files = [str(one.relative_to(folder)) for one in paths if one.is_relative_to(folder)]
+        target = self._root / folder / "scm_file_list.json"
+        with contextlib.suppress(FileExistsError), target.open("x") as file:
+            json.dump({"files": files}, file)
+            os.fchmod(file.fileno(), 0o644)
 
 
 def _write_version(folder: Path, version: str) -> bool:
