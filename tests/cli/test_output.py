@@ -164,6 +164,18 @@ def test_without_a_terminal_each_change_is_one_line(capsys: pytest.CaptureFixtur
     assert "a DEAD on box: exit code 3  (1 of 2)" in lines[1]
 
 
+def test_lines_show_each_step_of_a_build_once(capsys: pytest.CaptureFixture[str]) -> None:
+    shown = LineProgress(names={})
+    for reason in ("", "building", "building", "installing"):
+        shown.update(run_view(RUNNING=1), [job_view("a", "RUNNING", reason=reason)])
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.partition(": ")[2].partition(" ")[0] for line in lines] == [
+        "",
+        "building",
+        "installing",
+    ]
+
+
 def test_on_a_terminal_the_picture_shows_what_runs() -> None:
     sink = io.StringIO()
     shown = LiveProgress(Console(file=sink, width=120, force_terminal=True), names={})

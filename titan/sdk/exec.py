@@ -166,7 +166,12 @@ class ExecApi(ViewsApi):
             job, *_ = await self.list_jobs(debug_run)
         except TitanError:
             return
-        raise Conflict(f"the reconstruction failed: {job.reason or job.state}", reason="not_ready")
+        raise Conflict(
+            f"the reconstruction failed: {job.reason or job.state}",
+            reason="not_ready",
+            hint=f"`titan logs {debug_run}` has the output. To try a failed build by hand, get the "
+            "job's files with `titan checkout`, and run `titan run -it -- bash` among them",
+        )
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

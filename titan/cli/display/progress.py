@@ -61,12 +61,12 @@ def progress(*, names: Mapping[str, str] | None = None) -> Progress:
 
 
 class LineProgress:
-    """One line per job that starts or ends."""
+    """One line per job that starts, ends, or gets another reason while it runs, as in a build."""
 
     def __init__(self, *, names: Mapping[str, str]) -> None:
         self._names = names
         self._began = time.monotonic()
-        self._shown: dict[str, tuple[str, int]] = {}
+        self._shown: dict[str, tuple[str, int, str]] = {}
 
     def __enter__(self) -> LineProgress:
         return self
@@ -83,7 +83,7 @@ class LineProgress:
         """Print what changed; jobs that only wait are left out."""
         over, total = finished_of(run)
         for job in changed:
-            now = (job.state, begun(job))
+            now = (job.state, begun(job), job.reason if job.state == "RUNNING" else "")
             if job.state == "PENDING" or self._shown.get(job.id) == now:
                 continue
             self._shown[job.id] = now

@@ -32,6 +32,7 @@ from titan.cli.local import (
 from titan.cli.options import json_option, log_format_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import process
+from titan.cli.units import Duration
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
 from titan.files import data_folders
@@ -68,11 +69,14 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
               type=EXISTING_FILE)  # fmt: skip
 @click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
               help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
+@click.option("--build-timeout", "build_timeout_s", metavar="DURATION", type=Duration(min_s=0.1),
+              help="Timeout for building a virtual environment.  [default: 15m]")  # fmt: skip
 @log_format_option()
 @json_option()
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
     http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str,
+    build_timeout_s: float | None,
 ) -> None:  # fmt: skip
     """Start a local cluster.
 
@@ -108,6 +112,9 @@ def up(
     )
     if shared is not None:
         cluster.workers = [one.with_options("--shared", str(shared)) for one in cluster.workers]
+    if build_timeout_s is not None:
+        option = ("--build-timeout", f"{build_timeout_s:f}")
+        cluster.workers = [one.with_options(*option) for one in cluster.workers]
 
     async def service(stop: asyncio.Event) -> None:
         try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING, Final
 
 from titan.api.fanouts import failures, with_item
@@ -10,7 +9,7 @@ from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.display.ranks import failed_rank
 from titan.cli.submit.interrupts import Gate, watched
-from titan.cli.text import Styled, is_screen, log_line
+from titan.cli.text import Styled, log_line
 from titan.errors import TitanError
 from titan.ids import RunId
 from titan.spec.environments import missing_module_hint
@@ -24,7 +23,7 @@ LOG_LINES_SHOWN: Final = 10  # of the first job that failed
 LOGS_TRIED_MAX: Final = 5  # failed jobs that may have written nothing
 FAILED_SHOWN_MAX: Final = 20
 LAST_JOBS_MAX: Final = 3  # whose output is shown at the end of a run
-LAST_BYTES_MAX: Final = 4096
+LAST_BYTES_MAX: Final = 256 * 1024  # the log of a build comes before the job's own output
 
 
 async def follow_to_the_end(
@@ -71,7 +70,7 @@ async def tell_end(client: AsyncClient, view: RunView, jobs: list[JobView]) -> N
     await _show_log_end(client, failed)
     if hint := next(filter(None, (missing_module_hint(job.reason) for job in failed)), ""):
         output.say(Styled("hint:", "cyan"), f" {hint}")
-    if view.state == "COMPLETED" and is_screen(sys.stdout):
+    if view.state == "COMPLETED":
         await _show_last_words(client, jobs)
     remarks = [
         job for job in jobs if job.state == "COMPLETED" and job.exit_code == 0 and job.reason
