@@ -7,8 +7,11 @@ import re
 import pytest
 
 from tests.cli.test_conventions import ROOT
+from titan.spec.json_schema import json_schema
+from titan.spec.model import JOB_TYPES, V1_JOB_TYPES
 from tools.client_nouns import NOUNS
 from tools.docs import python_api
+from tools.docs.common import type_of
 
 SHOWN = ("README.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "examples/**/*.yaml")
 ABOUT_OLDER_NAMES = ("conventions.md", "upgrades.md", "migrating-from-v1.md")
@@ -64,3 +67,9 @@ def test_the_reference_shows_the_canonical_arguments_of_a_job():
     (signature,) = (part for part in python_api.render() if "TitanJob(" in part)
     assert "retry_backoff:" in signature
     assert not re.search(rf"\b({UNIQUE}|{COMMON})\b", signature)
+
+
+def test_the_schema_offers_the_canonical_types_and_accepts_the_older():
+    field = json_schema()["$defs"]["job"]["properties"]["type"]
+    assert re.findall("`(.+?)`", type_of(field)) == list(JOB_TYPES)
+    assert [one["enum"] for one in field["anyOf"] if one.get("deprecated")] == [list(V1_JOB_TYPES)]

@@ -54,7 +54,7 @@ def test_the_schema_lists_exactly_what_the_loader_reads() -> None:
     assert set(schema["$defs"]["job"]["properties"]) == set(JOB_FIELD)
     assert set(schema["$defs"]["defaults"]["properties"]) == set(DEFAULT_FIELD)
     job = schema["$defs"]["job"]["properties"]
-    assert job["type"]["enum"] == [
+    assert [value for one in job["type"]["anyOf"] for value in one["enum"]] == [
         "run",
         "service",
         "gate",

@@ -92,4 +92,5 @@ def choice(
     open_options = _options_open(field, options)
     spelt = [alias for alias, meant in (aliases or {}).items() if meant in open_options]
     read = partial(values.choice, options=options, aliases=aliases)
-    return read, {"enum": [*open_options, *spelt]}
+    offered = {"enum": list(open_options)}
+    return read, {"anyOf": [offered, hidden({"enum": spelt})]} if spelt else offered

@@ -71,7 +71,7 @@ function shapesAt(path: readonly string[], schema: PipelineSchema | null): reado
 }
 
 function alternatives(shape: FieldSchema | boolean | undefined): FieldSchema[] {
-  return typeof shape === "object" ? [shape, ...[...(shape.anyOf ?? []), shape.items].flatMap(alternatives)] : [];
+  return typeof shape === "object" ? [shape, ...[...(shape.anyOf ?? []).filter((each) => !each.deprecated), shape.items].flatMap(alternatives)] : [];
 }
 
 function fieldsOf(shape: FieldSchema): Completion[] {
@@ -80,7 +80,7 @@ function fieldsOf(shape: FieldSchema): Completion[] {
 }
 
 function valuesOf(shape: FieldSchema): string[] {
-  return shape.type === "boolean" ? ["true", "false"] : (shape.enum ?? []).map(String).filter((value) => value === value.toLowerCase());
+  return shape.type === "boolean" ? ["true", "false"] : (shape.enum ?? []).map(String);
 }
 
 const labelled = (labels: readonly string[]) => labels.map((label) => ({ label }));

@@ -35,13 +35,19 @@ export function fieldsOf(schema: FieldSchema | undefined): readonly FieldRow[] {
       name,
       kind: kindOf(field),
       help: field.description ?? "",
-      choices: (field.enum ?? []).map(String).filter((choice) => choice === choice.toLowerCase()),
+      choices: choicesOf(field),
       placeholder: field.default === undefined ? "" : String(field.default),
     }));
 }
 
+/** The values that a field offers, without the older spellings that it also accepts. */
+function choicesOf(field: FieldSchema | undefined): string[] {
+  const offered = field?.anyOf?.filter((each) => !each.deprecated) ?? [];
+  return (field?.enum ?? (offered.length === 1 ? offered[0]?.enum : []) ?? []).map(String);
+}
+
 function kindOf(field: FieldSchema): Kind {
-  if (field.enum) return "choice";
+  if (choicesOf(field).length) return "choice";
   const types = typeof field.type === "string" ? [field.type] : (field.type ?? []);
   if (types.includes("boolean") && types.length === 1) return "flag";
   // Also where text like 5m may stand for one: what is no number stays text.
@@ -60,6 +66,5 @@ function plainItems(field: FieldSchema): boolean {
 
 /** The kinds of job that the masters run today. */
 export function jobTypes(schema: PipelineSchema | null): readonly string[] {
-  const choices = schema?.$defs.job.properties?.["type"]?.enum ?? ["run"];
-  return choices.map(String).filter((choice) => ["run", "service", "gate", "pipeline"].includes(choice));
+  return schema ? choicesOf(schema.$defs.job.properties?.["type"]) : ["run"];
 }
