@@ -134,3 +134,12 @@ async def test_a_pipeline_in_a_member_gets_the_versions_of_the_roots_lock(shared
     said = await log()
     assert "sample_lib-2.0.dist-info" in said
     assert "not used: the workspace's uv.lock" in said
+
+
+async def test_a_requirements_file_installs_a_package_beside_its_folder(shared, tmp_path):
+    lib = 'project = {name = "sample-lib", version = "3"}\n'
+    lib += 'build-system = {requires = ["uv_build"], build-backend = "uv_build"}'
+    files = {"lib/pyproject.toml": lib, "lib/src/sample_lib/__init__.py": ""}
+    files |= {"app/requirements.txt": "-e ../lib", "app/here": "in app\n"}
+    code, out, err = await on(shared, write(tmp_path / "project", files) / "app")
+    assert (code, out) == (0, "sample_lib-3.dist-info\nin app\n"), err

@@ -229,6 +229,12 @@ def requirement_lines(declaration: Declaration, name: str, *, depth: int = 0) ->
     return lines
 
 
+def paths_above(lines: Iterable[str]) -> list[str]:
+    """The local packages above the working directory that these requirements name."""
+    found = (_LOCAL_PATH.fullmatch(line) for line in lines if not line.startswith(("-f", "--find")))
+    return [path for one in found if one and f"{(path := one[1].strip())}/".startswith("../")]
+
+
 class ProjectFiles:
     """Collects the files of one declaration."""
 
@@ -334,7 +340,7 @@ class ProjectFiles:
         kind, folder = _kind_of(file), _parent(file)
         if kind == "script":
             return self._script(file)
-        if kind == "requirements":
+        if kind == "requirements" and not self._reaches_up(file):
             folder = "."  # pip resolves `-e .` against the working directory
         pyproject = self.pyproject(folder)
         if kind == "pyproject":
@@ -373,6 +379,17 @@ class ProjectFiles:
             is_package=is_package,
             pins=pins,
             local=self.local_packages(folder),
+        )
+
+    def _reaches_up(self, file: str) -> bool:
+        """Whether a requirements file names a `../` package that is in the project from its own folder."""
+        paths = (
+            _join(_parent(file), one) for one in paths_above(_lines(self.read(file), name=file))
+        )
+        return any(
+            not path.startswith("..") and self.has(_join(path, name))
+            for path in paths
+            for name in _METADATA
         )
 
     def workspace_of(self, folder: str) -> str:

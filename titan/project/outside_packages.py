@@ -23,6 +23,7 @@ from titan.project.environment import (
     extras_of,
     groups_of,
     named_in,
+    paths_above,
     paths_in,
     requirement_lines,
     sources_of,
@@ -48,7 +49,7 @@ def check_self_contained(
     top, names = needed_above(root, declaration, wanted=wanted, lines=lines)
     if top == root or not (names or wanted.has("package") or wanted.has("all_packages")):
         return  # a lock file alone travels with the project: see `lock_above`
-    own = declaration.file if declaration.kind == "script" else declaration.folder
+    own = declaration.file if declaration.kind in ("script", "requirements") else declaration.folder
     source = os.path.relpath(root / own, top)
     hint = f"submit from {top} with `environment: {source}`"
     what = f"the source of {', '.join(names)}" if names else "the workspace"
@@ -71,8 +72,17 @@ def needed_above(
     root: Path, declaration: Declaration, *, wanted: EnvironmentSpec, lines: tuple[str, ...] = ()
 ) -> tuple[Path, list[str]]:
     """The folder that holds all that the job needs, and the packages that `root`, a real path, lacks."""
+    listed = declaration.file if declaration.kind == "requirements" else declaration.pins
+    paths = paths_above(requirement_lines(declaration, listed)) if listed else []
+    beside = {
+        path: place
+        for path in paths
+        if not (place := Path(os.path.normpath(root / declaration.folder / path))).is_relative_to(
+            root
+        )
+    }
     if declaration.kind in ("requirements", "conda", "pylock"):  # they install no sources
-        return root, []
+        return Path(os.path.commonpath([root, *beside.values()])), sorted(beside)
     outside = {
         name: place
         for name, place in _places(root, declaration).items()
@@ -80,7 +90,8 @@ def needed_above(
     }
     needed = {*_needed(root, declaration, wanted), *(named_in(line)[0] for line in lines)}
     is_whole = wanted.has("package") or wanted.has("all_packages")
-    names = sorted(outside.keys() & needed)
+    names = sorted(outside.keys() & needed | beside.keys())
+    outside |= beside
     places = [root, *(outside[name] for name in names)]
     if (workspace := _workspace_above(root, declaration)) is not None:
         is_locked = (workspace / "uv.lock").is_file() and wanted.source != declaration.file
