@@ -6,6 +6,7 @@ import base64
 import contextlib
 import hashlib
 import http.server
+import ssl
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,7 +22,7 @@ _HAS = {
 
 
 @contextlib.contextmanager
-def indexes(folder: Path) -> Iterator[str]:
+def indexes(folder: Path, *, tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """Yields the address below which they are."""
     for index, wheels in _HAS.items():
         for name, version in map(str.split, wheels):
@@ -43,10 +44,12 @@ def indexes(folder: Path) -> Iterator[str]:
     server = http.server.ThreadingHTTPServer(
         ("127.0.0.1", 0), lambda *request: Handler(*request, directory=str(folder))
     )
+    if tls is not None:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()
     try:
-        yield f"http://127.0.0.1:{server.server_port}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
     finally:
         server.shutdown()
         thread.join()

@@ -25,6 +25,7 @@ _SANDBOX_UID: Final = 0x7000_0000  # above the ranges of accounts, subordinate i
 _ENTERED: Final = (
     "work",
     "environments",
+    "installers",
     "layers",
     "files",
     "volumes",
