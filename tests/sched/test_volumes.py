@@ -118,6 +118,14 @@ def test_a_handover_costs_the_same_however_many_jobs_wait(
     assert len(looks) < 25 * 80
 
 
+def test_why_names_the_missing_worker_before_the_line_for_a_volume(world: Disks) -> None:
+    fields = {"volumes": volumes.read("new"), "requirement": ("GPU",)}
+    run = world.submit(*(job(f"j{n}", **fields) for n in range(10)))
+    assert world.planner.ahead_for_volume(run, "j9")
+    answer = why(world.state, world.planner, world.state.runs[run], world.job(run, "j9"), now_ms=1)
+    assert answer.code == "capability"
+
+
 def test_the_end_of_a_long_line_moves_up_when_its_front_leaves_or_cannot_run(world: Disks) -> None:
     world.submit(*(job(f"gpu{n}", volumes=DB, requirement=("GPU",)) for n in range(9)))
     first = world.submit(*(job(f"j{n}", volumes=DB) for n in range(9)))
