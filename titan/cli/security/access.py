@@ -456,13 +456,15 @@ def create(
       titan tokens create worker --uses 10
       titan tokens create ci --may 'submit:etl-*' --ttl 30d
     """
+    source = click.get_current_context().get_parameter_source("uses")
+    has_uses = source is click.core.ParameterSource.COMMANDLINE
 
     async def work(client: AsyncClient) -> str:
         if require_isolation and what != "worker":
             raise click.UsageError("--require-isolation is for worker tokens")
         if what in ("master", "worker", "admin"):
-            if may or (namespaces and what != "worker"):
-                flag = "--may" if may else "--in-namespace"
+            if may or role or (namespaces and what != "worker"):
+                flag = "--may" if may else "--role" if role else "--in-namespace"
                 raise click.UsageError(f"{flag} is for access tokens, not join tokens")
             return await client.create_join_token(
                 what,
@@ -471,6 +473,8 @@ def create(
                 namespaces=namespaces,
                 require_isolation=require_isolation,
             )
+        if uses and has_uses:  # an access token is unlimited, as 0 asks
+            raise click.UsageError("--uses is for join tokens, not access tokens")
         if (may or namespaces) and all(one.name != what for one in (await client.trust()).users):
             await client.set_user(what, role="submitter", namespaces=namespaces or None)
             output.say(f"{what} is a new user", err=True)
