@@ -1,248 +1,215 @@
-"""Every option of every command and every parameter of every route changes what the cluster is asked.
+"""Every argument of every command and route changes what the cluster is sent.
 
-Each is used twice, with and without the argument, against a state machine that answers queries and
-records the first command. `unchecked.txt` lists the arguments for which that shows no difference.
+Each is used with and without the argument, or with two values of it, against a `Recorder`. Both must get
+through: an argument that is only validated, or only looked up before the command is sent, fails.
+Values are guessed from the type. If a new argument needs more, add a valid use to `examples.py`; if it
+never reaches the cluster, add it to `unchecked.txt` with the reason.
 """
 
-import contextlib
-import getpass
-import inspect
-import io
-import itertools
+import asyncio
+import functools
 import re
-import socket
-import time
+import shlex
 from pathlib import Path
 from types import SimpleNamespace
-from unittest import mock
 
 import click
 import msgspec
 import pytest
 from msgspec import inspect as types
 
-from tests.fsm.driver import MachineDriver, job
-from titan.api import commands, queries
-from titan.api.pipelines import SavePipeline
-from titan.api.runs import SubmitRun
-from titan.api.schedules import SetSchedule
+from tests.front_ends.examples import COMMANDS, ROUTES, RUNS
 from titan.cli import ask
 from titan.cli.main import cli
-from titan.fsm.views import read
-from titan.master.http.api import Api
 from titan.master.http.endpoint import Call
 from titan.master.http.routes import ENDPOINTS
-from titan.sdk.transport.retry import Transport
-from titan.security.permissions import EVERYBODY
-from titan.spec.model import ScheduleSpec
-from titan.wire.messages import ClusterInfo, GetCluster, MasterInfo, Read, ReadDone, Write
 
-UNCHECKED = {
-    f"{line.partition(':')[0]}: {name}"
-    for line in Path(__file__).with_name("unchecked.txt").read_text().splitlines()
-    if not line.startswith("#")
-    for name in line.partition(":")[2].split()
-}
-# These examine the machine, start programs or take over the terminal.
-NOT_INVOKED = {"doctor", "mcp", "top", "run", "exec", "checkout", "sync", "login", "crontab"}
-SENT = "a command or message was sent"
-RUN = "r-" + "0" * 19 + "1"
-TEXTS = ("x", RUN, "7m", "k=7", "7GB", "@daily", "Asia/Tokyo", "2020-01-02", "https://x.invalid", "7",
-         "FAILED", "cpus=7", "X=7", "s3://bucket/x", "/x", "local", "viewer", "x:7", "X",
-         "name: x\njobs: [{id: x, command: x}]")  # fmt: skip
+TEXTS = ("x", "y", *RUNS, "7m", "k=7", "7GB", "@daily", "@weekly", "Asia/Tokyo", "2020-01-02", "2020-01-03",
+         "7", "https://x.invalid", "FAILED", "cpus=7", "X=7", "/x", "local", "viewer", "x:7", "y:7", "X",
+         "Y")  # fmt: skip
+GUESSES = {"DURATION": "7m", "SIZE": "7GB", "WHEN": "2020-01-02", "ZONE": "Asia/Tokyo", "RUN": RUNS[0],
+           "NAME=VALUE": "k=7", "KEY=VALUE": "k=7", "EXPRESSION": "@daily", "ADDRESS": "x:7"}  # fmt: skip
 
 
-class Enough(BaseException):
-    """Ends the command or handler, which catches no such exception."""
+def listed():
+    """The sections of `unchecked.txt`, each a set of "command: argument"."""
+    sections = {}
+    for line in Path(__file__).with_name("unchecked.txt").read_text().splitlines():
+        if line.startswith("["):
+            section = sections[line.strip("[]")] = set()
+        elif line and not line.startswith("#"):
+            key, names, _reason = map(str.strip, line.split("|"))
+            section |= {f"{key}: {name}" for name in names.split()}
+    return (
+        sections["shown"],
+        sections["queried"],
+        sections["conditional"],
+        sections["local"] | sections["unseen"],
+    )
 
 
-class Recorder:
-    """Stands in for the cluster. It holds one thing of each common kind, named `x`."""
-
-    def __init__(self):
-        machine = MachineDriver()
-        machine.join("x")
-        machine.join("7")
-        machine.do(SubmitRun(run=RUN, name="x", jobs=(job("x"),)))
-        machine.do(SavePipeline(name="x", jobs=(job("x"),)))
-        machine.do(SetSchedule(name="x", pipeline="x", spec=ScheduleSpec(cron="@hourly")))
-        self.state, self.asked = machine.state, []
-
-    def note(self, message):
-        fields = repr(msgspec.to_builtins(message))  # its own `repr` may hide secrets
-        text = re.sub(rf"\b(?!{RUN})[a-z]-[0-9a-z]{{12,}}", "ID", fields)
-        if text in self.asked:  # it polls
-            raise Enough
-        self.asked.append(text)
-
-    def read(self, query):
-        self.note(query)
-        return read(self.state, query)
-
-    async def stop_at(self, message, *_, **__):
-        self.note(message)
-        self.asked.append(SENT)
-        raise Enough
-
-    async def call(self, message, **_):
-        if isinstance(message, Read):
-            found = self.read(queries.decode_query(message.query))
-            return ReadDone(index=1, value=msgspec.msgpack.encode(found))
-        if isinstance(message, GetCluster):
-            master = MasterInfo(
-                address="x:7",
-                role="leader",
-                version=commands.VERSION,
-                cluster_version=commands.VERSION,
-                id="",
-            )
-            return ClusterInfo(cluster_id="x", leader="x:7", masters=(master,))
-        if isinstance(message, Write):
-            message = commands.decode_client_command(message.command)
-        return await self.stop_at(message)
-
-    @contextlib.contextmanager
-    def recording(self):
-        self.asked = []
-        stdin = io.TextIOWrapper(io.BytesIO(b"a long enough secret"))
-        # What happens after a refusal, or for want of a real master, is not the subject.
-        with contextlib.suppress(Enough, Exception, SystemExit), mock.patch("sys.stdin", stdin):
-            yield
+SHOWN, QUERIED, CONDITIONAL, LOCAL = listed()
+CROSS_CHECKED = 3  # the first examples; later ones only serve the arguments that they name
+pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")  # see `_no_open_files`
 
 
-@pytest.fixture
-def recorder(monkeypatch, tmp_path):
-    found = Recorder()
+class Trials:
+    """The uses of one command or route. A use is a mapping from arguments to their values."""
 
-    async def retry(_, work, **__):
-        return await work(found, 5.0)
+    def __init__(self, key, invoke, *, examples, candidates):
+        self._key, self._invoke, self._examples = key, invoke, examples
+        self._candidates, self._outcomes = candidates, {}
 
-    def refuse(*_, **__):
-        raise Enough
+    def _outcome(self, use, *, again=False):
+        at = repr(sorted(use.items())), again
+        if at not in self._outcomes:
+            self._outcomes[at] = self._invoke(use)
+        return self._outcomes[at]
 
-    async def listens(_):
-        return True
+    def _gets_through(self, use, part):
+        found = self._outcome(use)
+        return not found.error if part == "shown" else bool(getattr(found, part))
 
-    monkeypatch.setattr(Transport, "retry", retry)
-    monkeypatch.setattr(Transport, "scoped", lambda _, message, __: message)
-    monkeypatch.setattr(Transport, "_dial", refuse)
-    monkeypatch.setattr(socket.socket, "connect", refuse)
-    monkeypatch.setattr(socket, "getaddrinfo", refuse)
-    monkeypatch.setattr(ask, "anyone_listens", listens)
-    monkeypatch.setattr(time, "time", lambda: 1.8e9)
-    monkeypatch.setattr(time, "time_ns", lambda: 18 * 10**17)
-    monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(getpass, "getpass", refuse)
-    Path("p.yaml").write_text("name: x\njobs:\n  - {id: x, command: 'true'}\n")
-    return found
+    def _differ(self, example, other, part):
+        first, second = (getattr(self._outcome(one), part) for one in (example, other))
+        if first == second:
+            return False
+        # Ids and tokens are drawn at random: only fields that repeat are compared.
+        again = getattr(self._outcome(example, again=True), part)
+        assert first.keys() == again.keys(), self._key
+        return first.keys() != second.keys() or any(
+            first[path] == again[path] != second[path] for path in first
+        )
 
+    def _effect(self, name, example, values, part):
+        """The values to go on with if one has an effect; else "ignored" or "refused"."""
+        without = {k: v for k, v in example.items() if k != name}
+        others = [
+            one for one in (without, *({**example, name: v} for v in values)) if one != example
+        ]
+        verdict = "refused"
+        for other in others:
+            if self._gets_through(other, part):
+                if self._differ(example, other, part):
+                    return [other.get(name, example.get(name))]
+                verdict = "ignored"
+        # A switch has no value to lose: it may decide whether anything is sent, as --dry-run does.
+        is_switch = all(one is True or one is False or one == () for one in values)
+        if is_switch and not all(self._gets_through(one, part) for one in others):
+            return values
+        return verdict
 
-def reach(asked):
-    return SENT in asked, len(asked)
+    def _problem(self, name, *, sends):
+        full = f"{self._key}: {name}"
+        part = "shown" if full in SHOWN else "sent" if sends and full not in QUERIED else "queried"
+        usable = [one for one in self._examples if self._gets_through(one, part)]
+        if len(usable) < len(self._examples):
+            example = next(one for one in self._examples if one not in usable)
+            return f"{self._key}: nothing is {part} for {example}: {self._outcome(example).error}"
+        values = [*(one[name] for one in usable if name in one), *self._candidates[name]]
+        proven = []
+        for example in sorted(usable, key=lambda one: name not in one):
+            if proven and example not in usable[:CROSS_CHECKED]:
+                continue
+            effect = self._effect(name, example, proven or values, part)
+            if effect == "ignored" and proven:  # the example may have that value by default
+                effect = self._effect(name, example, values[:3], part)
+            if effect == "ignored" and part != "shown" and full not in CONDITIONAL:
+                return f"{full} is ignored beside {example}"
+            if isinstance(effect, list):
+                if part == "shown" or full in CONDITIONAL:
+                    return ""
+                proven = proven or effect
+        return "" if proven else f"{full} has no effect on what is {part}"
 
-
-def has_effect(asked, base, variants):
-    """Whether a variant gets as far as `base` does and asks something else, and not by chance."""
-    return any(
-        (other := asked(variant)) != base and reach(other) >= reach(base) and other == asked(variant)
-        for variant in variants
-    )  # fmt: skip
+    def problems(self, *, sends=False):
+        """Each argument must have an effect, and beside other examples have one or be refused."""
+        names = [name for name in self._candidates if f"{self._key}: {name}" not in LOCAL]
+        if not names:
+            return []
+        sends = sends or any(self._outcome(one).sent for one in self._examples)
+        return list(filter(None, dict.fromkeys(self._problem(name, sends=sends) for name in names)))
 
 
 # --- commands -------------------------------------------------------------------------------------
 
 
-def commands_below(command, seen):
-    if id(command.callback) in seen:
-        return
-    seen.add(id(command.callback))
-    module = (
-        inspect.unwrap(command.callback).__module__.rpartition(".")[2] if command.callback else ""
-    )
-    connects = any(one.name == "masters" and not one.expose_value for one in command.params)
-    # A group that only borrows the options of a subcommand is checked there.
-    borrows = (
-        isinstance(command, click.Group) and not inspect.signature(command.callback).parameters
-    )
-    if connects and not borrows and module not in NOT_INVOKED:
-        yield f"{module}.{command.callback.__name__}", command
+def client_commands(command=cli, path=""):
+    """By canonical path. Servers and local tools have no `client_options`; a noun borrows a verb's."""
     if isinstance(command, click.Group):
-        ctx = click.Context(command)
-        for name in {*command.list_commands(ctx), *command.commands}:
-            yield from commands_below(command.get_command(ctx, name), seen)
+        for name in command.list_commands(click.Context(command)):
+            yield from client_commands(command.canonical(name), f"{path} {name}".strip())
+    elif any(one.name == "masters" and not one.expose_value for one in command.params):
+        yield path, command
+
+
+def params_of(command):
+    """By flag, or by name in capitals. `--masters` has its own test, and `--json` is a format."""
+    found = {}
+    for one in command.params:
+        if isinstance(one, click.Argument):
+            found[one.name.upper()] = one
+        elif not one.hidden and one.name not in ("masters", "json"):
+            found[max(one.opts, key=len)] = one
+            found |= dict.fromkeys(one.secondary_opts, one)
+    return found
 
 
 def words_for(param):
-    """Ways to give the parameter."""
-    flag = param.opts[:1] if isinstance(param, click.Option) else []
+    """Candidates for the words of a parameter's value."""
     if getattr(param, "is_flag", False):
-        return [[one] for one in (*flag, *param.secondary_opts)]
-    if isinstance(param.type, click.DateTime):
-        values = ("2020-01-02", "2020-01-03", "2020-01-01")
-    elif isinstance(param.type, click.File):
-        values = ("-",)
-    elif isinstance(param.type, click.Choice):
+        return [()]
+    if isinstance(param.type, click.Choice):
         values = param.type.choices
     elif isinstance(param.type, click.types.IntParamType | click.types.FloatParamType):
         values = ("7", "1", "700")
+    elif isinstance(param.type, click.Path | click.File):
+        values = ("x.yaml", "y.yaml")
     else:
-        values = ("p.yaml", ".") if isinstance(param.type, click.Path) else TEXTS
-    return [[*flag, *[str(one)] * max(param.nargs, 1)] for one in values]
+        guess = GUESSES.get(param.metavar or param.name.upper())
+        values = (guess, *TEXTS) if guess else TEXTS
+    return [(str(one),) * max(param.nargs, 1) for one in values]
 
 
-def unused_by(command, recorder):
-    params = [
-        one for one in command.params if one.expose_value and not getattr(one, "hidden", False)
-    ]
+def read_example(line, params):
+    """A command line as the words of each parameter."""
+    given, words = {}, shlex.split(line)
+    positional = [name for name in params if not name.startswith("-")]
+    while words:
+        if words[0].startswith("--"):
+            name = words.pop(0)
+            count = 0 if params[name].is_flag else params[name].nargs
+        else:
+            name = positional.pop(0)
+            count = 1
+        given[name], words = tuple(words[:count]), words[count:]
+    return given
 
-    def asked(given):
-        with recorder.recording():
-            words = [word for one in params for word in given.get(one.name, ())]
-            command.main(words, prog_name="titan", standalone_mode=False)
-        return recorder.asked
 
+def dropped_by(path, command, recorder):
+    params = params_of(command)
+
+    def invoke(given):
+        flags = [word for name in given if name[0] == "-" for word in (name, *given[name])]
+        rest = [word for name in params if name[0] != "-" for word in given.get(name, ())]
+        work = functools.partial(command.main, flags + rest, "titan", standalone_mode=False)
+        return recorder.outcome_of(work)
+
+    values = {name: words_for(one) for name, one in params.items()}
     least = {
-        one.name: [RUN] if one.name == "run" else words_for(one)[0]
-        for one in params
-        if one.required or one.name == "yes" or isinstance(one, click.Argument)
+        name: values[name][0]
+        for name, one in params.items()
+        if one.required or name == "--yes" or isinstance(one, click.Argument)
     }
-    variants = {one.name: words_for(one) for one in params if one.name != "yes"}
-    return unused(asked, least, variants)
+    bases = [read_example(line, params) for line in COMMANDS.get(path, ())] or [least]
+    return Trials(path, invoke, examples=bases, candidates=values).problems()
 
 
-def unused(asked, least, variants):
-    """The names that have no effect beside `least`, nor beside one more argument."""
-
-    def bases():
-        yield least
-        so_far = reach(asked(least))
-        yield from ({k: v for k, v in least.items() if k != name} for name in least)
-        for name, values in variants.items():
-            more = ({**least, name: value} for value in values)
-            yield from itertools.islice((one for one in more if reach(asked(one)) > so_far), 1)
-
-    left = list(variants)
-    for base in bases():
-        before = asked(base)
-        left = [
-            name
-            for name in left
-            if not has_effect(asked, before, ({**base, name: one} for one in variants[name]))
-        ]
-        if not left:
-            break
-    return left
-
-
-def test_every_option_of_a_command_reaches_the_cluster(recorder):
-    dropped = {
-        f"{key}: {name}"
-        for key, command in commands_below(cli, set())
-        for name in unused_by(command, recorder)
-    }
-    assert sorted(dropped - UNCHECKED) == []
+def test_every_argument_of_a_command_reaches_the_cluster(recorder):
+    found = []
+    for path, command in client_commands():
+        found += dropped_by(path, command, recorder)
+    assert not found, "\n".join(found)
 
 
 def test_a_groups_masters_hold_for_its_subcommand(recorder, monkeypatch):
@@ -250,8 +217,8 @@ def test_a_groups_masters_hold_for_its_subcommand(recorder, monkeypatch):
     monkeypatch.setattr(ask, "first_masters", lambda given: dialled.append(given) or given)
     monkeypatch.setenv("TITAN_MASTERS", "c:1")
     for typed in ("--masters a:1 list", "--masters a:1 list --masters b:1", "list"):
-        cli.main(["volumes", *typed.split()], standalone_mode=False)
-        recorder.asked.clear()
+        work = functools.partial(cli.main, ["volumes", *typed.split()], standalone_mode=False)
+        assert not recorder.outcome_of(work).error
     assert dialled == [("a:1",), ("b:1",), ("c:1",)]
 
 
@@ -280,42 +247,57 @@ def values_of(kind):
     return [None] if isinstance(kind, types.NoneType) else list(TEXTS)
 
 
-def unused_at(endpoint, recorder):
-    api = Api.__new__(Api)
-    api.__dict__.update(
-        _replica=recorder, _by=EVERYBODY, _who="", namespace="default", read=recorder.read,
-        read_cluster=recorder.read, page=lambda query: (recorder.read(query), None),
-        write=recorder.stop_at, read_at_leader=recorder.stop_at, change_secrets=recorder.stop_at,
-        admitted=lambda message: message, gateway=SimpleNamespace(ask=recorder.stop_at),
-    )  # fmt: skip
+def key_of(endpoint):
+    return f"{endpoint.method} {re.sub(r':[^}]*', '', endpoint.path).removeprefix('/api/v1')}"
+
+
+def parameters_of(endpoint):
+    """The candidates for each of `{path}`, `?query` and `body`, and the least that a request has."""
     in_path = re.findall(r"\{(\w+)", endpoint.path)
-    least = {f"path.{name}": RUN if name == "run" else "x" for name in in_path}
-    variants = {name: [RUN[:-1] + "2", "7"] for name in least}
-    for part, kind in (("query", endpoint.query), ("body", endpoint.body)):
+    values = {f"{{{name}}}": RUNS if name == "run" else ("x", "y", "7", "1") for name in in_path}
+    required = list(values)
+    for mark, kind in (("?", endpoint.query), ("", endpoint.body)):
         for field in getattr(types.type_info(kind), "fields", ()):
             if field.name != "consistent":  # the server acts on it
-                variants[name := f"{part}.{field.encode_name}"] = values_of(field.type)
-                least |= {name: variants[name][0]} if field.required else {}
+                values[name := mark + field.encode_name] = values_of(field.type)
+                required += [name] * field.required
+    return values, {name: values[name][0] for name in required}
 
-    def asked(given):
-        def part(prefix):
-            return {k.partition(".")[2]: v for k, v in given.items() if k.startswith(prefix)}
 
-        with recorder.recording():
-            query = msgspec.convert(part("query"), endpoint.query)
-            body = endpoint.body and msgspec.convert(part("body"), endpoint.body)
-            call = Call(SimpleNamespace(headers={}), part("path"), query, body)
-            with contextlib.closing(endpoint.serve(api, call)) as serving:
-                serving.send(None)
-        return recorder.asked
+def dropped_at(endpoint, recorder, runner):
+    def invoke(given):
+        def serve():
+            path = {k[1:-1]: v for k, v in given.items() if k[0] == "{"}
+            query = {k[1:]: v for k, v in given.items() if k[0] == "?"}
+            body = {k: v for k, v in given.items() if k[0] not in "{?"}
+            call = Call(
+                SimpleNamespace(headers={}, method=endpoint.method, url="x", host="x"),
+                path,
+                msgspec.convert(query, endpoint.query),
+                endpoint.body and msgspec.convert(body, endpoint.body),
+            )
+            answer = runner.run(endpoint.serve(recorder.api(), call))
+            return getattr(answer, "body", answer)
 
-    return unused(asked, least, variants)
+        return recorder.outcome_of(serve)
+
+    values, least = parameters_of(endpoint)
+    bases = [least | one for one in ROUTES.get(key_of(endpoint), [{}])]
+    trials = Trials(key_of(endpoint), invoke, examples=bases, candidates=values)
+    return trials.problems(sends=endpoint.changes)
 
 
 def test_every_parameter_of_a_route_reaches_the_cluster(recorder):
-    dropped = {
-        f"{one.method} {re.sub(r':[^}]*', '', one.path)}: {name}"
-        for one in ENDPOINTS
-        for name in unused_at(one, recorder)
-    }
-    assert sorted(dropped - UNCHECKED) == []
+    found = []
+    with asyncio.Runner() as runner:
+        for endpoint in ENDPOINTS:
+            found += dropped_at(endpoint, recorder, runner)
+    assert not found, "\n".join(found)
+
+
+def test_the_lists_name_only_what_exists():
+    arguments = {path: params_of(command) for path, command in client_commands()}
+    arguments |= {key_of(one): parameters_of(one)[0] for one in ENDPOINTS}
+    known = {f"{key}: {name}" for key, names in arguments.items() for name in names}
+    assert (SHOWN | QUERIED | CONDITIONAL | LOCAL) - known == set()
+    assert {*COMMANDS, *ROUTES} - arguments.keys() == set()
