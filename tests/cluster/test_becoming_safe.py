@@ -76,13 +76,13 @@ async def test_an_open_cluster_becomes_safe_without_losing_a_run(machines):
     invitation = await steps.titan("tokens create admin")
     login = ["login", steps.at[1], "--token", invitation, "--name", "ann"]
     assert (await machines.titan(*login))[0] == 0
-    [authority] = json.loads(await steps.titan("ca", "--json"))
+    [authority] = json.loads(await steps.titan("cluster ca", "--json"))
     assert (authority["masters"], authority["workers"], authority["people"]) == (3, 2, 1)
     assert "long" in (await machines.titan("runs", *steps.at, person="bob"))[1]
 
     for name in ("m0", "m1", "m2"):
         await steps.start(name, *of_guide("--tls"))
-    await steps.titan("ca rotate --drop-old")
+    await steps.titan("cluster ca rotate --drop-old")
     code, said = await machines.titan("runs", *steps.at, person="bob")
     assert code, "whoever has no certificate is still let in"
     assert "requires TLS" in said

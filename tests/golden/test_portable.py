@@ -40,7 +40,7 @@ REVIEWED = {
     "the argument is a number": """
         api.pipelines.DeletePipeline:int spec.operations._to_float:float spec.operations._to_int:int
         spec.pace.read_pace:int spec.typed_values.TypedFloat:float spec.typed_values.TypedInt:int
-        spec.typed_values.typed:repr spec.values._part_of_card:int spec.values.resources:int
+        spec.typed_values.typed:repr spec.values._part_of_card:int spec.values.amounts:int
         spec.values.whole:int spec.globs._one_of:int api.base.Command:int api.triggers.SetTriggers:int
         spec.messages.quantity:int""",
     "the text is ASCII": """
@@ -48,7 +48,9 @@ REVIEWED = {
         fsm.inputs.scans._UNSCANNED:re fsm.jobs.foreach.is_surplus:int fsm.jobs.foreach.is_surplus:isdigit
         spec.durations.seconds_in:float spec.pace._minutes:int spec.objects.began_ms:int
         spec.quoting.shell_syntax._ansi_character:int spec.scalars._TRUTH:lower
-        spec.scalars._TRUTH:upper spec.scalars.number_of:int spec.scalars.number_of:float""",
+        spec.scalars._TRUTH:upper spec.scalars.number_of:int spec.scalars.number_of:float
+        spec.byte_sizes.parse_mib:upper spec.byte_sizes.parse_size:upper spec.byte_sizes.parse_size:int
+        spec.byte_sizes.parse_size:Decimal""",
     "recent characters are masked or skipped": """
         fsm.triggers.events._waiting:int fsm.triggers.events._waiting:isdecimal
         spec.job_texts.is_foreign:re spec.people._UNICODE:unicodedata spec.people._folded:casefold

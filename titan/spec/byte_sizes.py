@@ -27,12 +27,15 @@ def parse_mib(given: object, *, is_memory: bool = True) -> int:
 
     Memory is counted in powers of 1024 however the unit is written, as in Docker and Slurm.
     """
-    found = _SIZE.fullmatch(given.strip().upper()) if isinstance(given, str) else None
+    text = given.strip() if isinstance(given, str) else ""
+    found = (
+        _SIZE.fullmatch(text.upper()) if text.isascii() else None
+    )  # the state machine calls this
     size = 0
     if found and found[2]:
         size = parse_size(f"{found[1]}{found[2]}iB" if is_memory else found[0])
     if size < _MIB:
-        raise ValueError(f"must be a size such as 4GiB, at least 1MiB, not {repr(given)[:50]}")
+        raise ValueError(f"must be a size such as 4GiB, at least 1MiB, not {ascii(given)[:50]}")
     return round(size / _MIB)
 
 

@@ -395,6 +395,7 @@ V6_TEXTS: Final = {
     "{} is not part of a backfill": "{} is not to be made up for",
     "{} is not supported in expressions": "{} is not part of the language",
     "{} is not the first queued firing": "{} is not the first that waits",
+    "on_oom needs resources with memory, which it multiplies": "on_oom needs resources with memory_mb, which it multiplies",
     "{} is not a valid tag": "{} is not a capability tag",
     "must name at least one tag": "must name at least one capability",
     "{} is only allowed in the default namespace": "{} can be given in the default namespace only",

@@ -34,7 +34,7 @@ def shown(key: str) -> str:
 
 def also_set(key: str) -> str:
     """The sentence to put behind an older spelling that is given together with `key`."""
-    return f"is an alias of {key!r}, which is also set"
+    return f"is an alias of '{key}', which is also set"
 
 
 def spelling_of(key: str, given: Mapping[str, Any]) -> str:

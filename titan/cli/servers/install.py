@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 from click.core import ParameterSource
+from click.shell_completion import CompletionItem
 
 from titan.atomic_files import replace_file
 from titan.cli import output
@@ -41,9 +42,23 @@ class Place(NamedTuple):
 class _Kind(click.Choice[str]):
     """Also accepts the released spelling of `master`, without offering it."""
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """The kind."""
-        return NODE if value == NODE else super().convert(value, param, ctx)
+    def __init__(self) -> None:
+        super().__init__(["master", WORKER, NODE])
+        self._shown = click.Choice(["master", WORKER])
+
+    def get_missing_message(self, param: click.Parameter, ctx: click.Context | None) -> str:
+        """Names the canonical kinds."""
+        return self._shown.get_missing_message(param, ctx)
+
+    def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
+        """Names the canonical kinds."""
+        return self._shown.get_invalid_choice_message(value, ctx)
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[CompletionItem]:
+        """The canonical kinds."""
+        return self._shown.shell_complete(ctx, param, incomplete)
 
 
 @click.command(context_settings=_PASS_ON)
@@ -63,7 +78,7 @@ class _Kind(click.Choice[str]):
 )
 @click.option("--dry-run", "show", is_flag=True, help="Print the unit file without installing it.")
 @click.option("--no-start", is_flag=True, help="Do not start the service or enable it at boot.")
-@click.argument("kind", type=_Kind(["master", WORKER]), metavar="master|worker")
+@click.argument("kind", type=_Kind(), metavar="master|worker")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
 def install(
     *,

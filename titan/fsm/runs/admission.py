@@ -33,7 +33,6 @@ from titan.spec.model import (
 )
 from titan.spec.more_memory import MEMORY
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HEALTH_KINDS, NO_LIMIT
-from titan.spec.spellings import shown
 from titan.spec.version_gates import Since
 
 PLAIN: Final = Demand((DEFAULT_CAPABILITY,), (("slots", 1),))
@@ -128,7 +127,7 @@ def _problem(spec: JobSpec, *, version: int) -> str:
     if works != 1:
         return "give exactly one of file, argv, shell and call"
     if spec.on_oom is not None and not _asks_for_memory(spec, version=version):
-        return f"on_oom needs resources with {shown('memory')}, which it multiplies"
+        return msg("on_oom needs resources with memory, which it multiplies")
     if spec.call is not None and (problem := _problem_of_call(spec.call, spec)):
         return problem
     if has_gate(spec):

@@ -4,6 +4,7 @@ Pipelines:
   PARENTS_PER_JOB_MAX: Dependencies per job
   NODES_MAX: Nodes per job
   NAME_CHARS_MAX: Name length
+  DESCRIPTION_CHARS_MAX: Description of a pipeline or job
   RETRIES_MAX: Retries per job
   PREPARATION_RETRIES_MAX: Retries of a failed image pull or download in edition 2, unless `retries` is higher
   DURATION_MS_MAX: Any duration
@@ -235,6 +236,7 @@ Workers, pools and services:
   FINGERPRINT_CHARS_MAX: Fingerprint of a deployed service
   REPLICAS_MAX: Replicas of a service
   REPLICA_DRAIN_MS_MIN: Time out of rotation before an idle replica is stopped
+  WORKER_SHUTDOWN_TIMEOUT_S: Default wait for running jobs when a worker is shut down
   REPLICA_MOVE_MS_MAX: Time that a draining worker waits for a replica's replacement
   SCALE_UP_WINDOW_MS: Duration of high load before replicas are added
   SCALE_DOWN_WINDOW_MS: Duration of low load before replicas are removed
@@ -706,6 +708,8 @@ Worker and SDK internals:
   CALL_INPUTS_BYTES_MAX: Upstream results sent with an attempt
   CALL_INPUT_NOTES_BYTES_MAX: Type information of those results
   CALL_NOTES_BYTES_MAX: Type information of arguments in a job's declaration; more is stored as a blob
+  OPENED_FILES_POLLED_MAX: Files held open by a function process that are checked one by one
+  CALL_PROCESS_OUTDATED_S: Idle time after which a function process for an older version of a project may be replaced
   OUTPUT_NOTES_BYTES_MAX: Type information of a result in the state; more is stored as a blob
   CALL_REFUSAL_BYTES_MAX: Explanation of why a result is refused
   CALL_FRAME_BYTES_MAX: Message to or from a function process
