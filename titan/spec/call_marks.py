@@ -9,5 +9,6 @@ INVOKE_PREFIX: Final = "a call of "  # begins the name of an executor's call, an
 # Between a function's process and the SDK in it: see `titan/sdk/task/unsent_files.py`.
 LOADED_VARIABLE: Final = "TITAN_CALL_LOADED_NS"
 UNSENT_VARIABLE: Final = "TITAN_CALL_UNSENT"
+
 EMPTY_NOTES: Final = b"\x90"  # sealed notes that say nothing: see `titan/calls/notes.py`
 NOT_NOTED: Final = b"\xc0"  # in place of the notes of a result from a worker that makes none
