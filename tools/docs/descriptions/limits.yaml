@@ -709,7 +709,7 @@ Worker and SDK internals:
   CALL_INPUT_NOTES_BYTES_MAX: Type information of those results
   CALL_NOTES_BYTES_MAX: Type information of arguments in a job's declaration; more is stored as a blob
   OPENED_FILES_POLLED_MAX: Files held open by a function process that are checked one by one
-  CALL_PROCESS_OUTDATED_S: Idle time after which a function process for an older version of a project may be replaced
+  CALL_PROCESS_OUTDATED_S: Idle time after which a function process for an older version of a project is stopped
   OUTPUT_NOTES_BYTES_MAX: Type information of a result in the state; more is stored as a blob
   CALL_REFUSAL_BYTES_MAX: Explanation of why a result is refused
   CALL_FRAME_BYTES_MAX: Message to or from a function process
