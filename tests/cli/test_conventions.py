@@ -90,6 +90,14 @@ def test_a_released_spelling_keeps_its_meaning(old, new):
     assert parsed(old) == parsed(new)
 
 
+@pytest.mark.parametrize(
+    "line", ["runs list --name a --pipeline b", "budgets set x --wall-time 1h --wall 10"]
+)
+def test_both_spellings_of_an_option_are_refused(line):
+    with pytest.raises(click.UsageError):
+        parsed(line)
+
+
 def test_no_command_line_that_users_read_has_a_hidden_spelling():
     texts = {path: path.read_text() for pattern in SHOWN for path in ROOT.glob(pattern)}
     texts[HASHED] = "\n".join(V6_TEXTS)

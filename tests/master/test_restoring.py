@@ -60,7 +60,7 @@ async def test_the_command_that_starts_a_restored_master_can_be_copied(
     options = ["--data", str(data), "--listen", address]
     assert cli_main.run(["cluster", "restore", str(tmp_path / "old"), *options]) == 0
     command = capsys.readouterr().out.rpartition("start it: ")[2]
-    assert shlex.split(command) == ["titan", "node", "--listen", address, "--data", str(data)]
+    assert shlex.split(command) == ["titan", "master", "--listen", address, "--data", str(data)]
 
 
 def test_a_folder_that_is_no_masters_is_not_restored(tmp_path: Path) -> None:

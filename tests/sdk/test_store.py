@@ -34,7 +34,7 @@ async def test_values_come_back_as_they_went(make_cluster: Make) -> None:
         assert await client.store_delete("k") is False
         with pytest.raises(TypeError, match=r"json\.dumps"):
             await client.store_put("k", {"a": 1})  # type: ignore[arg-type]
-        with pytest.raises(ValueError, match="ttl_s"):
+        with pytest.raises(ValueError, match="ttl"):
             await client.store_put("k", "v", ttl_s=0)
         with pytest.raises(LimitExceeded):
             await client.store_put("k", "x" * (KV_VALUE_BYTES_MAX + 1))

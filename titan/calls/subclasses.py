@@ -68,7 +68,7 @@ def filled(kind: Any, plain: Any) -> Any:
 def acts_as_base(value: Any) -> bool:
     """Whether its class only adds to a standard one, so that code which is given the plain value does
     the same or raises."""
-    kind: Any = type(value)
+    kind: type = type(value)
     return _only_adds(kind) and not _has_attributes(value)
 
 

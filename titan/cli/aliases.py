@@ -158,7 +158,14 @@ class OptionAlias(click.Option):
         assert isinstance(opts, dict)
         own, name = str(self.name), str(self.target.name)
         value = opts[own] if own in opts else self.value_from_envvar(ctx)
-        if value is None or (name in opts and not self.multiple):
+        if name in opts and not self.multiple:
+            if own in opts:
+                flags = self.opts[0], max(self.target.opts, key=len)
+                raise click.UsageError(
+                    "{} is an older name of {}; give only one".format(*flags), ctx
+                )
+            return None, args
+        if value is None:
             return None, args
         source = ParameterSource.COMMANDLINE if own in opts else ParameterSource.ENVIRONMENT
         ctx.set_parameter_source(own, source)

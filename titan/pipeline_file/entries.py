@@ -49,7 +49,10 @@ class FieldsReader:
             where = f"{label}.{spelt}" if label else spelt
             field = table.get(spelt)
             if field is not None and field.name in seen:
-                self._problems.add(also_set(seen[field.name]), field=where, place=place)
+                first = seen[field.name]
+                is_canonical = spelt == field.name
+                why = f"is also set as '{first}'" if is_canonical else also_set(first)
+                self._problems.add(why, field=where, place=place)
             elif field is not None:
                 seen[field.name] = spelt
                 yield field, value

@@ -154,7 +154,7 @@ test("the SDK's script says what the YAML says", () => {
 test("fields of the sidebar come from the schema", () => {
   const rows = fieldsOf({
     properties: {
-      type: { enum: ["run", "TASK"], description: "kind" },
+      type: { anyOf: [{ enum: ["run"] }, { enum: ["TASK"], deprecated: true }], description: "kind" },
       job_type: { enum: ["run"], deprecated: true },
       n: { type: "integer", default: 3 },
       timeout: { type: ["number", "string"] },

@@ -15,6 +15,7 @@ from titan.cli.targets import run_named
 from titan.cli.text import Text
 from titan.errors import UserError
 from titan.sdk.names import Pick
+from titan.spec.messages import amount_of
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -118,7 +119,7 @@ def _row(level: int, job: VertexView) -> tuple[Text, ...]:
 def _asks_for(job: VertexView) -> str:
     fields = job.fields
     parts = [*(fields.requirement or ())]
-    parts += [f"{amount} {name}" for name, amount in (fields.resources or {}).items()]
+    parts += [amount_of(amount, name) for name, amount in (fields.resources or {}).items()]
     if fields.priority != 1:
         parts.append(f"priority {fields.priority}")
     return ", ".join(parts)

@@ -14,6 +14,7 @@ from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_run, run_named
+from titan.cli.units import Duration
 from titan.ids import RunId
 from titan.limits import PIPELINE_VERSION_MAX
 from titan.sdk.names import Target
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from titan.sdk.reading import ReadingClient
 
 RUN_STATES = ["PENDING", "RUNNING", "WAITING", "COMPLETED", "FAILED", "CANCELLED"]
+_EXIT_TIMED_OUT = 124  # as timeout(1)
 _PARAMETERS_CHARS_MAX = 80
 
 
@@ -130,17 +132,21 @@ def labels_words(labels: Mapping[str, str]) -> str:
 
 @click.command()
 @click.argument("run", shell_complete=complete_run)
+@click.option("--timeout", "timeout_s", type=Duration(), metavar="DURATION",
+              help="Stop waiting after this long and exit with 124. The run continues.")  # fmt: skip
 @client_options(json=True)
-def wait(*, run: str) -> int:
+def wait(*, run: str, timeout_s: float | None) -> int:
     """Wait for a run and exit with its exit code.
 
     Shows the run's progress, and exits as `titan run` does: with the code of a script or command,
-    and for a pipeline with 0 if it is COMPLETED and 1 otherwise.
+    and for a pipeline with 0 if it is COMPLETED and 1 otherwise. With --json, every failure is 1.
 
     \b
     Examples:
-      titan wait RUN
+      titan wait RUN --timeout 10m
     """
+    import asyncio
+
     from titan.cli.submit.attached import tell_end
     from titan.cli.submit.follow import follow_to_the_end
     from titan.cli.submit.interrupts import EXIT_LEFT
@@ -149,7 +155,18 @@ def wait(*, run: str) -> int:
 
     async def work(client: AsyncClient) -> int:
         view = await client.get_run(run)
-        code = await follow_to_the_end(client, RunId(run), as_json=as_json, outlives_us=True)
+        # The timeout limits the wait, so it cannot fail for a run that is over.
+        limit = asyncio.timeout(None if view.over else timeout_s)
+        try:
+            async with limit:
+                code = await follow_to_the_end(
+                    client, RunId(run), as_json=as_json, outlives_us=True
+                )
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            output.say(f"stopped waiting for run {run} after {timeout_s:g}s", err=True)
+            return _EXIT_TIMED_OUT
         if code in (0, EXIT_LEFT) or as_json or not view.is_command:
             return code
         return tell_end(await client.get_job(view.name, run))

@@ -14,11 +14,12 @@ from titan.cli.options import client_options
 from titan.cli.units import Duration
 from titan.errors import UserError
 from titan.sdk.names import Pick, resolve_run
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
-_COLUMNS = ("budget", "jobs", "cpu s", "wall s", "units", "#waiting", "on limit", "exhausted")
+_COLUMNS = ("budget", "jobs", "cpu time", "wall time", "units", "#waiting", "on limit", "exhausted")
 
 
 @click.group(cls=Group)
@@ -133,8 +134,8 @@ def _print_budgets(found: list[BudgetView]) -> None:
             (
                 one.id,
                 _of(one.jobs, one.jobs_max),
-                _of(f"{one.cpu_us / 1e6:.1f}", _s(one.cpu_ms_max)),
-                _s(one.wall_ms_max) or "-",
+                _of(in_words(one.cpu_us // 1000), _limit(one.cpu_ms_max)),
+                _limit(one.wall_ms_max) or "-",
                 _units(one) or "-",
                 str(one.waiting),
                 one.on_limit,
@@ -151,8 +152,8 @@ def _of(spent: object, most: object) -> str:
     return str(spent) if most is None else f"{spent} of {most}"
 
 
-def _s(ms: int | None) -> str | None:
-    return None if ms is None else f"{ms / 1000:g}"
+def _limit(ms: int | None) -> str | None:
+    return None if ms is None else in_words(ms)
 
 
 def _units(one: BudgetView) -> str:
@@ -194,7 +195,7 @@ def list_agents(*, limit: int) -> None:
         output.print_json([msgspec.to_builtins(one) for one in found])
         return
     output.print_table(
-        ("agent run", "state", "#stages", "jobs", "started", "took", "cpu s", "budget"),
+        ("agent run", "state", "#stages", "jobs", "started", "took", "cpu time", "budget"),
         [
             (
                 one.id,
@@ -203,7 +204,7 @@ def list_agents(*, limit: int) -> None:
                 output.count_words(one.jobs),
                 output.ago(one.created_ms) if one.created_ms else "-",
                 output.took(one.created_ms, one.ended_ms),
-                f"{one.cpu_us / 1e6:.1f}",
+                in_words(one.cpu_us // 1000),
                 _of(one.budget.jobs, one.budget.jobs_max) + " jobs" if one.budget else "-",
             )
             for one in found
@@ -225,7 +226,7 @@ def show_agent(*, agent_run_id: str) -> None:
     if one.budget is not None:
         _print_budgets([one.budget])
     output.print_table(
-        ("stage", "run", "state", "jobs", "started", "took", "cpu s", "by"),
+        ("stage", "run", "state", "jobs", "started", "took", "cpu time", "by"),
         [
             (
                 stage.name,
@@ -234,7 +235,7 @@ def show_agent(*, agent_run_id: str) -> None:
                 output.count_words(stage.jobs),
                 output.ago(stage.created_ms),
                 output.took(stage.created_ms, stage.ended_ms),
-                f"{stage.cpu_us / 1e6:.1f}",
+                in_words(stage.cpu_us // 1000),
                 f"{stage.parent_run}/{stage.parent_job}" if stage.parent_run else "-",
             )
             for stage in one.stages

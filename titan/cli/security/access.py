@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -18,6 +19,7 @@ from titan.errors import Conflict, NotFound, UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
 from titan.sdk.transport.discovery import first_masters
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.api.security import OwnedView, TrustView
@@ -65,7 +67,7 @@ def list_users() -> None:
         output.print_json(found)
         return
     output.print_table(
-        ("name", "role", "approver roles", "sign-in method", "since", "scopes", "namespaces"),
+        ("name", "role", "approver roles", "login method", "since", "scopes", "namespaces"),
         [
             (
                 one.name,
@@ -458,18 +460,20 @@ def create(
     """
     source = click.get_current_context().get_parameter_source("uses")
     has_uses = source is click.core.ParameterSource.COMMANDLINE
+    is_join_token = what in ("master", "worker", "admin")
+    ttl_s = valid_s or (1 if is_join_token else 90) * _DAY_S
 
     async def work(client: AsyncClient) -> str:
         if require_isolation and what != "worker":
             raise click.UsageError("--require-isolation is for worker tokens")
-        if what in ("master", "worker", "admin"):
+        if is_join_token:
             if may or role or (namespaces and what != "worker"):
                 flag = "--may" if may else "--role" if role else "--in-namespace"
                 raise click.UsageError(f"{flag} is for access tokens, not join tokens")
             return await client.create_join_token(
                 what,
                 uses=uses,
-                valid_s=valid_s or _DAY_S,
+                valid_s=ttl_s,
                 namespaces=namespaces,
                 require_isolation=require_isolation,
             )
@@ -481,13 +485,15 @@ def create(
         return await client.create_access_token(
             what,
             role=role or "",
-            valid_s=valid_s or 90 * _DAY_S,
+            valid_s=ttl_s,
             about=about,
             may=may,
             namespaces=namespaces,
         )
 
     output.say(ask.run(work))
+    if sys.stderr.isatty():  # scripts capture both streams as the token
+        output.say(f"valid for {in_words(round(ttl_s * 1000))}", err=True)
 
 
 @tokens.command("delete")
