@@ -17,9 +17,9 @@ from click.testing import CliRunner
 from titan.cli.checkup import job_users
 from titan.cli.checkup.processes import Process
 from titan.cli.local import quiet_ports
+from titan.cli.main import cli
 from titan.cli.servers import install as module
 from titan.cli.servers import service_users
-from titan.cli.servers.install import install
 from titan.cli.servers.systemd_units import quoted
 from titan.errors import UserError
 
@@ -39,7 +39,7 @@ def calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def asked(*words: str) -> str:
-    return CliRunner().invoke(install, words, catch_exceptions=False).output
+    return CliRunner().invoke(cli.at("install"), words, catch_exceptions=False).output
 
 
 def setting(unit: str, name: str) -> str:

@@ -256,7 +256,7 @@ def test_events_come_by_masters_and_only_operators_let_those_look_for_files():
     ann = Principal("ann", ROLES["submitter"], "certificate")
     write = Write(client="c", request=1, floor=1, command=b"")
     event = TakeEvent(name="p.t", revision=1, id="1", outcome="started")
-    with pytest.raises(AccessDenied, match=r"trigger\.take"):
+    with pytest.raises(AccessDenied, match="requests of masters"):
         writes._signed(write, event, ann)
     for on, what in (("key", "x"), ("files", "/etc/*")):
         triggers = {"t": TriggerSpec(on=on, what=what)}

@@ -62,6 +62,12 @@ def say(*parts: Text, err: bool = False) -> None:
     click.echo(painted(parts_of(parts), colours=has_colours(stream)), err=err, color=True)
 
 
+def confirm(text: str) -> None:
+    """What a command did that scripts expect to print only a value, or nothing: on a terminal only."""
+    if sys.stderr.isatty():
+        say(text, err=True)
+
+
 def ask(*parts: Text) -> None:
     """A question on stderr; the answer is typed behind it."""
     text = painted(parts_of(parts), colours=has_colours(sys.stderr))

@@ -38,7 +38,7 @@ def signal(*, whom: str, name: str, payload: str | None) -> None:
     words, in_run = ((whom,), "") if "/" in whom else ((), whom)
     run, job = target_named(words, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
     output.say(str(ask.run(lambda client: client.signal(run, name, value, job=job or None))))
-    output.say(f"signal {name} is sent to {f'job {job} of ' if job else ''}run {run}", err=True)
+    output.confirm(f"signal {name} is sent to {f'job {job} of ' if job else ''}run {run}")
 
 
 def _payload(text: str | None) -> Any:

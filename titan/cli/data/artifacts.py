@@ -47,10 +47,12 @@ def upload(*, path: Path, key: str) -> None:
         return await client.upload_file(path)
 
     digest = ask.run(work)
+    stored_as = key or f"uploads/{path.resolve().name}"
     if output.wants_json():
-        output.print_json({"digest": digest, "key": key or f"uploads/{path.resolve().name}"})
+        output.print_json({"digest": digest, "key": stored_as})
     else:
         output.say(digest)
+        output.confirm(f"uploaded as {stored_as}")
 
 
 @click.group(cls=Group)
@@ -143,7 +145,7 @@ def publish(*, key: str, file: Path) -> None:
     Replaces any existing artifact with that key.
     """
     output.say(ask.run(lambda client: client.publish_artifact(key, file)))
-    output.say(f"artifact {key} is published", err=True)
+    output.confirm(f"artifact {key} is published")
 
 
 @artifacts.command()
@@ -156,7 +158,7 @@ def delete(*, key: str) -> None:
     """
     if not ask.run(lambda client: client.delete_artifact(key)):
         raise NotFound(f"no artifact {key!r}")
-    output.say(f"artifact {key} is deleted", err=True)
+    output.confirm(f"artifact {key} is deleted")
 
 
 artifacts.add_command(upload)

@@ -84,7 +84,7 @@ def set_key(*, key: str, value: str | None, path: Path | None, ttl: float | None
     content = path.read_bytes() if path is not None else os.fsencode(str(value))
     ask.run(lambda client: client.store_put(key, text_if_text(content), ttl_s=ttl))
     expiry = f"; it expires in {in_words(round(ttl * 1000))}" if ttl else ""
-    output.say(f"key {key} is set ({format_size(len(content))}){expiry}", err=True)
+    output.confirm(f"key {key} is set ({format_size(len(content))}){expiry}")
 
 
 @store.command()
@@ -97,7 +97,7 @@ def delete(*, key: str) -> None:
     """
     if not ask.run(lambda client: client.store_delete(key)):
         raise NotFound(f"no key {key}")
-    output.say(f"key {key} is deleted", err=True)
+    output.confirm(f"key {key} is deleted")
 
 
 @store.command("list")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -492,8 +491,7 @@ def create(
         )
 
     output.say(ask.run(work))
-    if sys.stderr.isatty():  # scripts capture both streams as the token
-        output.say(f"valid for {in_words(round(ttl_s * 1000))}", err=True)
+    output.confirm(f"valid for {in_words(round(ttl_s * 1000))}")
 
 
 @tokens.command("delete")
