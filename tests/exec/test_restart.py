@@ -162,6 +162,8 @@ async def test_handed_over_jobs_never_become_orphans(master, start, monkeypatch,
     family = procfs.descendants(warden)
     await first.hand_over()
     if end == "shutdown":
+        # The warden closes the worker's stderr once it has noticed that the worker is gone.
+        await until(lambda: Path(f"/proc/{warden}/fd/2").readlink() == Path(os.devnull))
         os.kill(warden, signal.SIGTERM)
         await start()
     elif end == "stop":

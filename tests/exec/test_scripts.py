@@ -165,7 +165,7 @@ SHELL_TEXTS = {
     "i=0\n((i++))\n[ $i = 0 ]\n[[ $i = 0 ]]\ntest $i = 0\necho $i": "",
     "(false; true)\nx=$(false; true)\necho": "",
     "cat missing | gzip > out.gz": "stage 1 of the pipe in line 1 exited with 1",
-    "echo a\necho | (exit 3) | cat\necho $_ $? ${PIPESTATUS[*]}\nfalse | cat": (
+    "echo a\ntrue | (exit 3) | cat\necho $_ $? ${PIPESTATUS[*]}\nfalse | cat": (
         "stage 2 of the pipe in line 2 exited with 3"
     ),
     "set -aeux; IFS=:\nfalse | cat\nenv | grep TITAN_PIPE || :": (
@@ -188,6 +188,12 @@ SHELL_TEXTS = {
 }
 
 
+def _in_order(stderr: bytes, text: str) -> list[bytes]:
+    """The stages of a pipe run at once, so `set -x` prints them in any order."""
+    lines = stderr.splitlines(keepends=True)
+    return sorted(lines) if " | " in text else lines
+
+
 @pytest.mark.parametrize("text", SHELL_TEXTS)
 def test_noting_a_failed_line_changes_nothing_for_the_command(tmp_path: Path, text: str) -> None:
     spec = order(1, shell=text.encode()).spec
@@ -198,7 +204,7 @@ def test_noting_a_failed_line_changes_nothing_for_the_command(tmp_path: Path, te
     for env in (plain, watched):
         argv = command(spec, cwd=tmp_path, env=env, python=PYTHON)
         done = subprocess.run(argv, env=env, cwd=tmp_path, capture_output=True, check=False)
-        ends.append((done.returncode, done.stdout, done.stderr))
+        ends.append((done.returncode, done.stdout, _in_order(done.stderr, text)))
     if "trap\n" in text:  # the list of traps is the one thing that shows it
         ends[1] = (ends[1][0], b"".join(_without_own_trap(ends[1][1])), ends[1][2])
     assert ends[0] == ends[1]
@@ -219,7 +225,7 @@ def test_the_same_holds_for_scripts(tmp_path: Path, text: str) -> None:
         argv = command(spec, cwd=tmp_path, env=env, python=PYTHON)
         done = subprocess.run(argv, env=env, cwd=tmp_path, capture_output=True, check=False)
         said = b"".join(_without_own_trap(done.stdout)) if "trap\n" in text else done.stdout
-        ends.append((done.returncode, said, done.stderr))
+        ends.append((done.returncode, said, _in_order(done.stderr, text)))
     assert ends[0] == ends[1]
     said = remark_on(spec, cwd=tmp_path, output=tmp_path / "output", exit_code=ends[0][0])
     what = SHELL_TEXTS[text].replace(" exited", " of go.sh exited")

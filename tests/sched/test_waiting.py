@@ -17,6 +17,7 @@ from titan.exec.host.gpus import Cards
 from titan.fsm.kernel.outcomes import Applied
 from titan.limits import LENDERS_PER_SLOT_MAX
 from titan.sched.why.explain import why
+from titan.spec.messages import resource_name
 
 
 class Tasks(World):
@@ -144,7 +145,7 @@ def test_memory_and_cards_are_lent_to_children_and_not_to_strangers(world, asked
     world.begin(job("task", resources=asked), job("stranger", resources=asked))
     world.lends("task")
     assert world.go() == []
-    assert f"whose {next(iter(asked))}" in world.why("stranger").text
+    assert f"whose {resource_name(next(iter(asked)))} " in world.why("stranger").text
     world.adds("task", job("child", resources=asked))
     assert world.go() == ["child"]
 

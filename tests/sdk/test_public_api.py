@@ -57,7 +57,8 @@ JOB_NEW = (
     "limits=None, python=None, requirements=None, approvers=None, form=None, "
     "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0, "
     "concurrency=None, rate=None, lost_after=None, nodes=1, transient=False, environment=None, "
-    "setup=None, replicas=None, drain=None, lifetime=None, watch=None, volumes=None, uses=None"
+    "setup=None, replicas=None, drain=None, lifetime=None, watch=None, volumes=None, uses=None, "
+    "description=None"
 )
 CLIENT = {
     "put": "value, *, serializer=''",
@@ -132,7 +133,7 @@ CLIENT = {
     "set_recovery_key": "public_key",
     "bar": "holder, *, lift=False",
     "submit_dag": "name, jobs, agent_run_id=None, *, parameters=None, budget=None, labels=None, "
-    "notify=None, project=None, "
+    "notify=None, description='', project=None, "
     "concurrency=None, no_cache=False, idempotency_key=None",
     "submit": "task, /, *args, **kwargs",
     "map": "task, *iterables, timeout=None, return_exceptions=False, progress=True, idempotency_key=None",
@@ -168,8 +169,8 @@ CLIENT = {
     "reject": "gate, run=None, *, comment='', by=None, role=''",
     "pending_gates": "run=None",
     "get_gate": "gate, run=None",
-    "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, source=None, "
-    "concurrency=None, base_version=None",
+    "save_dag": "name, jobs, *, parameters=None, budget=None, labels=None, notify=None, "
+    "description='', source=None, concurrency=None, base_version=None",
     "submit_saved_dag": "name, version=None, parameters=None, wait=False, timeout=300, *, "
     "agent_run_id=None, budget=None, labels=None, no_cache=False, idempotency_key=None",
     "list_saved_dags": "",
