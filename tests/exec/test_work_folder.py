@@ -40,6 +40,11 @@ async def test_a_job_cannot_reset_the_repository_of_its_user(
     volume = project / data / "volumes" / "checkout"
     master.say(order(2, shell=f"mkdir -p {volume} && cd {volume} && git reset --hard".encode()))
     assert (await result(master, 2)).exit_code == 128
+    erase = "env -i git reset --hard || env -i git clean -fdx"
+    master.say(order(3, shell=f"cd {volume} && {erase}".encode()))
+    assert (await result(master, 3)).exit_code == 128
+    master.say(order(4, shell=f"cd {volume} && env -i git init a && git -C a status".encode()))
+    assert (await result(master, 4)).exit_code == 0
     assert (project / "notes.txt").read_text() == "uncommitted"
 
 

@@ -24,6 +24,7 @@ _WORK: Final = "work"
 _OUTSIDE: Final = "titan-work-"
 _LOCAL_CLUSTER: Final = ".titan"  # `titan up` makes it in the folder in which the user works
 _PROJECT_SIGNS: Final = (".git", ".hg", "pyproject.toml", "setup.py", "package.json", "Cargo.toml")
+_GIT_STOP: Final = "titan-stop"  # marks the `.git` that the worker has made
 _ID_FILE: Final = "worker-id"
 _LOCK_FILE: Final = "lock"
 _MASTER_FILE: Final = "identity.json"  # of titan.master: what tells that a directory is a master's
@@ -69,6 +70,22 @@ class DataDir:
                     remove_tree(work)
                     work.symlink_to(outside)
         return work.resolve()
+
+    def hide_repository_above(self) -> None:
+        """End Git's upward search here, also for a job that has cleared its environment.
+
+        An empty bare repository has no working copy to change. Git would fail on a mere `.git` file.
+        """
+        stop = self.root / ".git"
+        if not os.path.lexists(stop) or (stop / _GIT_STOP).exists():
+            stop.mkdir(exist_ok=True)
+            (stop / _GIT_STOP).touch()
+            for name in ("objects", "refs"):
+                (stop / name).mkdir(exist_ok=True)
+            (stop / "config").write_text("[core]\n\trepositoryformatversion = 0\n\tbare = true\n")
+            (stop / "HEAD").write_text("ref: refs/heads/none\n")
+            for path in (stop, *stop.iterdir()):  # Git passes over what a job's user cannot read
+                path.chmod(0o755 if path.is_dir() else 0o644)
 
     def close_work(self) -> None:
         """Remove a `work` that `open_work` has put elsewhere: deleting the data directory would miss it."""

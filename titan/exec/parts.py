@@ -177,7 +177,8 @@ class WorkerParts:
             shown_path=self._workspaces.told.of,
         )
         if is_in_project(data.root):  # volumes stay there, even if job folders do not
-            self._variables.base["GIT_CEILING_DIRECTORIES"] = str(data.root)
+            self._variables.base["GIT_CEILING_DIRECTORIES"] = f"{data.root}:{self._work}"
+            data.hide_repository_above()
         if is_in_project(self._work):
             log.warning("jobs can see the project above %s; choose another --data", self._work)
         self._tools = HelperPrograms(self.wardens.own, folder=data.private / "tools", user=user)
