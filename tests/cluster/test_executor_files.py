@@ -51,7 +51,10 @@ def test_written_files_are_named_once_and_can_be_downloaded(
         assert type(do(executor, "Path('failed').write_text('f'); 1 / 0")) is ZeroDivisionError
         if not options:
             assert do(executor, f"{MANY}; {THREAD}") == 0  # its process exits at once
-    written = executor.download_files()
+    with pytest.raises(Conflict, match="rows"):
+        executor.download_files()
+    assert ((tmp_path / "rows").read_text(), (tmp_path / ".a").exists()) == ("old", False)
+    written = executor.download_files(overwrite=True)
     assert len(written) == 3 + (0 if options else LEFT_BEHIND_FILES_MAX + 1)
     assert [(tmp_path / one).read_text() for one in (".a", "rows", "failed")] == ["a", "new", "f"]
     assert caplog.messages == [warning]

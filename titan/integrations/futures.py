@@ -119,14 +119,16 @@ class TitanExecutor(Executor):
             super().map(call_each, repeat(fn), chunks, timeout=timeout, **options)
         )
 
-    def download_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+    def download_files(
+        self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False
+    ) -> list[Path]:
         """Downloads the files that finished calls wrote, also after `shutdown`. Returns their paths.
 
-        `to` defaults to the project's folder, where the files replace those of the same names. Raises
-        `Conflict`, before writing anything, if calls wrote different contents to one path, and `NotFound`
-        if files were not kept.
+        `to` defaults to the project's folder. Raises `Conflict`, before writing anything, if calls wrote
+        different contents to one path, or if a local file differs and `overwrite` is false. Raises
+        `NotFound` if files were not kept.
         """
-        return self._run.download_files(to)
+        return self._run.download_files(to, overwrite=overwrite)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Closes the run. `cancel_futures` cancels the calls that have not been sent to the cluster."""

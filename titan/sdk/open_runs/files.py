@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 from titan.api.jobs import ResultView
 from titan.errors import Conflict, NotFound
+from titan.files.fast_digests import is_fast_digest
+from titan.files.fileset import digest_of
 from titan.ids import RunId
 from titan.sdk.artifacts import _Download
 from titan.spec.file_names import readable, to_name
@@ -43,7 +45,7 @@ class CallFiles:
             self._lost = self._lost or f"files of call {view.id} are missing: {view.finding[-1]}"
         self._jobs.append((run, view.id, view.finding[0]))
 
-    async def download(self, client: AsyncClient, to: Path) -> list[Path]:
+    async def download(self, client: AsyncClient, to: Path, *, overwrite: bool) -> list[Path]:
         """See `OpenRun.download_files`."""
         jobs = list(self._jobs)
         own = {(run, job) for run, job, _ in jobs}
@@ -68,6 +70,11 @@ class CallFiles:
                     f"several calls wrote different contents to {readable(to_name(path))}",
                     hint=f"`titan artifacts get {run}` downloads the files of each call separately",
                 )
+        if not overwrite and (local := await asyncio.to_thread(_first_differing, contents, to)):
+            raise Conflict(
+                f"{readable(local)} exists here with other contents",
+                hint="download into another folder, or pass overwrite=True",
+            )
         download = _Download()
         for _, one in sets:
             download.add(one, pattern="**", root=to)
@@ -79,3 +86,12 @@ class CallFiles:
         if self._lost:
             raise NotFound(self._lost, hint="the other files were downloaded")
         return sorted(written)
+
+
+def _first_differing(contents: dict[str, str], folder: Path) -> str:
+    """A local file that a download would replace. The call may never have seen what it holds."""
+    for path, digest in contents.items():
+        local = folder / to_name(path)
+        if local.is_file() and digest_of(local, is_fast=is_fast_digest(digest)) != digest:
+            return to_name(path)
+    return ""

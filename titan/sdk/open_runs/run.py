@@ -124,17 +124,21 @@ class OpenRun:
             self._thread.put(Queued(graph, node, project, future))
         return future
 
-    def download_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+    def download_files(
+        self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False
+    ) -> list[Path]:
         """Downloads the files that finished calls wrote, and returns their paths. Needs `keep_files`.
 
-        `to` defaults to the project's folder, where the files replace those of the same names. Raises
-        `Conflict`, before writing anything, if calls wrote different contents to one path, and `NotFound`
-        if files were not kept.
+        `to` defaults to the project's folder. Raises `Conflict`, before writing anything, if calls wrote
+        different contents to one path, or if a local file differs and `overwrite` is false. Raises
+        `NotFound` if files were not kept.
         """
 
         async def download() -> list[Path]:
             async with self._connect() as client:
-                return await self._sender.files.download(client, Path(to or self._root))
+                return await self._sender.files.download(
+                    client, Path(to or self._root), overwrite=overwrite
+                )
 
         with ThreadPoolExecutor(1, "titan-download") as thread:  # a notebook already runs a loop
             return thread.submit(asyncio.run, download()).result()
