@@ -79,7 +79,11 @@ class OpenRuns:
     async def _send(self, host: str) -> None:
         rng = self._rng
         sending = sender.Sender(
-            self._world.client(), "open", labels={}, calls_max=rng.choice((None, 2))
+            self._world.client(),
+            "open",
+            labels={},
+            calls_max=rng.choice((None, 2)),
+            keeps_files=False,
         )
         serving = asyncio.create_task(sending.serve())
         for _ in range(rng.choice((2, 4, 8))):

@@ -36,8 +36,8 @@ def reports(*arguments: str, **environment: str) -> list[dict[str, Any]]:
 
 @pytest.mark.timeout(900)
 def test_sixteen_seeds_hold_every_invariant() -> None:
-    """CI continues with the next seeds."""
-    done = simulate("--first", "21", "--seeds", "16", "--seconds", "4")
+    """Lower seeds have no open runs. CI runs them, and more."""
+    done = simulate("--first", "41", "--seeds", "16", "--seconds", "4")
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     assert "seeds: 16" in done.stdout
 
