@@ -113,13 +113,15 @@ async def test_a_job_that_was_cancelled_before_it_began_has_an_empty_log(
         live = [name for name, job in (await single.jobs(run)).items() if job.live]
         return len(live), [name for name in live if await single.client.fetch_logs(name, run)]
 
-    live = 0
-    while live <= 2:  # of two slots; a stall of the machine can make the short jobs look long
+    for _ in range(5):  # a stall of the machine can make the short jobs look long
         await single.wait_over(await deploy(single, write_pipeline(path, short)), timeout_s=30)
         run = await deploy(single, write_pipeline(path, long))
         live, printed = await single.wait_until(look, lambda seen: len(seen[1]) == 2, timeout_s=20)
         await single.client.cancel(run)
         await single.wait_over(run, timeout_s=20)
+        if live > 2:
+            break
+    assert live > 2  # of two slots
     logs = {name: await single.client.fetch_logs(name, run) for name in await single.jobs(run)}
     begun = {name: text for name, text in logs.items() if text}
     assert begun == {name: f"{name[1:]}\n" for name in printed}
