@@ -1,0 +1,5 @@
+"""Tests of endurance are as small as their point allows in `make test`, and full size in `make fuzz`."""
+
+import os
+
+LONG = os.environ.get("TITAN_LONG") == "1"
