@@ -246,6 +246,20 @@ def test_pandas_arrives_equal_and_writable(pd: Any, name: str) -> None:
         found.iloc[corner] = found.iloc[corner]
 
 
+def test_numpy_scalars_in_a_column_of_objects_keep_their_types(pd: Any) -> None:
+    columns = {
+        "float": [np.float32(0.1), np.float32("nan"), np.float32(2)],
+        "int": [np.int8(1), None, 3],
+        "text": [np.str_("a"), "b", None],
+    }
+    sent = pd.DataFrame({name: pd.Series(one, dtype=object) for name, one in columns.items()})
+    found = arrived(sent)
+    for name, values in columns.items():
+        assert [(type(one), str(one)) for one in found[name]] == [
+            (type(one), str(one)) for one in values
+        ]
+
+
 @pytest.mark.parametrize("name", CHANGED)
 def test_pandas_that_arrow_would_change_is_refused(pd: Any, name: str) -> None:
     with pytest.raises(CannotTravel, match="pandas"):

@@ -14,6 +14,7 @@ import msgspec
 _METADATA: Final = b"titan"
 _EXTENDED: Final = b"titan.extended"  # present if release 0.3.0 would misread the table
 _CATEGORIES: Final = b"titan.categories"  # of a field: an Arrow stream of them
+_SCALARS: Final = b"titan.scalars"  # of a field of objects: each row's NumPy type code, or a space
 _SAMPLE_ROWS: Final = 3  # enough to compare typed columns, whose values Arrow keeps
 # Arrow keeps these Python objects. It would merge the keys of dictionaries, and make arrays of lists.
 _OBJECTS: Final = frozenset(
@@ -264,7 +265,7 @@ def _table_of(columns: list[tuple[str, Any]]) -> Any:
     import pandas as pd
     import pyarrow as pa
 
-    named, own = {}, []
+    named, own, scalars = {}, [], {}
     for number, (where, column) in enumerate(columns):
         name = str(number)
         if (special := _special(name, column.array)) is not None:
@@ -275,13 +276,27 @@ def _table_of(columns: list[tuple[str, Any]]) -> Any:
                 raise ValueError(f"{where} holds Python objects ({found}) that Arrow would change")
             nulls = column.to_numpy()[pd.isna(column.to_numpy())]
             name += ":nan" if len(nulls) and isinstance(nulls[0], float) else ":none"
+            if codes := _scalar_codes(column.to_numpy()):
+                scalars[number] = codes
         named[name] = pd.Series(column.array, dtype=column.dtype, copy=False)
     if own and not named:
         return pa.table([one[2] for one in own], schema=pa.schema([one[1] for one in own]))
     table = pa.Table.from_pandas(pd.DataFrame(named, copy=False), preserve_index=False, nthreads=1)
     for one in own:
         table = table.add_column(*one)
+    for number, codes in scalars.items():
+        field = table.field(number).with_metadata({_SCALARS: codes})
+        table = table.set_column(number, field, table.column(number))
     return table
+
+
+def _scalar_codes(values: Any) -> bytes:
+    """What `_SCALARS` holds; nothing if no value is a NumPy scalar."""
+    import numpy as np
+
+    kinds = {one for one in set(map(type, values)) if issubclass(one, np.generic)}
+    codes = {one: np.dtype(one).char for one in kinds}
+    return "".join(codes.get(type(one), " ") for one in values).encode() if codes else b""
 
 
 def _special(name: str, values: Any) -> tuple[Any, Any] | None:
@@ -313,6 +328,7 @@ def _series_of(table: Any) -> list[Any]:
 
 
 def _marked(field: Any, column: Any) -> Any:
+    import numpy as np
     import pandas as pd
 
     mark = field.name.partition(":")[2]
@@ -324,7 +340,14 @@ def _marked(field: Any, column: Any) -> Any:
         numbers, mask = column.fill_null(0).to_numpy(), column.is_null().to_numpy()
         return pd.Series(pd.arrays.FloatingArray(numbers, mask, copy=True))
     null = float("nan") if mark == "nan" else None
-    return pd.Series([null if one is None else one for one in column.to_pylist()], dtype=object)
+    values = [null if one is None else one for one in column.to_pylist()]
+    if codes := (field.metadata or {}).get(_SCALARS, b"").decode():
+        kinds = {code: np.dtype(code).type for code in set(codes) - {" "}}
+        values = [
+            kinds[code](one) if code in kinds else one
+            for code, one in zip(codes, values, strict=True)
+        ]
+    return pd.Series(values, dtype=object)
 
 
 def _compare(sent: Any, arrived: Any) -> None:
@@ -349,7 +372,8 @@ def _objects(value: Any) -> list[tuple[str, Any]]:
     return [(where, column) for where, column in columns if column.dtype == "object"]
 
 
-def _reprs(column: Any) -> list[str]:
-    """Stricter than equality, for which 1 is 1.0. A NumPy scalar counts as its Python value."""
-    values = column.to_numpy()
-    return [repr(one.item() if hasattr(one, "item") else one) for one in values]
+def _reprs(column: Any) -> list[tuple[str, str]]:
+    """Stricter than equality, for which 1 is 1.0."""
+    return [
+        (one.dtype.char if hasattr(one, "dtype") else "", repr(one)) for one in column.to_numpy()
+    ]
