@@ -27,7 +27,7 @@ _TABLE: Final = {
     "gates": "list=pending_gates get=get_gate approve reject",
     "notes": "list=list_notes create=add_note delete=remove_note",
     "dlq": "list=dead_letters get=get_job replay replay_all",
-    "pipelines": "list=list_saved_dags get=get_saved_dag delete=delete_saved_dag "
+    "pipelines": "list=list_saved_dags get=get_saved_dag delete=_delete_pipeline "
     "run=submit_saved_dag set=save_dag save=_save_file "
     "pause=_pause_pipeline resume=_resume_pipeline",
     "schedules": "list=list_schedules get=get_schedule set=set_schedule delete=delete_schedule "

@@ -10,7 +10,7 @@ import pytest
 from tests.cli.test_names import OTHER, RUN, cluster  # noqa: F401  a fixture
 from tests.cli.test_targets import titan  # noqa: F401  a fixture
 from tests.fsm.driver import job
-from titan.api.runs import SubmitRun
+from titan.api.runs import ListRuns, RunView, SubmitRun
 from titan.errors import NotFound, UserError
 from titan.sdk import TitanClient
 
@@ -87,3 +87,28 @@ def test_a_schedule_shows_its_parameters_pause_and_lost_pipeline(cluster, titan)
     assert (deleted["schedules"], deleted["triggers"]) == (["s"], ["s.push"])
     assert printed("triggers list")[0]["problem"] == printed("schedules get s")["problem"]
     assert printed("schedules list")[0]["problem"] in titan("schedules", "list").out
+
+
+def test_a_paused_pipeline_says_so_and_its_runs_can_be_listed(cluster, titan, client):
+    titan("pipelines", "set", "held", "p.yaml")
+    titan("pipelines", "set", "free", "p.yaml")
+    titan("pipelines", "pause", "held", "--reason", "moving")
+    assert "moving" in titan("pipelines", "get", "held").out
+    rows = [line.split()[:2] for line in titan("pipelines", "list").out.splitlines()]
+    assert ["held", "paused"] in rows
+    assert ["free", "active"] in rows
+    held, _free = (client.pipelines.run(name).id for name in ("held", "free"))
+    assert [one.id for one in client.runs.list(state="paused")] == [held]
+    as_over_http = client._there()._read(ListRuns(state="PAUSED"), list[RunView])
+    assert [one.id for one in client._call(as_over_http)] == [held]
+    assert titan("runs", "cancel", "--run", held).code == 0
+    assert client.runs.get(held).state == "CANCELLED"
+    assert titan("jobs", "cancel", "--run", RUN).code != 0
+    assert titan("cancel").code == 2
+
+
+def test_version_zero_does_not_mean_every_version(titan, client):
+    titan("pipelines", "set", "kept", "p.yaml")
+    with pytest.raises(UserError):
+        client.pipelines.delete("kept", 0)
+    assert client.pipelines.delete("kept") == 1

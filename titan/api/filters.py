@@ -6,7 +6,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from titan.api.commands import KINDS
+from titan.api.states import RunState
 from titan.errors import UserError
+
+PAUSED: Final = "PAUSED"  # selects unfinished runs that a pause holds, whatever their state
+RUN_STATES: Final = (*RunState, PAUSED)
 
 # What `Audit` rules compute from their command, and so do not declare.
 _COMPUTED_KINDS: Final = ("master", "environment")

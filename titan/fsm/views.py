@@ -64,7 +64,7 @@ from titan.fsm.activity.attention import get_attention
 from titan.fsm.activity.current import get_activity, get_decisions
 from titan.fsm.activity.history import get_pipeline_history, list_pipeline_summaries
 from titan.fsm.activity.names import match_name
-from titan.fsm.activity.search import search_jobs, search_runs, wanted_labels
+from titan.fsm.activity.search import is_in_state, search_jobs, search_runs, wanted_labels
 from titan.fsm.activity.timeline import get_timeline
 from titan.fsm.audit import list_orders
 from titan.fsm.backups.views import list_backup_plans
@@ -299,7 +299,7 @@ def _list_runs(state: State, query: ListRuns) -> list[RunView]:
         run_view(state, run)
         for run in started_as(newest_first, query)
         if (not query.name or run.name == query.name)
-        and (not query.state or run.state == query.state)
+        and (not query.state or is_in_state(state, run, query.state))
         and (not labels or has_labels(run.labels, labels))
     )
     return list(islice(wanted, page(query.limit)))

@@ -20,7 +20,7 @@ from titan.api.pipelines import (
     SavePipeline,
     SubmitSaved,
 )
-from titan.errors import InvalidSpec
+from titan.errors import InvalidSpec, UserError
 from titan.ids import Digest, new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.budgets import Budget, budget_of
@@ -205,6 +205,15 @@ class PipelinesApi(RunsApi):
         Returns the number of versions deleted.
         """
         return int(await self._write(DeletePipeline(name=name, version=version or 0)))
+
+    async def _delete_pipeline(self, name: str, version: int | None = None) -> int:
+        """Deletes a saved pipeline with all its versions, or one version. Its runs continue.
+
+        Returns the number of versions deleted.
+        """
+        if version is not None and version < 1:
+            raise UserError("versions start at 1", hint="omit the version to delete all of them")
+        return await self.delete_saved_dag(name, version)
 
 
 def _declared(parameters: Mapping[str, Any]) -> dict[str, Input]:

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from titan.api import fanouts
-from titan.api.filters import state_named
+from titan.api.filters import PAUSED, RUN_STATES, state_named
 from titan.api.jobs import GetJob, JobView, ListJobs, ResultView
 from titan.api.runs import GetRun, ListRuns, RunView
-from titan.api.states import JobState, RunState
+from titan.api.states import JobState
 from titan.api.steps import ListSteps, StepView
 from titan.api.waits import Wait
 from titan.errors import TimedOut, Unavailable, UserError
@@ -88,8 +88,8 @@ class ViewsApi(ClientCore):
         """
         wanted, given = _filters(labels), _filters(parameters)
         since_ms, until_ms = timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until")
-        state = state_named(state, (*RunState, "PAUSED"))
-        only_paused = state == "PAUSED"
+        state = state_named(state, RUN_STATES)
+        only_paused = state == PAUSED  # filtered here, because released masters cannot
         found: list[RunView] = []
         before = ""
         while len(found) < limit:

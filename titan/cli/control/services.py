@@ -245,7 +245,11 @@ def rollback(*, name: str, revision: int | None, timeout: float) -> None:
     """Deploy an earlier revision of a service."""
 
     async def work(client: AsyncClient) -> list[ServiceView]:
-        await client.rollback_service(name, revision, timeout)
+        run = await client.rollback_service(name, revision, timeout)
+        made = [one for one in await client.service_history(name) if one.run == run.id]
+        for one in made:
+            to = f"revision {revision}" if revision else "the previous good revision"
+            output.say(f"rolled {name} back to {to}, as revision {one.revision}", err=True)
         return await _replicas(client, name)
 
     _show_replicas(ask.run(work))

@@ -300,8 +300,8 @@ def _show_decisions(view: JobView) -> None:
 
 
 @click.command()
-@click.argument("what", nargs=-1, required=True, metavar="[RUN] [JOB]", shell_complete=complete_job)
-@click.option("--run", "in_run", default="", metavar="RUN", help="The run the job belongs to.")
+@click.argument("what", nargs=-1, metavar="[RUN] [JOB]", shell_complete=complete_job)
+@click.option("--run", "in_run", default="", metavar="RUN", help="The run, or the job's run.")
 @reason_option()
 @client_options(json=True)
 def cancel(*, what: tuple[str, ...], in_run: str, reason: str) -> None:
@@ -314,6 +314,8 @@ def cancel(*, what: tuple[str, ...], in_run: str, reason: str) -> None:
       titan cancel RUN
       titan cancel RUN train
     """
+    if not what and not in_run:
+        raise click.UsageError("Missing argument '[RUN] [JOB]'.")
     target = target_named(what, in_run=in_run, pick=Pick.ACTIVE, may_be_run=True)
 
     async def work(client: AsyncClient) -> str:

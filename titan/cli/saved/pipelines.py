@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.pipelines import PipelineView
 from titan.api.printed import as_printed
 from titan.cli import ask, output, verbs
@@ -18,7 +19,7 @@ from titan.cli.saved.sync import sync
 from titan.cli.submit.follow import follow_to_the_end
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
-from titan.errors import TitanError
+from titan.errors import TitanError, UserError
 from titan.spec.model import Input, JobSpec
 
 if TYPE_CHECKING:
@@ -37,6 +38,14 @@ _labels = labels_option("Add a label to the pipeline's runs; may be repeated.")
 
 async def _saved(client: AsyncClient) -> list[PipelineView]:
     return await client.list_saved_dags()
+
+
+async def _pauses(client: AsyncClient) -> dict[str, PauseView]:
+    """By pipeline. Masters that are too old to pause refuse the query."""
+    try:
+        return {one.pipeline: one for one in await client.list_pauses() if one.pipeline}
+    except UserError:
+        return {}
 
 
 @click.group(cls=Group)
@@ -127,11 +136,14 @@ def list_pipelines() -> None:
         output.print_json([as_printed(one) for one in found])
         return
     about = ("description",) * any(one.description for one in found)
+    paused = ask.run(_pauses)
+    state = ("state",) * any(one.name in paused for one in found)
     output.print_table(
-        ("name", "#version", "#jobs", "saved", "by", "commit", "parameters", *about),
+        ("name", *state, "#version", "#jobs", "saved", "by", "commit", "parameters", *about),
         [
             (
                 one.name,
+                *["paused" if one.name in paused else "active"] * len(state),
                 str(one.version),
                 str(one.count),
                 output.ago(one.saved_ms),
@@ -173,6 +185,8 @@ def show(*, name: str, version: int | None) -> None:
         return
     kept = ", ".join(map(str, one.versions))
     output.say(f"{one.name} version {one.version} of {kept}: {output.counted(one.count, 'job')}")
+    if pause := ask.run(_pauses).get(one.name):
+        output.say(f"{pause_words(pause)}; to resume it: {how_to_end(pause)}")
     if one.description:
         output.say(one.description)
     if one.source:

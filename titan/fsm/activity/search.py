@@ -6,9 +6,11 @@ import heapq
 from itertools import islice
 
 from titan.api.activity import RunsFound, SearchJobs, SearchRuns
+from titan.api.filters import PAUSED
 from titan.errors import UserError
 from titan.fsm.activity.summaries import by_pipeline, newest_first, summary
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.pauses.standing import pause_over
 from titan.fsm.runs.origin import started_as, wanted_parameters
 from titan.fsm.state.model import Job, Run, State
 from titan.limits import SEARCH_JOBS_MAX, SEARCH_JOBS_READ_MAX, SEARCH_PAGE_MAX, SEARCH_WORDS_MAX
@@ -22,7 +24,7 @@ def search_runs(state: State, query: SearchRuns) -> RunsFound:
         raise UserError(
             f"a search can have at most {SEARCH_WORDS_MAX} words, not {len(query.words)}"
         )
-    runs = _narrowed(list(newest_first(state)), query)
+    runs = _narrowed(state, list(newest_first(state)), query)
     for word in query.words:
         runs = _with_word(runs, word)
     offset, reasons = max(0, query.offset), Reasons(state)
@@ -50,11 +52,18 @@ def wanted_labels(filters: tuple[str, ...]) -> Wanted:
         raise UserError(f"label: {why}") from None
 
 
-def _narrowed(runs: list[Run], query: SearchRuns) -> list[Run]:
+def is_in_state(state: State, run: Run, word: str) -> bool:
+    """Whether a filter by one of `RUN_STATES` selects the run."""
+    if word == PAUSED:
+        return not run.ended_ms and bool(pause_over(state, run))
+    return run.state == word
+
+
+def _narrowed(state: State, runs: list[Run], query: SearchRuns) -> list[Run]:
     if query.name:
         runs = [run for run in runs if run.name == query.name]
     if query.state:
-        runs = [run for run in runs if run.state == query.state]
+        runs = [run for run in runs if is_in_state(state, run, query.state)]
     if query.since_ms:
         runs = [run for run in runs if run.created_ms >= query.since_ms]
     if query.until_ms:

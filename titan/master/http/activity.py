@@ -28,11 +28,10 @@ from titan.api.activity import (
     TimelineRow,
 )
 from titan.api.attention import Attention, GetAttention
-from titan.api.filters import state_named
+from titan.api.filters import RUN_STATES, state_named
 from titan.api.jobs import JobView
 from titan.api.rules import Can
 from titan.api.schedules import ListSchedules, ScheduleView
-from titan.api.states import RunState
 from titan.api.upcoming import fires_after_ms
 from titan.limits import (
     FINISHED_KEEP_MS,
@@ -114,7 +113,7 @@ async def search_runs(api: Api, call: Call) -> RunsFound:
         SearchRuns(
             words=query.word,
             name=query.name,
-            state=state_named(query.state, RunState),
+            state=state_named(query.state, RUN_STATES),
             owner=query.owner,
             labels=query.label,
             parameters=query.param,

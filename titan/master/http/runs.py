@@ -6,11 +6,11 @@ from typing import Final
 
 import msgspec
 
-from titan.api.filters import state_named
+from titan.api.filters import RUN_STATES, state_named
 from titan.api.jobs import GetJob, GetJobSpec, JobView, ListJobs
 from titan.api.rules import Can
 from titan.api.runs import CancelJob, CancelRun, GetRun, ListRuns, RetryJob, RunView
-from titan.api.states import JobState, RunState
+from titan.api.states import JobState
 from titan.api.steps import ListSteps, StepView
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX
@@ -62,7 +62,7 @@ async def list_runs(api: Api, call: Call) -> Page[RunView]:
             limit=query.limit,
             before=query.before,
             name=query.name,
-            state=state_named(query.state, RunState),
+            state=state_named(query.state, RUN_STATES),
             agent_run_id=query.agent_run_id,
             labels=query.label,
             parameters=query.param,

@@ -1022,11 +1022,11 @@ class AsyncPipelines:
         return await self._client.get_saved_dag(name=name, version=version)
 
     async def delete(self, name: str, version: int | None = None) -> int:
-        """Deletes a saved pipeline or one version of it. Its runs continue.
+        """Deletes a saved pipeline with all its versions, or one version. Its runs continue.
 
         Returns the number of versions deleted.
         """
-        return await self._client.delete_saved_dag(name=name, version=version)
+        return await self._client._delete_pipeline(name=name, version=version)
 
     async def run(
         self,

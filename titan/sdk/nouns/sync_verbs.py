@@ -1056,11 +1056,13 @@ class Pipelines:
         return TitanClient.get_saved_dag(self._client, name=name, version=version)
 
     def delete(self, name: str, version: int | None = None) -> int:
-        """Deletes a saved pipeline or one version of it. Its runs continue.
+        """Deletes a saved pipeline with all its versions, or one version. Its runs continue.
 
         Returns the number of versions deleted.
         """
-        return TitanClient.delete_saved_dag(self._client, name=name, version=version)
+        return self._client._call(
+            self._client._there()._delete_pipeline(name=name, version=version)
+        )
 
     def run(
         self,
