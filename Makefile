@@ -10,7 +10,9 @@ PYTEST_ARGS ?=
 # Two test processes per CPU, since tests wait for other processes about half of the time. A file stays
 # in one process, so that its tests can share fixtures. Pytest caches the test modules only as bytecode.
 JOBS ?= $(shell echo $$((2 * $$(nproc))))
-PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -n $(JOBS) --maxprocesses 8 --dist loadfile
+# Pytest would rewrite the assertions of each package that offers a plugin, also all of Titan.
+PLUGINS := --disable-plugin-autoload -p xdist.plugin -p pytest_asyncio.plugin -p pytest_timeout -p titan.pytest_plugin
+PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PLUGINS) -n $(JOBS) --maxprocesses 8 --dist loadfile
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000

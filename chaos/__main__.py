@@ -16,7 +16,6 @@ from chaos.checkers.everything import check
 from chaos.history import load
 from chaos.joins import Broken, Joins
 from chaos.report.summary import last_line, summary
-from chaos.report.write import write_report
 from chaos.runner import Settings, run
 from chaos.scenarios import SCENARIOS
 
@@ -121,6 +120,8 @@ def _judge(path: Path, *, report: Path | None) -> bool:
     history = load(path)
     violations = check(history)
     if report is not None:
+        from chaos.report.write import write_report  # Matplotlib is slow to import
+
         click.echo(f"report: {', '.join(map(str, write_report(history, violations, report)))}")
     click.echo(summary(history, violations))
     for violation in violations[:VIOLATIONS_SHOWN_MAX]:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from titan.cli import local
 from titan.spec import fast_paths
@@ -39,6 +40,10 @@ settings.register_profile(
     print_blob=True,
 )
 settings.load_profile("fuzz" if "TITAN_EXAMPLES" in os.environ else "test")
+if "TITAN_EXAMPLES" not in os.environ:
+    # Hypothesis parses every imported module for constants, so examples would depend on what ran before.
+    assert hasattr(providers, "is_local_module_file")
+    providers.is_local_module_file = lambda _path: False
 
 # A parallel run starts these first, so that it does not end with one process working alone.
 LONGEST = ("tests/sim/test_sim.py", "tests/examples/", "tests/browser/", "tests/chaos/")

@@ -6,14 +6,11 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from matplotlib.figure import Figure
 
 from chaos.checkers.everything import check
 from chaos.history import Recorder, load
 from chaos.report.figures import gap_s, outages, spans
 from chaos.report.summary import last_line, summary
-from chaos.report.timeline import _latency
-from chaos.report.write import write_report
 
 
 @pytest.fixture
@@ -54,6 +51,8 @@ def test_a_last_line_that_was_cut_off_is_passed_over(recorded: Path) -> None:
 
 
 def test_the_report_shows_every_part(recorded: Path, tmp_path: Path) -> None:
+    from chaos.report.write import write_report
+
     history = load(recorded)
     violations = check(history)
     written = {path.name: path for path in write_report(history, violations, tmp_path)}
@@ -79,6 +78,10 @@ def test_gaps_are_measured_across_the_fault(recorded: Path) -> None:
 
 @pytest.mark.parametrize("took_s", [9.999999999999999e-06, 0.001])
 def test_latencies_that_are_all_alike_lie_inside_their_axis(took_s: float) -> None:
+    from matplotlib.figure import Figure
+
+    from chaos.report.timeline import _latency
+
     axis = Figure().subplots()
     _latency(axis, [0.0], [(took_s, took_s)])
     low, high = axis.get_ylim()

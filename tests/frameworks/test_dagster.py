@@ -7,12 +7,10 @@ import threading
 from pathlib import Path
 from typing import Any
 
-import dagster as dg
 import pytest
 
 from tests.cluster.cluster import Cluster, kill
 from tests.frameworks.agents import held, job, three_masters
-from titan.integrations.dagster import PipesTitanClient
 from titan.sdk import TitanClient, TitanJob
 
 # Dagster calls its own deprecated methods when it opens a session.
@@ -32,6 +30,10 @@ with open_dagster_pipes() as pipes:
 
 
 def materialize(made: TitanJob, masters: str | None = None) -> Any:
+    import dagster as dg
+
+    from titan.integrations.dagster import PipesTitanClient
+
     @dg.asset
     def model(context: dg.AssetExecutionContext, titan: PipesTitanClient) -> dg.MaterializeResult:
         return titan.run(context=context, job=made, extras={"epochs": 3}).get_materialize_result()

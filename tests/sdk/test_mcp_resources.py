@@ -8,7 +8,6 @@ from collections.abc import Callable
 import pytest
 
 from titan.errors import NotFound
-from titan.mcp.resources import Resources
 from titan.sdk import AsyncClient
 from titan.sdk.artifacts import JobFile
 
@@ -34,4 +33,6 @@ async def test_one_of_many_files_is_read_from_their_pack(
     client = AsyncClient()  # it never connects
     monkeypatch.setattr(client, "job_artifacts", listed)
     monkeypatch.setattr(client, "_download", download)
+    from titan.mcp.resources import Resources
+
     assert await Resources(client).job_file(f"r-{1:020}", "job", "a.txt") == content.decode()

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from pip._internal.req.req_file import preprocess
 
 from titan.errors import InvalidSpec
 from titan.pipeline_file.loader import load_pipeline
@@ -25,6 +24,8 @@ from titan.project.requirements import check, lines_of, read
     ],
 )
 def test_continued_lines_and_comments_are_pips(text: str) -> None:
+    from pip._internal.req.req_file import preprocess
+
     assert list(lines_of(text)) == [" ".join(line.split()) for _, line in preprocess(text)]
 
 

@@ -1,5 +1,6 @@
 """The `titan_cluster` fixture, and cron commands on it."""
 
+import importlib.metadata
 import json
 import subprocess
 import sys
@@ -125,3 +126,8 @@ def test_the_report_of_a_failed_test_shows_the_failed_jobs(titan_cluster, tmp_pa
     with pytest.raises(StopIteration):
         hook.send(SimpleNamespace(get_result=lambda: report))
     assert dict(report.sections)["Titan jobs"] == f"run {run}: load FAILED: exit code 7\n  oops"
+
+
+def test_pytest_finds_the_plugin_by_itself():
+    (entry,) = importlib.metadata.entry_points(group="pytest11", name="titan")
+    assert entry.load() is pytest_plugin
