@@ -68,6 +68,9 @@ def split_addresses(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(parts))
 
 
+LOOPBACK: Final = "127.0.0.1"
+
+
 def is_loopback(host: str) -> bool:
     """Whether only this machine can reach `host`."""
     if host == "localhost":

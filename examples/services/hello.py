@@ -18,4 +18,6 @@ class Hello(BaseHTTPRequestHandler):
 VERSION = sys.argv[1]
 if VERSION == "broken":
     sys.exit("this version has a defect and does not start")
-ThreadingHTTPServer(("127.0.0.1", int(os.environ["TITAN_PORT"])), Hello).serve_forever()
+ThreadingHTTPServer(
+    (os.environ["TITAN_BIND_HOST"], int(os.environ["TITAN_PORT"])), Hello
+).serve_forever()

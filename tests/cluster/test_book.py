@@ -88,7 +88,6 @@ class Book:
         self._given = {
             r"10\.0\.0\.(\d+):9090": rf"127.0.0.\1:{port}",
             r"10\.0\.0\.(\d+):9080": rf"127.0.0.\1:{http}",
-            r"--advertise 10\.": "--advertise 127.",
             r"127\.0\.0\.1:9190": f"127.0.0.1:{quiet_ports(1)[0][0]}",
             r"/mnt/": f"{folder}/mnt/",
             r"https://hooks\.example\.org/titan": hook,

@@ -9,7 +9,7 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, job
 from titan.api.services import DeployServices, SetServiceHealth, StopService
-from titan.api.workers import ExpireWorker
+from titan.api.workers import DescribeWorker, ExpireWorker
 from titan.errors import InvalidSpec, UserError
 from titan.ids import RunId
 from titan.master.discovery import formats
@@ -204,3 +204,32 @@ def test_caddy_gets_the_requested_routes_in_order() -> None:
 def test_caddy_gets_no_configuration_that_it_would_misread(listen: str, wanted: list[str]) -> None:
     with pytest.raises(UserError):
         formats.caddy(ROUTES, listen=listen, wanted=wanted, loader={})
+
+
+@pytest.mark.parametrize(
+    ("listens", "beside", "elsewhere"),
+    [
+        ({"host": "127.0.0.1"}, "127.0.0.1", None),
+        ({"host": "127.0.0.1", "remote_host": "10.0.0.1"}, "127.0.0.1", "10.0.0.1"),
+        ({"host": "10.0.0.1", "remote_host": "10.0.0.1"}, "10.0.0.1", "10.0.0.1"),
+        ({}, "127.0.0.1", None),  # a released worker, without --advertise
+    ],
+)
+def test_a_loopback_address_never_leaves_its_machine(machine, listens, beside, elsewhere) -> None:
+    for number in "12":
+        found = f"10.0.0.{number}" if listens else ""
+        described = {"host": "127.0.0.1", "machine": f"m{number}", "ports": (31_000, 31_009)}
+        machine.do(DescribeWorker(worker=machine.host(f"w{number}"), found_host=found, **described))
+    db = machine.state.attempts[deploy(machine, "v1")]
+    assert run_message(machine.state, db, epoch=1).found_host == ("10.0.0.1" if listens else "")
+    machine.do(SetServiceHealth(attempt=db.id, health="healthy", **listens))
+    for worker, host in (("w1", beside), ("w2", elsewhere)):
+        run = machine.submit([job("user", uses=("db",))])
+        order = run_message(
+            machine.state, machine.state.attempts[machine.assign(run, "user", worker)], epoch=1
+        )
+        route, direct = order.services["TITAN_SERVICE_DB"], order.env["TITAN_SERVICE_DB"]
+        assert [one.address for one in route.endpoints] == [f"{host}:{db.port}"] * bool(host)
+        assert (route.is_stopped, len(order.warnings)) == (not host, not host)
+        nowhere = "10.0.0.1" if listens else "unreachable.invalid"
+        assert direct == f"{host or nowhere}:{db.port}"

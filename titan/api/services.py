@@ -11,7 +11,7 @@ from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_eff
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
-from titan.spec.versions import Since7
+from titan.spec.versions import Since7, Since8
 
 ACTIONS: Final = ("deploy", "restart", "rollback")
 
@@ -106,6 +106,8 @@ class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health")
     attempt: AttemptId
     health: str  # healthy, unhealthy, or starting until it was one of the two
     detail: str = ""  # one line for people
+    host: Since8[str] = ""  # where it answers on its own machine; "": at its worker's host
+    remote_host: Since8[str] = ""  # where other machines reach it, if that differs
 
 
 class ListServices(Query, frozen=True, kw_only=True, tag="services"):

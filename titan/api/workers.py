@@ -88,6 +88,7 @@ class DescribeWorker(Command, frozen=True, kw_only=True, tag="worker.describe"):
     machine: str
     ports: tuple[int, int]  # first and last; (0, 0) to record only `reads`
     reads: Since7[int] = 0  # the version of declarations that it can read
+    found_host: Since8[str] = ""  # see `Worker`
 
 
 class ReportBuild(Command, frozen=True, kw_only=True, tag="attempt.build"):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from titan.config import PORT_MAX
+from titan.config import LOOPBACK, PORT_MAX
 from titan.errors import UserError
 from titan.exec.host import resources as host
 from titan.limits import (
@@ -81,7 +81,7 @@ class WorkerConfig:
     wall_clock_ns: Callable[[], int] = (
         time.time_ns
     )  # only stamps logs: people may have set it wrong
-    advertise: str = "127.0.0.1"  # where others reach its services
+    advertise: str = ""  # where others reach its services; "": where it reaches the masters from
     peer_port: int | None = 0  # where workers fetch its transient results; 0: any, None: nowhere
     direct_addresses: bool = False  # its jobs connect to services without its proxy
     namespaces: tuple[str, ...] = ()  # whose jobs it accepts; (): all
@@ -93,6 +93,11 @@ class WorkerConfig:
         SERVICE_PORTS_FIRST,
         SERVICE_PORTS_LAST,
     )  # Titan may pick these
+
+    @property
+    def host(self) -> str:
+        """Where it listens, and looks for services, unless it has found an address for them."""
+        return self.advertise or LOOPBACK
 
     def __post_init__(self) -> None:
         if not self.masters:
@@ -106,7 +111,7 @@ class WorkerConfig:
             raise UserError(
                 f"invalid port range {first}-{last}", hint="e.g. --service-ports 31000-31999"
             )
-        if not self.advertise or not self.advertise.isprintable() or " " in self.advertise:
+        if not self.advertise.isprintable() or " " in self.advertise:
             raise UserError(f"{self.advertise!r} is not a host that other machines can reach")
         if self.checkpoint_s <= 0:
             raise UserError(

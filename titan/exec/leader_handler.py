@@ -95,7 +95,7 @@ class LeaderHandler:
         self._renewal = Renewal(
             self._credentials,
             masters=lambda: self._session.masters,
-            hosts=(self._config.advertise,),
+            hosts=(self._config.host,),
         )
         await self._renewal.run()
 
@@ -123,7 +123,7 @@ class LeaderHandler:
             ephemeral=self._config.ephemeral,
             idle_ms=self._config.idle_ms,
             launch=self._config.launch,
-            host=self._config.advertise,
+            host=self._config.host,
             machine=host.machine_id(),
             ports=self._config.service_ports,
             lost_after_ms=self._config.lost_after_ms,

@@ -182,6 +182,7 @@ class WorkerParts:
         of_user = {} if user is None else user.env
         shared = open_shared(config.shared, user=user)
         self._variables = JobVariables(
+            host=config.host,
             base=env_vars.base(
                 os.environ,
                 worker=data.worker,
@@ -266,7 +267,7 @@ class WorkerParts:
         self.monitor = ServiceMonitor(
             tools=self._tools,
             isolation=isolation,
-            host=self.config.advertise,
+            host=self.config.host,
             variables=variables,
             feed=feed,
             on_health=self.session.send,  # what nobody hears now is repeated after a registration

@@ -234,7 +234,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         pool=worker.pool,
         policy=worker.policy,
         used=dict(sorted(worker.used.items())),
-        host=worker.host,
+        host=worker.found_host or worker.host,
         version=worker.version,
         outdated=() < _release(worker.version) < _release(__version__),
     )

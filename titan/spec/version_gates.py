@@ -132,6 +132,7 @@ class Since:
     SIZES: Final = 8  # an expression for `memory` or `output` can come to a size such as 4GiB
     REASONS: Final = 8  # more changes have a reason, and join tokens have a name
     SECRET_HINT: Final = 8  # the reason of a job without its secret names --pipeline
+    FOUND_HOSTS: Final = 8  # a worker without --advertise is reached where it connects from
     SET_NAMESPACES: Final = 8  # setting a namespace's share or quotas creates it
 
 

@@ -166,9 +166,9 @@ def restart_options() -> Decorator:
               help="Pass this environment variable through to jobs; may be repeated.")  # fmt: skip
 @click.option("--shared", metavar="DIR", type=click.Path(file_okay=False, path_type=Path),
               help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
-@click.option("--advertise", default="127.0.0.1", show_default=True, metavar="HOST",
-              help="Host at which clients reach this worker's services, and other workers its "
-              "transient results.")  # fmt: skip
+@click.option("--advertise", default="", metavar="HOST",
+              help="Host at which others reach this worker's services and transient results.  "
+              "[default: for services, the address from which it reaches the masters]")  # fmt: skip
 @click.option("--peer-port", type=click.IntRange(0, PORT_MAX), default=0, metavar="PORT",
               help="Port at which other workers fetch transient results.  [default: any]")  # fmt: skip
 @click.option("--no-peer-port", is_flag=True,

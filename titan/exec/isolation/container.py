@@ -71,7 +71,7 @@ class Engine:
         # Each warden removes only the containers that it has started.
         self._own_label = f"titan.process={os.urandom(8).hex()}"
         self._network = network  # when a job asks for one; "" leaves it to the engine
-        self._host = host  # where services are reached
+        self.host = host  # where services are reached
         self._bridge: Bridge | None = None
         self._pull = pull
         self._pull_s = pull_s
@@ -114,6 +114,7 @@ class Engine:
         has_network: bool,
         limits: Limits,
         port: int = 0,
+        hosts: Sequence[str] = (),
         cards: Sequence[Card] = (),
         volumes: Sequence[Mount] = (),
         group: int | None = None,
@@ -139,8 +140,8 @@ class Engine:
         words += self.card_options(cards)
         if group is not None and self.has_user(image):
             words += ["--group-add", str(group)]
-        if port and has_network and not self.shares_network():
-            words += ["--publish", f"{_address(self._host)}{port}:{port}"]
+        for host in hosts:
+            words += ["--publish", f"{_address(host)}{port}:{port}"]
         long = _write_env(env_file, env)
         for name in passed:
             if leads_engine(name):

@@ -61,6 +61,7 @@ class JobVariables:
     masters: Callable[[], tuple[str, ...]]
     roots: Callable[[], str]  # whom jobs trust in a secure cluster, as PEM
     shown_path: Callable[[Path], Path]  # how jobs are told a path of their workspace
+    host: str  # where services listen, unless their order has a found host
 
     @property
     def cluster(self) -> tuple[str, ...]:
@@ -82,6 +83,8 @@ class JobVariables:
             checkpoint=self.shown_path(context.workspace.checkpoint),
             devices=defaults,
         )
+        if context.order.port:
+            env[env_vars.BIND_HOST] = os.fsencode(context.order.found_host or self.host)
         env |= context.variables
         return env
 

@@ -34,7 +34,7 @@ def detect(
             network=config.container_network,
             pull=config.container_pull,
             pull_s=config.container_pull_timeout_s,
-            host=config.advertise,
+            host=config.host,
         )
     else:
         missing["container"] = why

@@ -28,12 +28,13 @@ from titan.exec.isolation.limits import rlimits_of
 from titan.exec.isolation.sandbox import TMP, Sandbox
 from titan.exec.launch import command_line, env_vars, script_remarks
 from titan.exec.launch.command_line import Launch
+from titan.exec.launch.env_vars import BIND_HOST
 from titan.exec.python.environments import Environments
 from titan.exec.python.layouts import alias_of_source
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import seen_at
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
-from titan.spec import namespaces
+from titan.spec import editions, namespaces
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -283,6 +284,8 @@ class IsolationLauncher:
             for name, value in _inside(spec, env, handed=self._handed).items()
             if name in declared | handed or name.startswith(b"TITAN_") or name in _CONTAINER_NAMES
         }
+        if hosts := self.published(order):
+            inner[BIND_HOST] = b"0.0.0.0"
         private = {name for name in handed if not leads_engine(name)}
         secret = {name: inner[name] for name in (*map(os.fsencode, spec.secrets), *private)}
         context.is_container = True
@@ -300,11 +303,24 @@ class IsolationLauncher:
             limits=context.limits,
             group=self._group(context),
             port=order.port,
+            hosts=hosts,
             volumes=context.mounts,
             cards=context.devices,
         )
         outer = {**self._engine_env(), **_marks(env), **secret}
         return Launch(command, outer, {"reach": "main"}, len(command) - len(argv))
+
+    def published(self, order: RunAttempt) -> tuple[str, ...]:
+        """The hosts at which the engine publishes a service's port, the one for this machine first.
+
+        Here Titan decides who can connect, so the first edition is not published at a found host.
+        """
+        spec, engine = order.spec, self._has.engine
+        is_inside = spec.isolation == "container" and engine and not engine.shares_network()
+        if not (engine and is_inside and order.port and spec.network):
+            return ()
+        is_open = order.found_host and spec.edition >= editions.STRICT
+        return (engine.host, order.found_host) if is_open else (engine.host,)
 
     def _sandbox(self) -> Sandbox:
         if self._has.sandbox is None:

@@ -45,6 +45,7 @@ _OF_THE_WORKER: Final = (
     "TITAN_CAPABILITIES",
     "TITAN_BASE_PYTHON",
 )
+BIND_HOST: Final = b"TITAN_BIND_HOST"
 _CREDENTIALS: Final = "TITAN_CREDENTIALS"
 ROOTS_NAME: Final = "TITAN_ROOTS"  # whom a job trusts, as PEM: it may see no file of the worker's
 TOKEN_NAME: Final = "TITAN_JOB_TOKEN"  # noqa: S105 - what it is called

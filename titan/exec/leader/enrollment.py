@@ -42,6 +42,6 @@ async def enroll(config: WorkerConfig, data: DataDir) -> Credentials | None:
         role="worker",
         masters=config.masters,
         name=data.worker,
-        hosts=(config.advertise,),
+        hosts=(config.host,),
     )
     return credentials

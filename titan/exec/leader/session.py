@@ -11,12 +11,14 @@ import asyncio
 import contextlib
 import logging
 import random
+import socket
 from collections.abc import Callable
 from typing import Final, Protocol
 
 import msgspec
 
 from titan.backoff import Backoff
+from titan.config import is_loopback, split_address
 from titan.errors import (
     AccessDenied,
     Conflict,
@@ -26,6 +28,7 @@ from titan.errors import (
     ProtocolError,
     TimedOut,
     TitanError,
+    UserError,
 )
 from titan.exec.config import WorkerConfig
 from titan.wire.channel import Channel
@@ -77,6 +80,7 @@ class LeaderSession:
 
     def __init__(self, config: WorkerConfig, *, hello: Hello) -> None:
         self._tls = config.tls
+        self._is_host_given = bool(config.advertise)
         self._hello = hello
         self._masters = list(config.masters)
         self._next_master = random.randrange(len(self._masters))
@@ -185,6 +189,9 @@ class LeaderSession:
         self._link = link
         try:
             registration = self._owner.registration()
+            if not self._is_host_given:
+                found_host = await _own_host(link.connection)
+                registration = msgspec.structs.replace(registration, found_host=found_host)
             _check_policy_support(registration, link.connection)
             reply = await link.connection.call(registration, timeout_s=_REGISTER_TIMEOUT_S)
             if not isinstance(reply, Registered):
@@ -280,3 +287,23 @@ def _tell(address: str, error: TitanError, *, is_known: bool) -> None:
         log.warning("no session with %s: %s; %s", address, error, error.hint)
     else:
         log.info("no session with %s: %s", address, error)
+
+
+async def _own_host(connection: Connection) -> str:
+    """The address from which this machine reaches the master; "" if that is only ever loopback."""
+    host = connection.local_host
+    if is_loopback(host):  # a master on this machine, which others may know by another address
+        host = await asyncio.to_thread(_source_toward, connection.welcome.address)
+    return "" if is_loopback(host) or "%" in host else host
+
+
+def _source_toward(address: str) -> str:
+    try:
+        family, kind, _, _, target = socket.getaddrinfo(
+            *split_address(address), type=socket.SOCK_DGRAM
+        )[0]
+        with socket.socket(family, kind) as probe:
+            probe.connect(target)  # it sends nothing
+            return str(probe.getsockname()[0])
+    except (OSError, UnicodeError, UserError):
+        return ""

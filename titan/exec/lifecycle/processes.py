@@ -80,6 +80,8 @@ class ProcessExecutor:
         """Order its process from the warden."""
         order, spec, workspace = execution.order, execution.order.spec, execution.workspace
         env = self.variables.of_attempt(execution)
+        for warning in order.warnings:
+            _append(execution, warning)
         self.files.starts(order, workspace, user=execution.user)
         if spec.call is not None:
             paths = self.files.values.paths(order.attempt)

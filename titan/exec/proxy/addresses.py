@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from titan.config import is_loopback, join_address, split_address
+from titan.config import LOOPBACK, is_loopback, join_address, split_address
 from titan.exec.attempt_errors import NotPrepared
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.container import Engine
@@ -37,7 +37,6 @@ from titan.wire.messages.discovery import (
 log = logging.getLogger(__name__)
 
 _RESTART_DELAY_S: Final = 0.2
-LOOPBACK: Final = "127.0.0.1"
 
 
 class StableAddresses:

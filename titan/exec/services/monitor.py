@@ -18,6 +18,7 @@ from titan.exec.core_events import Event, UnhealthyTooLong
 from titan.exec.isolation.context import JobVariables, ProcessContext
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.services import probes
+from titan.exec.services.listening import Hosts, observed
 from titan.exec.services.probes import ProbeFailed
 from titan.exec.services.thresholds import STARTING, HealthThresholds
 from titan.exec.warden.custody import now_ms
@@ -27,7 +28,7 @@ from titan.spec import editions
 from titan.spec.durations import in_words
 from titan.spec.model import JobSpec
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HealthSpec
-from titan.wire.messages import ServiceHealth
+from titan.wire.messages import RunAttempt, ServiceHealth
 
 _PROBE_MARGIN_S: Final = 1.0
 log = logging.getLogger(__name__)
@@ -60,6 +61,7 @@ class ServiceMonitor:
         self._host = host
         self._tasks: dict[AttemptId, asyncio.Task[None]] = {}
         self._told: dict[AttemptId, ServiceHealth] = {}
+        self._hosts: dict[AttemptId, Hosts] = {}  # of those whose order has a found host
 
     @property
     def health(self) -> tuple[ServiceHealth, ...]:
@@ -77,6 +79,7 @@ class ServiceMonitor:
     def ended(self, attempt: AttemptId) -> None:
         """A service's attempt is over."""
         self._told.pop(attempt, None)
+        self._hosts.pop(attempt, None)
         if (task := self._tasks.pop(attempt, None)) is not None:
             task.cancel()
 
@@ -96,14 +99,34 @@ class ServiceMonitor:
         told_ms = now_ms() - _EXPLAIN_EVERY_MS + _EXPLAIN_FIRST_MS
         while True:
             await asyncio.sleep(judge.next_in_ms(now_ms=now_ms()) / 1000)
+            await self._locate(order)
             why = await self._ask(context, health)
-            if judge.hear(ok=not why, now_ms=now_ms()):
+            if not why:  # it may have begun to listen just now
+                await self._locate(order)
+            if judge.hear(ok=not why, now_ms=now_ms()) or self._has_moved(order.attempt):
                 self._tell(order.attempt, judge.health, why)
             elif not judge.health and why:
                 told_ms = self._explain(order.attempt, why, told_ms=told_ms)
             if judge.is_hopeless(now_ms=now_ms()):
                 self._feed(UnhealthyTooLong(attempt=order.attempt))
                 return
+
+    async def _locate(self, order: RunAttempt) -> None:
+        """Find out where it listens, until that is somewhere that other machines reach."""
+        known = self._hosts.get(order.attempt)
+        if not order.found_host or (known is not None and known.remote):
+            return
+        if published := self._isolation.published(order):
+            found = Hosts(*published)
+        else:
+            found = await asyncio.to_thread(observed, order.port, found_host=order.found_host)
+        self._hosts[order.attempt] = found
+
+    def _has_moved(self, attempt: AttemptId) -> bool:
+        told, hosts = self._told.get(attempt), self._hosts.get(attempt)
+        return bool(
+            told and hosts and told.health != STARTING and (told.host, told.remote_host) != hosts
+        )
 
     def _explain(self, attempt: AttemptId, why: str, *, told_ms: int) -> int:
         """Say now and then why it is still starting; when that was last."""
@@ -119,7 +142,14 @@ class ServiceMonitor:
             self._on_broken(error)
 
     def _tell(self, attempt: AttemptId, health: str, why: str) -> None:
-        told = ServiceHealth(attempt=attempt, health=health, detail=why[:_DETAIL_CHARS_MAX])
+        host, remote_host = self._hosts.get(attempt, Hosts(""))
+        told = ServiceHealth(
+            attempt=attempt,
+            health=health,
+            detail=why[:_DETAIL_CHARS_MAX],
+            host=host,
+            remote_host=remote_host,
+        )
         self._told[attempt] = told
         self._on_health(told)
 
@@ -135,11 +165,12 @@ class ServiceMonitor:
         return ""
 
     def _question(self, context: ProcessContext, health: HealthSpec) -> Awaitable[None]:
+        host = self._hosts.get(context.order.attempt, Hosts(self._host)).local
         if health.kind == "http":
-            return probes.http(self._host, context.order.port, health.path)
+            return probes.http(host, context.order.port, health.path)
         if health.kind == "command":
             return self._run_command(context, health)
-        return probes.tcp(self._host, context.order.port)
+        return probes.tcp(host, context.order.port)
 
     async def _run_command(self, context: ProcessContext, health: HealthSpec) -> None:
         """Run a probe's command beside the service, as the service is run. Raises `ProbeFailed`.

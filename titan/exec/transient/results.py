@@ -103,7 +103,7 @@ class TransientResults:
         async with self._opening:
             if self._serves is None:
                 config = self._config
-                self._serves = await self._server.open(config.advertise, config.peer_port)
+                self._serves = await self._server.open(config.host, config.peer_port)
                 self._leader.send(self._serves)
 
     def on_registered(self, *, leader_reads: int) -> None:

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import os
 from functools import lru_cache
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from ipaddress import IPv4Address, IPv6Address
 
 # In the command lines of processes that end by themselves, but on a busy machine not within a grace.
 PYTHON_HELPERS = (b".resource_tracker import main", b"multiprocessing.forkserver import main")
@@ -111,14 +114,32 @@ def command_line(pid: int) -> bytes:
 
 def listening_sockets(port: int) -> list[bytes]:
     """The inodes of the TCP sockets of this network namespace that listen on the port."""
-    found: list[bytes] = []
-    wanted = b":%04X" % port
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        for line in _read(table).splitlines()[1:]:
-            fields = line.split()
-            if len(fields) > 9 and fields[1].endswith(wanted) and fields[3] == _LISTEN:
-                found.append(fields[9])
+    return [fields[9] for fields in _listeners(port)]
+
+
+def listening_addresses(port: int) -> list[IPv4Address | IPv6Address]:
+    """The addresses that those sockets are bound to."""
+    import ipaddress
+    import struct
+
+    found = []
+    for fields in _listeners(port):
+        words = bytes.fromhex(
+            fields[1].partition(b":")[0].decode()
+        )  # each in the host's byte order
+        count = len(words) // 4
+        address = ipaddress.ip_address(
+            struct.pack(f"={count}I", *struct.unpack(f">{count}I", words))
+        )
+        found.append(getattr(address, "ipv4_mapped", None) or address)
     return found
+
+
+def _listeners(port: int) -> list[list[bytes]]:
+    wanted = b":%04X" % port
+    tables = (_read(one).splitlines()[1:] for one in ("/proc/net/tcp", "/proc/net/tcp6"))
+    rows = (line.split() for lines in tables for line in lines if wanted in line)
+    return [one for one in rows if len(one) > 9 and one[1].endswith(wanted) and one[3] == _LISTEN]
 
 
 def holder_of_socket(inodes: list[bytes]) -> int:

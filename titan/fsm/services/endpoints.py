@@ -41,7 +41,9 @@ def endpoints(state: State, run: Run, name: JobId) -> list[Endpoint]:
 
 def _endpoint(replica: Replica) -> Endpoint:
     run, job, service = replica
-    return Endpoint(job.live, run.id, job.id, job.worker, service.host, service.bound)
+    return Endpoint(
+        job.live, run.id, job.id, job.worker, service.remote_host or service.host, service.bound
+    )
 
 
 def named_endpoints(state: State, namespace: str, name: JobId) -> list[Endpoint]:

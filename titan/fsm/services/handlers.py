@@ -31,7 +31,7 @@ from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId, RunId
-from titan.limits import ERROR_TEXT_BYTES_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
+from titan.limits import ERROR_TEXT_BYTES_MAX, HOST_CHARS_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
 from titan.spec.messages import msg, span
 from titan.spec.namespaces import qualified
 from titan.spec.replicas import is_deployed, is_exclusive
@@ -62,14 +62,17 @@ def set_service_health(state: State, cmd: SetServiceHealth, at: Stamp) -> Outcom
     service = run.services.get(attempt.job)
     if service is None:
         return Rejected("invalid", msg("'{}' is not a service", attempt.job))
-    if (service.health, service.detail) == (cmd.health, cmd.detail):
+    if max(len(cmd.host), len(cmd.remote_host)) > HOST_CHARS_MAX:
+        return Rejected("invalid", f"a host name has at most {HOST_CHARS_MAX} characters")
+    told = cmd.health, cmd.detail, cmd.host or service.host, cmd.remote_host
+    if (service.health, service.detail, service.host, service.remote_host) == told:
         return Applied()
     if cmd.health == STARTING != service.health:
         return Rejected("invalid", f"'{attempt.job}' has started: it is {service.health}")
     turn = Turn(state, at)
     if service.health != cmd.health:
         service.health_ms = at.now_ms
-    service.health, service.detail = cmd.health, cmd.detail
+    service.health, service.detail, service.host, service.remote_host = told
     turn.events.append(JobChanged(run.id, job.id, job.state))
     if cmd.health == HEALTHY and not service.released and not service.out_ms:
         jobs.settle_early(turn, run, job)

@@ -63,6 +63,7 @@ def begin(turn: Turn, run: Run, job: Job, *, attempt: Attempt, worker: Worker) -
     service.health, service.detail = STARTING, ""
     service.health_ms = turn.at.now_ms
     service.host, service.bound, service.machine = worker.host, attempt.port, worker.machine
+    service.remote_host = ""
 
 
 def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ran_ms: int) -> None:

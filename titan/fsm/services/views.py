@@ -21,6 +21,7 @@ from titan.fsm.services.history import revision_of
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.services.replicas import failed_replicas, live_replicas, name_of, wanted
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import Service
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
 
@@ -75,16 +76,16 @@ def find_service(state: State, name: JobId) -> tuple[Run, Job] | None:
     return None
 
 
-def address_for(state: State, run: Run, name: JobId) -> str:
+def service_for(state: State, run: Run, name: JobId) -> Service:
     """Where a job of the run is to look for its service `name`: its own while that has not ended, else
-    the version that replaced it; "" when it was never started."""
+    the version that replaced it."""
     own = run.services[name]
     if not run.jobs[name].state.is_over:
-        return own.address
+        return own
     known = state.services.get(key_of(run, name))
     if known is None or not known.current:
-        return own.address
-    return state.runs[known.current].services[name].address
+        return own
+    return state.runs[known.current].services[name]
 
 
 # --- readers --------------------------------------------------------------------------------------

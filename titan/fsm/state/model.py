@@ -296,6 +296,8 @@ class Worker(msgspec.Struct, kw_only=True):
     # added later, not an index
     reads: Since7[int] = 0  # its version of declarations; 0: not recorded yet
     ends_ms: Since7[int] = 0  # when its time limit makes it interrupt its jobs; 0: never
+    # From where it reaches the masters, if nobody gave it a `host`, which is then loopback.
+    found_host: Since8[str] = ""
 
     @property
     def is_gone(self) -> bool:

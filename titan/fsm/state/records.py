@@ -478,11 +478,18 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     scale: Since7[ReplicasSpec | None] = None
     count: Since7[int] = 0  # the autoscaler's choice within `scale`
     ends_with_run: Since7[bool] = False
+    remote_host: Since8[str] = (
+        ""  # of each replica: where other machines reach it, if not at `host`
+    )
 
     @property
     def address(self) -> str:
         """host:port as others reach it; "" before its first start."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
+        return self.address_at(self.remote_host or self.host)
+
+    def address_at(self, host: str) -> str:
+        """`address` with another host."""
+        host = f"[{host}]" if ":" in host else host
         return f"{host}:{self.bound}" if self.bound else ""
 
 

@@ -298,7 +298,7 @@ def describe_worker(state: State, cmd: DescribeWorker, at: Stamp) -> Outcome:
         return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     first, last = cmd.ports
     is_valid = 0 < first <= last <= PORT_MAX or (cmd.reads and cmd.ports == (0, 0))
-    if not is_valid or max(len(cmd.host), len(cmd.machine)) > HOST_CHARS_MAX:
+    if not is_valid or max(map(len, (cmd.host, cmd.machine, cmd.found_host))) > HOST_CHARS_MAX:
         return Rejected(
             "invalid",
             msg(
@@ -307,10 +307,10 @@ def describe_worker(state: State, cmd: DescribeWorker, at: Stamp) -> Outcome:
                 HOST_CHARS_MAX,
             ),
         )
-    described = cmd.host, cmd.machine, cmd.ports, cmd.reads
-    if (worker.host, worker.machine, worker.ports, worker.reads) == described:
+    described = cmd.host, cmd.machine, cmd.ports, cmd.reads, cmd.found_host
+    if (worker.host, worker.machine, worker.ports, worker.reads, worker.found_host) == described:
         return Applied()
     turn = Turn(state, at)
-    worker.host, worker.machine, worker.ports, worker.reads = described
+    worker.host, worker.machine, worker.ports, worker.reads, worker.found_host = described
     turn.events.append(WorkerChanged(worker.id))
     return turn.done()

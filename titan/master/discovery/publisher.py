@@ -45,9 +45,11 @@ class RoutePublisher(LeaderService):
             self.term.service_load.report(session.worker, counts)
             if not is_due and session.routes is not None:
                 continue
+            worker = state.workers.get(session.worker)
+            machine = "" if worker is None else worker.machine
             table = ServiceRoutes(
                 epoch=self.term.epoch,
-                routes=tuple(map(route, _allowed(session, watch))),
+                routes=tuple(route(key, machine=machine) for key in _allowed(session, watch)),
                 lost=_lost(state, watch),
                 peers=self._peers,
             )
@@ -56,7 +58,11 @@ class RoutePublisher(LeaderService):
                 session.tell(table)
 
     def _find_peers(self) -> tuple[str, ...]:
-        hosts = {worker.host for worker in self.term.state.workers.values() if not worker.is_gone}
+        hosts = {
+            one.found_host or one.host
+            for one in self.term.state.workers.values()
+            if not one.is_gone
+        }
         links = filter(None, (session.connection for session in self.term.sessions))
         hosts |= {link.remote.rpartition(":")[0].strip("[]") for link in links}
         return tuple(sorted(hosts - {""}))

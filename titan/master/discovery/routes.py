@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
+from titan.config import is_loopback
 from titan.fsm.services.deployments import key_of
-from titan.fsm.services.endpoints import endpoints, versions
+from titan.fsm.services.endpoints import versions
 from titan.fsm.services.handlers import live_runs
-from titan.fsm.services.replicas import live_replicas
-from titan.fsm.services.views import address_for
+from titan.fsm.services.replicas import Replica, live_replicas
+from titan.fsm.services.views import service_for
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import UNHEALTHY
+from titan.fsm.state.records import UNHEALTHY, Service
 from titan.ids import JobId
+from titan.spec import editions
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.service import variable_of
@@ -20,23 +22,62 @@ from titan.wire.messages.discovery import ServiceEndpoint, ServiceKey, ServiceRo
 _REPLACED: Final = "replaced by run "
 
 
-def services_of(
-    state: State, run: Run, job: Job, uses: tuple[JobId, ...]
-) -> tuple[dict[str, ServiceRoute], dict[str, str]]:
-    """The routes and the direct addresses of a job's services, by variable.
+class JobServices(NamedTuple):
+    """How a job reaches its services. The keys are its variables."""
 
-    Raises `ExpressionError` if a name in `uses` is not exactly one service.
-    """
-    if not (run.services or uses):
-        return {}, {}
-    routes, direct = {}, {}
+    routes: dict[str, ServiceRoute]
+    direct: dict[str, str]
+    warnings: tuple[str, ...]
+
+
+def services_of(
+    state: State, run: Run, job: Job, uses: tuple[JobId, ...], *, machine: str, edition: int
+) -> JobServices:
+    """For a job on `machine`. Raises `ExpressionError` if a name in `uses` is not exactly one service."""
+    routes, direct, warnings = {}, {}, []
     for name in (*(one for one in job.parents if one in run.services), *uses):
         key = _key_for(state, run, name)
-        route = routes[variable_of(name)] = route_of(state, key)
-        last_known = address_for(state, _run_of(state, key) or run, name)
-        if address := route.endpoints[0].address if route.endpoints else last_known:
-            direct[variable_of(name)] = address
-    return routes, direct
+        route = routes[variable_of(name)] = route_of(state, key, machine=machine)
+        replicas = _routable(state, key) or []
+        reachable = [one.service for one in replicas if _host_for(one.service, machine)]
+        every = (*reachable, *(one.service for one in replicas))
+        service = every[0] if every else service_for(state, _run_of(state, key) or run, name)
+        if not service.bound:
+            continue
+        # An address on loopback cannot be passed to jobs elsewhere, but released programs rely on it.
+        host = service.remote_host * (edition >= editions.STRICT) or _host_for(service, machine)
+        direct[variable_of(name)] = service.address_at(host or _nowhere(state, service))
+        if replicas and route.is_stopped:
+            warnings.append(_why_unreachable(state, replicas[0], name))
+    return JobServices(routes, direct, tuple(warnings))
+
+
+def _host_for(service: Service, machine: str) -> str:
+    """Where a client on that machine reaches it; "" if it cannot. No machine: a client outside Titan."""
+    if machine == service.machine:
+        return service.host
+    host = service.remote_host or service.host
+    return "" if machine and is_loopback(host) else host
+
+
+def _nowhere(state: State, service: Service) -> str:
+    """Instead of a loopback address, where the client would find another service: the service's machine,
+    on which it may yet listen."""
+    found = (one.found_host for one in state.workers.values() if one.machine == service.machine)
+    return next(filter(None, found), "unreachable.invalid")
+
+
+def _why_unreachable(state: State, replica: Replica, name: JobId) -> str:
+    worker = state.workers[replica.job.worker]
+    remedy = (
+        "make it listen on $TITAN_BIND_HOST (a container needs `edition: 2`)"
+        if worker.found_host
+        else "start that worker with --advertise HOST, and restart the service"
+    )
+    return (
+        f"service '{name}' cannot be reached from this machine: it has only a loopback address, "
+        f"on worker {worker.name}; {remedy}"
+    )
 
 
 def _key_for(state: State, run: Run, name: JobId) -> ServiceKey:
@@ -54,26 +95,29 @@ def _key_for(state: State, run: Run, name: JobId) -> ServiceKey:
     raise ExpressionError(f"uses: service '{name}' is {what} in namespace {namespace}; {remedy}")
 
 
-def route_of(state: State, key: ServiceKey) -> ServiceRoute:
-    """Where connections to a stable address go now."""
+def route_of(state: State, key: ServiceKey, *, machine: str = "") -> ServiceRoute:
+    """Where connections to a stable address on that machine go now. They are refused at once if the
+    service has only loopback addresses elsewhere."""
+    replicas = _routable(state, key)
+    found = tuple(
+        ServiceEndpoint(attempt=job.live, worker=job.worker, address=service.address_at(host))
+        for _, job, service in replicas or ()
+        if (host := _host_for(service, machine))
+    )
+    return ServiceRoute(key=key, endpoints=found, is_stopped=replicas != [] and not found)
+
+
+def _routable(state: State, key: ServiceKey) -> list[Replica] | None:
+    """None if it is stopped. As a last resort, a replica that fails its health check may still answer."""
     run = _run_of(state, key)
     if run is None or run.jobs[key.name].state.is_over:
-        return ServiceRoute(key=key, is_stopped=True)
-    found = tuple(
-        ServiceEndpoint(attempt=one.attempt, worker=one.worker, address=one.address)
-        for one in endpoints(state, run, key.name)
-    )
-    return ServiceRoute(key=key, endpoints=found or _unhealthy(state, run, key.name))
-
-
-def _unhealthy(state: State, run: Run, name: JobId) -> tuple[ServiceEndpoint, ...]:
-    """The last resort: a replica that fails its health check may still answer."""
-    return tuple(
-        ServiceEndpoint(attempt=job.live, worker=job.worker, address=service.address)
-        for version in versions(state, run, name)
-        for _, job, service in live_replicas(version, name)
-        if service.health == UNHEALTHY and service.released and not service.out_ms
-    )
+        return None
+    live = [one for each in versions(state, run, key.name) for one in live_replicas(each, key.name)]
+    return [one for one in live if one.is_serving] or [
+        one
+        for one in live
+        if one.service.health == UNHEALTHY and one.service.released and not one.service.out_ms
+    ]
 
 
 def _run_of(state: State, key: ServiceKey) -> Run | None:

@@ -140,7 +140,19 @@ def _order(
         env[namespaces.VARIABLE] = run.namespace
     if spec.instance_of and ITEM in spec.env:
         env[ITEM_TEXT] = item_text(spec.env[ITEM])
-    services, direct = services_of(state, run, job, uses)
+    worker = state.workers.get(attempt.worker) if run.services or uses else None
+    services, direct, warnings = (
+        services_of(
+            state,
+            run,
+            job,
+            uses,
+            machine=worker.machine if worker else "",
+            edition=declared.edition,
+        )
+        if run.services or uses
+        else ({}, {}, ())
+    )
     code = code_of(run, declared, attempt=attempt.id)
     checkpoint = state.checkpoints.get(run.id, {}).get(job.id)
     order = RunAttempt(
@@ -155,6 +167,8 @@ def _order(
         env=env | direct,
         services=services if reads >= Since.STABLE_ADDRESSES else {},
         port=attempt.port,
+        found_host=worker.found_host if worker and attempt.port else "",
+        warnings=warnings,
         version=state.version,
         borrows_cards=attempt.borrows_cards,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import ipaddress
-
 from msgspec.structs import replace
 
 from titan.api.files import KeepRankFiles
+from titan.config import is_loopback
 from titan.fsm.jobs import ranks
 from titan.fsm.state.model import Attempt, State, Worker
 from titan.wire.messages import RunAttempt
@@ -15,7 +14,7 @@ from titan.wire.messages import RunAttempt
 def order_for_rank(state: State, attempt: Attempt, order: RunAttempt, *, reads: int) -> RunAttempt:
     """Add the rendezvous variables and the checkpoints of the other ranks."""
     first = ranks.first_of(state, attempt)
-    hosts = [worker.host if worker else "" for worker in _workers(state, first)]
+    hosts = _hosts(state, first)
     spec = order.spec
     env = {**spec.env, **variables(hosts, rank=attempt.rank, port=first.port)}
     spec = replace(spec, env={**env, "TITAN_LEND": "0"})  # its peers cannot go on without it
@@ -52,24 +51,26 @@ def _workers(state: State, first: Attempt) -> list[Worker | None]:
     return [state.workers.get(record.worker) for record in first.ranks]
 
 
+def _hosts(state: State, first: Attempt) -> list[str]:
+    """Ranks on one machine meet on loopback, unless their workers were given hosts."""
+    workers, is_spread = _workers(state, first), _is_spread(state, first)
+    return [(one.found_host * is_spread or one.host) if one else "" for one in workers]
+
+
+def _is_spread(state: State, first: Attempt) -> bool:
+    return len({one.machine for one in _workers(state, first) if one}) > 1
+
+
 def why_unreachable(state: State, attempt: Attempt) -> str:
     """Why ranks on different machines would wait for each other forever; "" if they would not."""
     first = ranks.first_of(state, attempt)
     home = state.workers[first.worker]
-    is_spread = any(one and one.machine != home.machine for one in _workers(state, first))
-    if not is_spread or not _is_loopback(home.host):
+    if not _is_spread(state, first) or not is_loopback(home.found_host or home.host):
         return ""
     return (
         f"worker {home.name} advertises {home.host}, which ranks on other machines cannot reach; "
         "start the workers with --advertise HOST"
     )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def has_missed_start(state: State, attempt: Attempt) -> bool:

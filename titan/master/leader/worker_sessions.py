@@ -28,6 +28,7 @@ from titan.api.workers import (
     ReportBuild,
     SetWorkerMode,
 )
+from titan.config import is_loopback
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.jobs.ranks import is_rank
@@ -434,8 +435,20 @@ class WorkerSessions:
                 machine=message.machine,
                 ports=message.ports,
                 reads=reads,
+                found_host=self._found_host(session, message),
             )
             self._insist(session, describe)
+
+    def _found_host(self, session: WorkerSession, message: Register) -> str:
+        """Behind address translation it is private, and may be another worker's too: it must be the
+        address that a leader has seen."""
+        if not message.found_host or self._state.version < Since.FOUND_HOSTS:
+            return ""
+        known, link = self._state.workers.get(message.worker), session.connection
+        seen = "" if link is None else link.remote.rpartition(":")[0].strip("[]")
+        if message.found_host in (seen.removeprefix("::ffff:"), known and known.found_host):
+            return message.found_host
+        return message.found_host if is_loopback(seen) else ""  # beside this master
 
     # --- what workers say ---------------------------------------------------------------------
 
@@ -461,7 +474,8 @@ class WorkerSessions:
             recorded = worker.resources, worker.lost_after_ms, worker.ends_ms
             if recorded != (join.resources, join.lost_after_ms, join.ends_ms):
                 self._insist(session, join)
-            if version >= NEW_WORKER and worker.reads != session.reads:
+            is_outdated = worker.found_host != self._found_host(session, session.offers)
+            if version >= NEW_WORKER and (worker.reads != session.reads or is_outdated):
                 self._describe(session, session.offers)
         if worker is not None and (tasks := volumes.tasks_for(self._state, worker)) is not None:
             self.tell(worker.id, tasks)
@@ -552,7 +566,11 @@ class WorkerSessions:
     def on_health(self, session: WorkerSession, message: ServiceHealth) -> None:
         """Commit a change. One that comes late is of an attempt that ended, and is refused."""
         health = SetServiceHealth(
-            attempt=message.attempt, health=message.health, detail=message.detail
+            attempt=message.attempt,
+            health=message.health,
+            detail=message.detail,
+            host=message.host,
+            remote_host=message.remote_host,
         )
         self._insist(session, health)
 

@@ -42,6 +42,7 @@ class Register(Message, frozen=True, kw_only=True, tag="worker.register"):
     reads: int = 2  # the version of declarations that it can read
     lost_after_ms: int | None = None  # default for its jobs; None: by their run time
     time_left_ms: int | None = None  # until it interrupts its jobs; relative, as clocks may differ
+    found_host: str = ""  # its end of this connection, if it was given no `host`
 
 
 class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):
@@ -119,6 +120,9 @@ class ServiceHealth(Message, frozen=True, kw_only=True, tag="service.health"):
     attempt: AttemptId
     health: str  # healthy, unhealthy, or starting to say why it still is
     detail: str = ""
+    # Only if its order has a `found_host`: where it answers on its own machine, and to others.
+    host: str = ""
+    remote_host: str = ""
 
 
 class AttemptReleased(Message, frozen=True, kw_only=True, tag="attempt.released"):
@@ -184,6 +188,8 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     is_rank: bool = False  # its artifacts are merged with those of other ranks
     rank_checkpoints: dict[int, Manifest] = {}  # of ranks other than 0, beside `checkpoint`
     result_notes: dict[int, bytes] = {}  # the notes of `results`, by their place
+    found_host: str = ""  # services: the worker's, if it has one
+    warnings: tuple[str, ...] = ()  # for the top of its log
 
     @property
     def has_fast_digests(self) -> bool:
