@@ -11,7 +11,7 @@ import pytest
 
 from titan.errors import InvalidSpec
 from titan.exec.launch.command_line import command, command_elsewhere
-from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.loader import load_pipeline, parse_pipeline
 from titan.pipeline_file.written_form import pipeline_form, to_yaml
 from titan.spec.model import JobSpec
 from titan.spec.problems import Problems
@@ -145,3 +145,14 @@ def test_no_failure_is_lost_in_an_image_without_bash(tmp_path: Path, text: str) 
     assert code
     assert b"b" not in output
     assert output == b"a\n" or "|" in text  # a shell without pipefail refuses the pipe
+
+
+def test_the_clients_of_a_service_and_a_published_port_know_their_edition(tmp_path):
+    (tmp_path / "p.yaml").write_text(
+        "edition: 2\nname: p\nproject: false\njobs:\n"
+        "- {id: web, type: service, port: 0, image: web, network: true, command: [serve]}\n"
+        "- {id: child, depends_on: [web], command: a}\n"
+        "- {id: user, uses: [db], command: a}\n"
+        "- {id: other, depends_on: [user], command: a}\n"
+    )
+    assert [job.edition for job in load_pipeline(tmp_path / "p.yaml").spec.jobs] == [2, 2, 2, 1]

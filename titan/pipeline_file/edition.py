@@ -33,11 +33,13 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
     """Write the edition's defaults into the jobs."""
     if edition < editions.STRICT:
         return
+    services = {read.attrs.get("id") for read in reads if read.attrs.get("type") == "service"}
     for read in reads:
         attrs = read.attrs
         if attrs.get("shell"):
             attrs["strict"] = True  # also for `shell: bash`, which is strict in GitHub Actions
-        if _names_edition(attrs):
+        is_client = attrs.get("uses") or services.intersection(attrs.get("depends_on", ()))
+        if is_client or _names_edition(attrs):  # a client's addresses are not on loopback
             attrs["edition"] = edition
         if _is_retried(attrs):
             if attrs.get("on_oom") and "retries" not in attrs:
@@ -52,7 +54,7 @@ def _is_retried(attrs: Mapping[str, Any]) -> bool:
 
 
 def _names_edition(attrs: Mapping[str, Any]) -> bool:
-    """`strict` covers neither health checks, nor the shell of an image, nor the files of ranks, nor
+    """`strict` covers neither health checks, nor the shell or port of an image, nor the files of ranks, nor
     the retried preparation of a job without a shell. Other jobs do not name their edition, so that
     they still run on clusters and workers of version 7."""
     if attrs.get("nodes", 1) != 1:
@@ -62,7 +64,7 @@ def _names_edition(attrs: Mapping[str, Any]) -> bool:
     health = attrs.get("health")
     check = b"" if health is None else health.shell
     if attrs.get("isolation") == "container":
-        return bool(attrs.get("shell") or attrs.get("setup") or check)
+        return bool(attrs.get("shell") or attrs.get("setup") or check or not _is_retried(attrs))
     return bool(check) and (editions.has_pipe(check) or editions.has_steps(check))
 
 
