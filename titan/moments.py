@@ -18,6 +18,7 @@ _PART: Final = re.compile(r"(\d+)\s*(w|d|h|m|s)[a-z]*")
 _AGO: Final = re.compile(
     r"(?:\d+\s*(?:w|weeks?|d|days?|h|hours?|m|min|minutes?|s|sec|seconds?)\s*)+(?:ago)?"
 )
+MONTHS: Final = re.compile(r"\d\s*M(?![A-Za-z])")  # or minutes
 _AGO_S_MAX: Final = 100 * 366 * 86_400  # nothing here is as old
 _TIMESTAMP_MIN: Final = 100_000_000  # in 1973; a smaller number was meant as a duration
 
@@ -57,6 +58,8 @@ def check_moments(**given: object) -> None:
 
 def _read(text: str, zone: tzinfo | None) -> datetime | timedelta:
     """Raises `ValueError`."""
+    if MONTHS.search(text):
+        raise ValueError
     given = text.strip().lower()
     if _AGO.fullmatch(given):
         ago_s = sum(int(count) * _UNITS_S[unit] for count, unit in _PART.findall(given))

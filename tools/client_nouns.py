@@ -97,7 +97,7 @@ _NAMES: Final = {  # where dropping the unit does not give the canonical name
 }
 _OWN_NAMES: Final[dict[str, dict[str, str]]] = {  # by flat method
     "list_runs": {"name": "pipeline"},
-    "_get_file": {"save_path": "output"},
+    "_get_file": {"save_path": "output", "name": "key"},
     "cancel": {"target": "job"},
     "stop_service": {"job_id": "name"},
     "list_notices": {"channel": "name"},
@@ -200,10 +200,13 @@ def verb_of(noun: str, verb: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDe
 
 def _get_from_list(noun: str, flat: str, *, row: str) -> ast.AsyncFunctionDef:
     by = "ID or name" if "id" in LISTS[f"{noun} list"].names else "name"
+    name = {"workers": "worker", "tokens": "token"}.get(
+        noun, "name"
+    )  # as their other verbs have it
     made = ast.parse(
-        f"async def get(self, name: str) -> {row}:\n"
+        f"async def get(self, {name}: str) -> {row}:\n"
         f"    'Returns one of `list`, given its {by}. Raises `NotFound`.'\n"
-        f"    return one_named('{noun} list', await self._client.{flat}(), name)"
+        f"    return one_named('{noun} list', await self._client.{flat}(), {name})"
     ).body[0]
     assert isinstance(made, ast.AsyncFunctionDef)
     return made

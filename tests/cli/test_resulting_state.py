@@ -112,3 +112,22 @@ def test_version_zero_does_not_mean_every_version(titan, client):
     with pytest.raises(UserError):
         client.pipelines.delete("kept", 0)
     assert client.pipelines.delete("kept") == 1
+
+
+@pytest.mark.parametrize("option", ["--retries 0", "--nodes 1"])
+def test_an_option_with_its_default_value_is_not_dropped_silently(cluster, titan, option):
+    line = ("run", "p.yaml", "-d", *option.split())
+    released = titan(*line)
+    assert (released.code, option.split()[0] in released.err) == (0, True)
+    Path("p.yaml").write_text("edition: 2\n" + Path("p.yaml").read_text())
+    assert titan(*line).code == 2
+
+
+def test_a_unit_that_people_misread_is_refused_or_named(titan, client, monkeypatch):
+    with pytest.raises(UserError):
+        client.runs.list(since="1M")
+    released = titan("runs", "list", "--since", "1M")
+    assert (released.code, "1M" in released.err) == (0, True)
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    assert titan("cluster", "retention", "set", "--size", "4096").code == 2
+    assert client.cluster.retention.get().bytes_max == 0

@@ -68,6 +68,7 @@ class LoadedPipeline(NamedTuple):
     files: Mapping[str, Path]
     notes: tuple[str, ...] = ()  # what need not be mended, but may not be what was meant
     source: SourceFile = SourceFile(text="", name="")
+    edition: int = 1
 
     def pack(self, *, split: bool = False) -> Bundle | None:
         """The bundle that the jobs need, or None when none of them names a file.
@@ -243,7 +244,9 @@ class _Reader:
             schedule=spec.schedule,
             triggers=spec.triggers,
         )
-        return LoadedPipeline(spec, self._path, folder, files, self._problems.notes, source)
+        return LoadedPipeline(
+            spec, self._path, folder, files, self._problems.notes, source, edition
+        )
 
     @staticmethod
     def _undeclared(node: Node | None, parameters: Mapping[str, Input]) -> tuple[str, ...]:

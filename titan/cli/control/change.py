@@ -138,8 +138,9 @@ def set_command(
     shown = {
         "worker_tags": requirement,
         "depends_on": parents,
-        "resources": " ".join(resources) or None,
-        "env": " ".join(fields.get("env", ())) or None,  # its values may be credentials
+        "only the resources": " ".join(resources) or None,
+        "only the variables": " ".join(fields.get("env", ()))
+        or None,  # its values may be credentials
         **plain,
         "timeout": plain["timeout"] and in_words(round(plain["timeout"] * 1000)),
     }

@@ -92,7 +92,10 @@ def set_channel(
         )
         return await client.channels.get(name)
 
-    events = written_rules(ask.run(work).on) or "what pipelines ask for"
+    made = ask.run(work)
+    events = written_rules(made.on) or "what pipelines ask for"
+    if made.quiet or made.digest:
+        events += f" ({written_pace(made.quiet, made.digest, made.timezone, made.urgent)})"
     output.say(
         f"{name} is set, and is told of {events}; test it: titan channels test {name}{output.here()}"
     )

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from titan.api.origins import parameter_words
+from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
 from titan.api.runs import ORIGINS, RunView
 from titan.cli import ask, output
@@ -153,7 +154,8 @@ def wait(*, run: str, timeout_s: float | None) -> int:
     """Wait for a run and exit with its exit code.
 
     Shows the run's progress, and exits as `titan run` does: with the code of a script or command,
-    and for a pipeline with 0 if it is COMPLETED and 1 otherwise. With --json, every failure is 1.
+    and for a pipeline with 0 if it is COMPLETED and 1 otherwise. A scheduled command is a pipeline.
+    With --json, every failure is 1.
 
     \b
     Examples:
@@ -180,6 +182,8 @@ def wait(*, run: str, timeout_s: float | None) -> int:
             if not limit.expired():
                 raise
             output.say(f"stopped waiting for run {run} after {timeout_s:g}s", err=True)
+            if pause := (await client.get_run(run)).pause:
+                output.say(f"{pause_words(pause)}; to resume: {how_to_end(pause)}", err=True)
             return _EXIT_TIMED_OUT
         if code in (0, EXIT_LEFT) or as_json or not view.is_command:
             return code

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -261,6 +262,8 @@ def set_retention(
     """
     if pipeline is not None and {jobs, files_s} != {None}:
         raise UserError("--jobs and --files-for apply to the cluster, not to one pipeline")
+    if size and size.strip().isdecimal() and 0 < int(size) < 1 << 20:
+        _check_bytes(size)
 
     async def work(client: AsyncClient) -> tuple[Retention, list[PipelineRetention]]:
         is_change = {runs, jobs, keep_s, size, files_s} != {None}
@@ -281,6 +284,14 @@ def set_retention(
         )
     else:
         _print(policy, pipelines)
+
+
+def _check_bytes(size: str) -> None:
+    """Released scripts give bytes without a unit. A person who types so few has forgotten it."""
+    text = f"--size {size} is in bytes, and finished runs beyond it are deleted"
+    if sys.stdin.isatty():
+        raise UserError(text, hint=f"write {size}B, or a larger unit such as {size}MiB")
+    output.say(f"warning: {text}", err=True)
 
 
 def _print(policy: Retention, pipelines: list[PipelineRetention]) -> None:

@@ -59,7 +59,10 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
         return
     print_teams([team])
     for unknown in sorted(team.quota.keys() - offered - {"slots", "gpus", "cpus", "memory_mb"}):
-        output.say(f"no worker offers {unknown}; the usual ones are slots, gpus, cpus and memory")
+        usual = "slots, gpus, cpus and memory with a unit, such as memory=4GiB"
+        output.say(
+            f"no worker offers a custom resource named {unknown}; the usual quotas are {usual}"
+        )
 
 
 @click.command("reset")

@@ -257,7 +257,9 @@ def unbar(*, worker: str) -> None:
     You must then restart the worker.
     """
     found = ask.run(lambda client: client.workers.unbar(worker))
-    output.report(f"restored access for worker {found}", id=found, barred=False)
+    output.report(
+        f"worker {found} may connect again; start it on its machine", id=found, barred=False
+    )
 
 
 @workers.command("uncordon")

@@ -88,7 +88,11 @@ def save(*, file: Path, name: str, base_version: int | None, labels: dict[str, s
         output.print_json({"name": called, "version": number})
     else:
         output.say(f"{called} version {number}")
-        if spec.schedule is not None or spec.triggers:
+        if (spec.schedule is not None or spec.triggers) and called != spec.name:
+            output.say(
+                f"the file's schedule and triggers are for {spec.name}, and were not applied"
+            )
+        elif spec.schedule is not None or spec.triggers:
             output.say(f"to apply its schedule and triggers: titan deploy {file}{output.here()}")
 
 
@@ -236,7 +240,7 @@ def _does(job: JobSpec) -> str:
               help="Set a parameter; may be repeated.")  # fmt: skip
 @labels_option("Add a label to the run; may be repeated.")
 @no_cache_option()
-@click.option("--detach", is_flag=True, help="Print the run ID and exit without waiting.")
+@click.option("-d", "--detach", is_flag=True, help="Print the run ID and exit without waiting.")
 @_version
 @client_options(json=True)
 def run(

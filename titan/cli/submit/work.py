@@ -16,7 +16,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
+from click.core import ParameterSource
 
+from titan.cli import output
 from titan.cli.options import Decorator
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.submit import work_environment
@@ -25,6 +27,7 @@ from titan.config import PORT_MAX
 from titan.errors import UserError
 from titan.limits import NODES_MAX
 from titan.project.layout import is_no_project
+from titan.spec import editions
 from titan.spec.problems import nearest
 
 SCRIPTS: Final = (".py", ".sh")
@@ -131,7 +134,9 @@ def _memory(_ctx: click.Context, _param: click.Parameter, text: str | None) -> i
     found = _MEMORY.fullmatch(text.strip())
     mib = float(found[1]) * _MIB_BY_UNIT[found[2].upper()] if found else 0
     if mib < 1:
-        raise UserError(f"--memory: invalid size {text!r}", hint="e.g. 4GiB or 500MiB")
+        raise UserError(
+            f"--memory: {text!r} is not a size of at least 1MiB", hint="e.g. 4GiB or 500MiB"
+        )
     return round(mib)
 
 
@@ -271,11 +276,26 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
         field = _FIELD_OF.get(option)
         hint = f"set `{field}` on its jobs, or under `defaults`" if field else "--param NAME=VALUE"
         raise UserError(f"{what} is for a script; {file} is a pipeline", hint=hint)
+    _check_typed_defaults(ctx, file)
     if asked.out and ctx.params.get("detach", True):  # `titan deploy` always detaches
         raise UserError(
             "--out needs to wait for the pipeline", hint="afterwards: titan artifacts get RUN"
         )
     return file
+
+
+def _check_typed_defaults(ctx: click.Context, file: Path) -> None:
+    """`--retries 0` does not override a pipeline either. Released scripts may pass it, though."""
+    from titan.pipeline_file.loader import load_pipeline
+
+    for name in ("retries", "nodes"):
+        if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        why = f"--{name} is for a script; {file} is a pipeline"
+        hint = f"set `{name}` on its jobs, or under `defaults`"
+        if load_pipeline(file).edition >= editions.STRICT:
+            raise UserError(why, hint=hint)
+        output.say(f"warning: {why}, so it has no effect; {hint}", err=True)
 
 
 def _as_program(ctx: click.Context, given: Words) -> str:

@@ -60,7 +60,11 @@ def _source(state: State, cmd: RedeployService, *, namespace: str) -> Run | Reje
         is_earlier = has_succeeded and _fingerprint(run, name) != now
         if revision_of(run, name) == cmd.revision or (is_earlier and not cmd.revision):
             return run
-    which = f"revision {cmd.revision}" if cmd.revision else "earlier revision"
+    which = (
+        f"revision {cmd.revision}"
+        if cmd.revision
+        else "good revision that differs from the current one and"
+    )
     return Rejected("unknown_job", f"service '{name}' has no {which} whose run is still retained")
 
 

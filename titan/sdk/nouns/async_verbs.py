@@ -1581,15 +1581,15 @@ class AsyncArtifacts:
         )
 
     async def get(
-        self, name: str, output: str | os.PathLike[str] | None = None, run: object | None = None
+        self, key: str, output: str | os.PathLike[str] | None = None, run: object | None = None
     ) -> Path | None:
         """Downloads a file. Returns its local path, or None if it does not exist.
 
-        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
+        `key` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
         artifact. Only `job:path` takes `run`, which defaults to the newest run that has the job.
         """
         run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client._get_file(name=name, save_path=output, run=run)
+        return await self._client._get_file(name=key, save_path=output, run=run)
 
     async def delete(self, key: str) -> bool:
         """Deletes an artifact. Returns whether it existed."""
@@ -1884,9 +1884,9 @@ class AsyncWorkers:
         """Restores a barred worker's access; you must then restart it. Returns its ID."""
         return await self._client._unbar_worker(worker=worker)
 
-    async def get(self, name: str) -> WorkerView:
+    async def get(self, worker: str) -> WorkerView:
         """Returns one of `list`, given its ID or name. Raises `NotFound`."""
-        return one_named("workers list", await self._client.list_workers(), name)
+        return one_named("workers list", await self._client.list_workers(), worker)
 
 
 class AsyncPools:
@@ -2173,9 +2173,9 @@ class AsyncTokens:
         """Revokes a token, given its ID or name. Raises `NotFound`."""
         await self._client._delete_token(token=token)
 
-    async def get(self, name: str) -> JoinTokenView | AccessTokenView:
+    async def get(self, token: str) -> JoinTokenView | AccessTokenView:
         """Returns one of `list`, given its ID or name. Raises `NotFound`."""
-        return one_named("tokens list", await self._client._list_tokens(), name)
+        return one_named("tokens list", await self._client._list_tokens(), token)
 
 
 class AsyncCluster:

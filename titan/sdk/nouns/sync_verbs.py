@@ -1648,16 +1648,16 @@ class Artifacts:
         )
 
     def get(
-        self, name: str, output: str | os.PathLike[str] | None = None, run: object | None = None
+        self, key: str, output: str | os.PathLike[str] | None = None, run: object | None = None
     ) -> Path | None:
         """Downloads a file. Returns its local path, or None if it does not exist.
 
-        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
+        `key` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
         artifact. Only `job:path` takes `run`, which defaults to the newest run that has the job.
         """
         run = self._client._call(self._client._there()._run_named(run, Pick.NEWEST))
         return self._client._call(
-            self._client._there()._get_file(name=name, save_path=output, run=run)
+            self._client._there()._get_file(name=key, save_path=output, run=run)
         )
 
     def delete(self, key: str) -> bool:
@@ -1975,9 +1975,9 @@ class Workers:
         """Restores a barred worker's access; you must then restart it. Returns its ID."""
         return self._client._call(self._client._there()._unbar_worker(worker=worker))
 
-    def get(self, name: str) -> WorkerView:
+    def get(self, worker: str) -> WorkerView:
         """Returns one of `list`, given its ID or name. Raises `NotFound`."""
-        return one_named("workers list", TitanClient.list_workers(self._client), name)
+        return one_named("workers list", TitanClient.list_workers(self._client), worker)
 
 
 class Pools:
@@ -2280,10 +2280,10 @@ class Tokens:
         """Revokes a token, given its ID or name. Raises `NotFound`."""
         self._client._call(self._client._there()._delete_token(token=token))
 
-    def get(self, name: str) -> JoinTokenView | AccessTokenView:
+    def get(self, token: str) -> JoinTokenView | AccessTokenView:
         """Returns one of `list`, given its ID or name. Raises `NotFound`."""
         return one_named(
-            "tokens list", self._client._call(self._client._there()._list_tokens()), name
+            "tokens list", self._client._call(self._client._there()._list_tokens()), token
         )
 
 
