@@ -15,7 +15,7 @@ from titan.api.commands import VERSION, Entry, Proposal, encode_entry
 from titan.api.coordination import KvPut
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import CancelRun, SubmitRun
-from titan.api.workers import DisconnectWorker, JoinWorker
+from titan.api.workers import DescribeWorker, DisconnectWorker, JoinWorker
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import DiskFull, NotLeader, TitanError
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -29,7 +29,15 @@ from titan.master.leader.proposer import Answer, Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
-from titan.wire.messages import AttemptEnded, Confirmed, KillAttempt, Message, Register, RunAttempt
+from titan.wire.messages import (
+    AttemptEnded,
+    Confirmed,
+    Heartbeat,
+    KillAttempt,
+    Message,
+    Register,
+    RunAttempt,
+)
 
 RUN, JOB, WORKER = RunId("r-00000000000000000000"), JobId("a"), WorkerId("w-1")
 
@@ -276,6 +284,26 @@ async def test_what_a_worker_says_counts_from_the_reply_to_its_registration_on()
         answer.send(None)
     session.on_note(cast(Any, None), AttemptEnded(attempt=AttemptId(7), exit_code=0))
     assert FinishAttempt(attempt=AttemptId(7), exit_code=0) in log.submitted
+    await end(task)
+
+
+async def test_a_workers_version_is_recorded_again_after_a_late_description() -> None:
+    log = Log()
+    leadership, task = await begin(log, epoch=1)
+    described = DescribeWorker(worker=WORKER, host="", machine="", ports=(1, 2), reads=VERSION)
+    log.commit(
+        1, RaiseVersion(version=VERSION), JoinWorker(worker=WORKER, incarnation=1), described
+    )
+    session = Heard(leadership)
+    session.reads, session.offers = VERSION, Register(
+        worker=WORKER, incarnation=1, name="w", capabilities=(), slots=1, resources={},
+        holds=(), epoch_seen=0, version="", ports=(1, 2), reads=VERSION,
+    )  # fmt: skip
+    leadership.sessions.on_heartbeat(session, Heartbeat())
+    assert described not in log.submitted
+    log.commit(1, replace(described, reads=0))
+    leadership.sessions.on_heartbeat(session, Heartbeat())
+    assert described in log.submitted
     await end(task)
 
 

@@ -474,8 +474,10 @@ class WorkerSessions:
             recorded = worker.resources, worker.lost_after_ms, worker.ends_ms
             if recorded != (join.resources, join.lost_after_ms, join.ends_ms):
                 self._insist(session, join)
+        # At every heartbeat: a description from before the upgrade may be committed after a later one.
+        if session.offers is not None and worker is not None and version >= NEW_WORKER:
             is_outdated = worker.found_host != self._found_host(session, session.offers)
-            if version >= NEW_WORKER and (worker.reads != session.reads or is_outdated):
+            if worker.reads != session.reads or is_outdated:
                 self._describe(session, session.offers)
         if worker is not None and (tasks := volumes.tasks_for(self._state, worker)) is not None:
             self.tell(worker.id, tasks)
