@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import stat
 import tarfile
 import threading
 from pathlib import Path
+from typing import IO, Final
 
 from titan.atomic_files import sync_file, sync_folder
 from titan.exec.host.trees import below
 from titan.ids import Digest
 from titan.spec.manifest import is_inside
 
-_ROOT = "."
+_ROOT: Final = "."
+_CHUNK_BYTES: Final = 1 << 20
+_EMPTY_BLOCK: Final = bytes(4096)
 
 
 def pack(folder: Path, target: Path, *, cancelled: threading.Event) -> Digest:
@@ -69,11 +71,26 @@ def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
         path.symlink_to(member.linkname)
     elif member.isfile() and (content := tar.extractfile(member)) is not None:
         with path.open("xb") as file:
-            shutil.copyfileobj(content, file)
+            _copy_sparsely(content, file)
             sync_file(file)
     else:
         raise ValueError(f"the snapshot has {member.name!r}, which is of an unsupported type")
     _set_attributes(member, path)
+
+
+def _copy_sparsely(content: IO[bytes], file: IO[bytes]) -> None:
+    """Blocks of zeros become holes: a sparse file may be larger than the disk."""
+    size = len(_EMPTY_BLOCK)
+    while chunk := content.read(_CHUNK_BYTES):
+        if _EMPTY_BLOCK not in chunk:
+            file.write(chunk)
+            continue
+        for at in range(0, len(chunk), size):
+            if chunk.startswith(_EMPTY_BLOCK, at):
+                file.seek(size, os.SEEK_CUR)
+            else:
+                file.write(chunk[at : at + size])
+    file.truncate()  # sets the length of a file that ends in a hole
 
 
 def _set_attributes(member: tarfile.TarInfo, path: Path) -> None:
