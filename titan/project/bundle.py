@@ -42,13 +42,12 @@ from titan.limits import (
     LARGEST_FILES_SHOWN,
     MIB,
 )
-from titan.project.bundle_entry import Entry, changed, unreadable
+from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_split import Parts, is_worth_splitting
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.git_pointers import self_contained
 from titan.project.git_versions import repositories
 from titan.project.ignore import walk
-from titan.project.ignored_data import warn_of_ignored_data
 from titan.project.stat_index import StatIndex, Status
 
 if TYPE_CHECKING:
@@ -168,8 +167,12 @@ def bundle_project(
     found += (_file_entry(name, source) for name, source in beside.items())
     found = self_contained(found)
     if ignored:
+        from titan.project.ignored_data import warn_of_ignored_data  # slow to import
+
         warn_of_ignored_data(root, ignored, sent={one.name for one in found})
-    times = {os.fsencode(one.name): one.mtime_ns for one in found if one.mtime_ns is not None}
+    times = {
+        one.name.encode(*NAME_CODEC): one.mtime_ns for one in found if one.mtime_ns is not None
+    }
     if split and is_worth_splitting(found):
         return _pack_split(found, times=times, index=StatIndex(root))
     bundle = _pack(found)
@@ -294,7 +297,7 @@ def _refuse(message: str, entries: Iterable[Entry]) -> None:
 
 
 def _pack(found: Iterable[Entry]) -> Bundle:
-    entries = sorted(found, key=lambda entry: os.fsencode(entry.name))
+    entries = sorted(found, key=lambda entry: entry.name.encode(*NAME_CODEC))
     _check_limits(entries)
     plain = _scratch()
     try:
@@ -311,7 +314,7 @@ def _pack(found: Iterable[Entry]) -> Bundle:
 
 
 def _pack_split(found: list[Entry], *, times: dict[bytes, int], index: StatIndex | None) -> Bundle:
-    entries = sorted(found, key=lambda entry: os.fsencode(entry.name))
+    entries = sorted(found, key=lambda entry: entry.name.encode(*NAME_CODEC))
     _check_limits(entries)
     parts = Parts()
     try:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from titan.errors import Conflict, InvalidSpec
 from titan.project.stat_index import Status
+
+# As `os.fsencode`, whose calls for each name add up in a large project.
+NAME_CODEC: Final = (sys.getfilesystemencoding(), sys.getfilesystemencodeerrors())
 
 
 class Entry(NamedTuple):

@@ -22,7 +22,7 @@ import msgspec
 from titan import progress
 from titan.ids import Digest
 from titan.limits import KIB, PACKING_THREADS_MAX
-from titan.project.bundle_entry import Entry, changed, unreadable
+from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_parts import PIECE_BYTES, Kind, ListedGroup, Member
 from titan.project.stat_index import Pieces, StatIndex, Status, key_of
 from titan.spec.blob_index import BlobIndex
@@ -177,7 +177,7 @@ def _groups(entries: list[Entry]) -> Iterator[list[Entry]]:
             group, total = [], 0
         group.append(entry)
         total += weight
-        if _hash(os.fsencode(entry.name)) % _GROUP_BYTES < weight:
+        if _hash(entry.name.encode(*NAME_CODEC)) % _GROUP_BYTES < weight:
             yield group
             group, total = [], 0
     if group:
@@ -200,7 +200,7 @@ def _key(group: list[Entry]) -> bytes:
     """Its key in the stat index; empty if the status of its files does not determine its content."""
     if any(one.source is not None and one.status is None for one in group):
         return b""
-    return key_of([(os.fsencode(one.name), one.status) for one in group])
+    return key_of([(one.name.encode(*NAME_CODEC), one.status) for one in group])
 
 
 def _packed(group: list[Entry], pieces: Pieces) -> _Packed:
@@ -208,7 +208,7 @@ def _packed(group: list[Entry], pieces: Pieces) -> _Packed:
 
 
 def _member(entry: Entry) -> Member:
-    name = os.fsencode(entry.name)
+    name = entry.name.encode(*NAME_CODEC)
     if entry.target:
         return Member(name, Kind.LINK, target=os.fsencode(entry.target))
     if entry.source is None:

@@ -7,7 +7,6 @@ job that wants to reveal its secret.
 from __future__ import annotations
 
 import base64
-import html
 import json
 import re
 from collections.abc import Iterable, Iterator
@@ -68,6 +67,8 @@ def _quoted(text: str) -> Iterator[str]:
     yield re.sub(r"""[ !"$&'()*,;<>?\[\\\]^`{|}]""", r"\\\g<0>", text)  # printf %q
     ansi_c = re.sub(rb"['\\]", rb"\\\g<0>", text.encode())  # $'…' of bash
     yield re.sub(rb"[\x80-\xff]", lambda found: b"\\%o" % found[0][0], ansi_c).decode()
+    import html  # slow to import, and every client loads this module
+
     yield html.escape(text)
     yield html.escape(text, quote=False)
     yield html.escape(text, quote=False).replace('"', "&quot;")
