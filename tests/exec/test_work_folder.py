@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 
 from tests.exec.fake_master import FakeMaster
-from tests.exec.running import StartWorker, result
+from tests.exec.running import StartWorker, log_text, result
 from tests.exec.support import order
+from titan.exec import datadir
+from titan.limits import LEFT_BEHIND_BYTES_MAX
+from titan.spec.environments import SetupSpec
 from titan.spec.model import VolumeSpec
+from titan.wire.attempt_details import LEFT_FILES, ON_WORKER
 
 GIT = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org"]
 
@@ -110,19 +115,49 @@ async def test_volumes_lie_outside_the_project_while_the_worker_runs(
     assert (data / "volumes/earlier").read_text() == "kept"
 
     (project.parent / "package.json").write_text("{}")
-    master.say(order(2, shell=b"cd v; npm install x", volumes=volumes))
+    master.say(order(2, shell=b"true", volumes=volumes))
     assert f"{project.parent}/package.json" in (await result(master, 2)).detail
     await running.stop()
     assert (data / "volumes/earlier").resolve() == data / "volumes/earlier"
     assert (data / "volumes/earlier").read_text() == "kept"
 
 
-async def test_only_a_job_whose_tool_would_find_it_fails_below_a_project_that_is_made_later(
+async def test_no_job_starts_below_a_project_that_is_made_later(
     master: FakeMaster, start: StartWorker, tmp_path: Path
 ) -> None:
-    await start(data_dir=tmp_path / "worker")
+    running = await start(data_dir=tmp_path / "worker")
     (tmp_path / "Cargo.toml").touch()
-    master.say(order(1, shell=b"cargo update"))
-    assert f"{tmp_path}/Cargo.toml" in (await result(master, 1)).detail
-    master.say(order(2, shell=b"echo npm cargo.txt"))
-    assert (await result(master, 2)).log == b"npm cargo.txt\n"
+    master.say(order(1, shell=b"true"))
+    master.say(order(2, shell=b"true", setup=SetupSpec(run=f"touch {tmp_path}/ran")))
+    for attempt in (1, 2):
+        assert f"{tmp_path}/Cargo.toml" in (await result(master, attempt)).detail
+    assert not (tmp_path / "ran").exists()
+    await running.stop()
+    await start(data_dir=tmp_path / "worker")
+    master.say(order(3, shell=b"true"))
+    assert (await result(master, 3)).exit_code == 0
+
+
+async def test_jobs_leave_a_project_that_has_a_file_system_of_its_own(
+    master: FakeMaster, start: StartWorker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(datadir, "_folder_outside", lambda *_, **__: None)  # nothing on that one
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as project:
+        Path(project, "package.json").touch()
+        running = await start(data_dir=Path(project, "worker"))
+        setup = SetupSpec(run="mkdir made; echo a > made/a")
+        line = (
+            f"pwd -P > cwd; head -c {LEFT_BEHIND_BYTES_MAX + 1} /dev/zero > large; cat made/a cwd"
+        )
+        master.say(order(1, shell=line.encode(), setup=setup, artifacts_out=("cwd",)))
+        first = await result(master, 1)
+        master.say(order(2, shell=line.encode(), setup=setup, keeps_files=True))
+        second = await result(master, 2)
+        assert (first.exit_code, second.exit_code, second.finding) == (
+            0,
+            0,
+            (LEFT_FILES, ON_WORKER),
+        )
+        assert "restored" in log_text(running, 2)
+        assert "/dev/shm" not in log_text(running, 2)
+        await running.stop()

@@ -26,18 +26,13 @@ _OUTSIDE: Final = "titan-work-"
 _VOLUMES: Final = "volumes"
 _VOLUMES_OUTSIDE: Final = "titan-volumes-"
 _LOCAL_CLUSTER: Final = ".titan"  # `titan up` makes it in the folder in which the user works
-_PROJECT_SIGNS: Final = (  # what tools find by searching upward, and then read or change
-    *(
-        "package.json",
-        "node_modules",
-        "pnpm-workspace.yaml",
-        "Cargo.toml",
-        "go.mod",
-        "go.work",
-        ".git",
-    ),
+# What tools find by searching upward, and then read or change. Git is stopped by `git_stop.py`.
+_PROJECT_SIGNS: Final = (
+    *("package.json", "node_modules", "pnpm-workspace.yaml", "Cargo.toml", "go.mod", "go.work"),
     *("pyproject.toml", "setup.py", "setup.cfg", "tox.ini", "pytest.ini", "conftest.py", ".hg"),
 )
+_VAR_TMP: Final = Path("/var/tmp")  # noqa: S108
+_TMP: Final = Path("/tmp")  # noqa: S108
 _ID_FILE: Final = "worker-id"
 _LOCK_FILE: Final = "lock"
 _MASTER_FILE: Final = "identity.json"  # of titan.master: what tells that a directory is a master's
@@ -55,7 +50,7 @@ class DataDir:
                 f"{self.root} belongs to a master", hint="give the worker its own data directory"
             )
         self._lock_fd = _lock(self.root / _LOCK_FILE)
-        self._work_fd: int | None = None
+        self._held_fds: list[int] = []
         data_folders.mark(self.root)
         self.worker = _worker_id(self.root / _ID_FILE)
 
@@ -81,18 +76,23 @@ class DataDir:
             self.close_work()
             if not work.is_symlink():
                 cache = _of_user("XDG_CACHE_HOME", "~/.cache")
-                parents = (Path("/var/tmp"), *(() if is_for_other_users else (cache,)))  # noqa: S108
+                parents = (_VAR_TMP, *(() if is_for_other_users else (cache,)))
                 name = _name_outside(self.root)
                 outside = _folder_outside(self.root, parents, name=name, exposure=_exposure)
+                if outside is None and _is_below_project(self.root):
+                    outside = _folder_anywhere((*parents, _TMP), name=name)
                 if outside is not None:
                     outside.chmod(0o711 if is_for_other_users else 0o700)
                     remove_tree(work)
                     work.symlink_to(outside)
-        if work.is_symlink():  # systemd-tmpfiles does not clean a folder that is locked
+        return self._held(work)
+
+    def _held(self, folder: Path) -> Path:
+        if folder.is_symlink():  # systemd-tmpfiles does not clean a folder that is locked
             with contextlib.suppress(OSError):
-                self._work_fd = os.open(work, os.O_RDONLY | os.O_CLOEXEC)
-                fcntl.flock(self._work_fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        return work.resolve()
+                self._held_fds.append(os.open(folder, os.O_RDONLY | os.O_CLOEXEC))
+                fcntl.flock(self._held_fds[-1], fcntl.LOCK_SH | fcntl.LOCK_NB)
+        return folder.resolve()
 
     def close_work(self) -> None:
         """Remove a `work` that `open_work` has put elsewhere: deleting the data directory would miss it."""
@@ -108,7 +108,7 @@ class DataDir:
         volumes, name = self.volumes, self._volumes_name()
         if not is_in_use and not volumes.is_symlink():
             own = _of_user("XDG_DATA_HOME", "~/.local/share") / "titan"
-            parents = (Path("/var/lib") if is_for_other_users else own,)
+            parents = (Path("/var/lib") if is_for_other_users else own, _VAR_TMP)
             outside = _folder_outside(self.root, parents, name=name, exposure=_projects_above)
             if outside is not None:
                 try:
@@ -121,7 +121,7 @@ class DataDir:
                         sync_folder(folder)
                 except OSError as error:
                     log.warning("cannot move %s out of the project: %s", volumes, error)
-        return volumes.resolve()
+        return self._held(volumes)
 
     def close_volumes(self) -> None:
         """Bring the volumes back, so that they are copied, moved and deleted with the data directory."""
@@ -195,15 +195,24 @@ class DataDir:
 
     def close(self) -> None:
         """Let another worker have it."""
-        if self._work_fd is not None:
-            os.close(self._work_fd)
-        os.close(self._lock_fd)
+        for fd in (*self._held_fds, self._lock_fd):
+            os.close(fd)
+
+
+def project_file_in(folder: Path) -> Path | None:
+    """A file by which a tool in a folder below would take this one for its project."""
+    name = next((one for one in _PROJECT_SIGNS if os.path.lexists(f"{folder}/{one}")), None)
+    return None if name is None else folder / name
+
+
+def _is_below_project(folder: Path) -> bool:
+    return any(map(project_file_in, (folder, *folder.parents)))
 
 
 def _projects_above(folder: Path) -> int:
     """How many projects of the user a program in this folder could find by searching upward."""
     return sum(
-        one.name == _LOCAL_CLUSTER or any(os.path.lexists(one / sign) for sign in _PROJECT_SIGNS)
+        one.name == _LOCAL_CLUSTER or os.path.lexists(one / ".git") or bool(project_file_in(one))
         for one in (folder, *folder.parents)
         if not git_stop.is_in(one)
     )
@@ -234,16 +243,32 @@ def _folder_outside(
         return None
     above = [one for one in root.parents[:-1] if not _projects_above(one)]
     for parent in sorted((one.resolve() for one in (*parents, *above[:1])), key=exposure):
-        folder = parent / name
         with contextlib.suppress(OSError):
             existing = next(one for one in (parent, *parent.parents) if one.exists())
-            if exposure(parent) < now and existing.stat().st_dev == root.stat().st_dev:
-                parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-                with contextlib.suppress(FileExistsError):
-                    folder.mkdir(0o700)
-                if folder.lstat().st_uid == os.geteuid() and not folder.is_symlink():
-                    return folder
+            is_better = exposure(parent) < now or _is_below_project(root)
+            is_near = existing.stat().st_dev == root.stat().st_dev
+            if is_better and is_near and not _is_below_project(parent) and _make_own(parent / name):
+                return parent / name
     return None
+
+
+def _folder_anywhere(parents: Iterable[Path], *, name: str) -> Path | None:
+    """A private folder below no project, on any file system that can run programs."""
+    for parent in (one.resolve() for one in parents):
+        with contextlib.suppress(OSError):
+            if not _is_below_project(parent) and _make_own(parent / name):
+                if not os.statvfs(parent).f_flag & os.ST_NOEXEC:
+                    return parent / name
+                (parent / name).rmdir()
+    return None
+
+
+def _make_own(folder: Path) -> bool:
+    """False if somebody else has the name. Raises `OSError`."""
+    folder.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with contextlib.suppress(FileExistsError):
+        folder.mkdir(0o700)
+    return folder.lstat().st_uid == os.geteuid() and not folder.is_symlink()
 
 
 def _lock(path: Path) -> int:

@@ -282,12 +282,13 @@ class WorkerParts:
         output = resources.LogResource(self.logs, self.shipper, clock)
         workspace = resources.WorkspaceResource(self._workspaces)
         values = resources.ValueResource(self.files.values)
+        guard = UpwardSearchGuard(self._work, self._volumes)
         confinement = resources.IsolationResource(isolation)
         environment = resources.EnvironmentResource(self.environments, isolation)
         session = resources.SessionResource(self.sessions)
         self.functions = FunctionPool(
             self.data.private / "calls",
-            resources=(workspace, confinement, environment),
+            resources=(workspace, guard, confinement, environment),
             idle=idle,
             wardens=self.wardens,
             isolation=isolation,
@@ -313,11 +314,11 @@ class WorkerParts:
                 resources.PortResource(self.monitor),
                 output,
                 workspace,
+                guard,
                 resources.FileResource(self.files),
                 values,
                 confinement,
                 environment,
-                UpwardSearchGuard(self._work, self._volumes),
                 resources.VolumeResource(self.volumes, isolation),
                 resources.OwnershipResource(self._workspaces),
                 session,

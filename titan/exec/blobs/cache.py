@@ -245,7 +245,7 @@ def _link(path: Path, place: Path) -> bool:
         return False
     try:
         os.link(path, place)
-    except FileExistsError:
+    except OSError:  # it exists, or the job's folder is on another file system
         return False
     return True
 
@@ -254,9 +254,7 @@ def _take_over(path: Path, place: Path) -> None:
     """Link the file, or copy it when somebody else has a name for it too."""
     fresh = place.with_suffix(f".new{threading.get_ident()}")  # two attempts may leave the same
     fresh.unlink(missing_ok=True)
-    if path.stat().st_nlink == 1:
-        os.link(path, fresh)
-    else:
+    if not _link(path, fresh):
         shutil.copyfile(path, fresh)
     fresh.replace(place)
 

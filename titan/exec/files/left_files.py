@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import hashlib
 import os
 import stat
 import time
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
@@ -21,6 +23,7 @@ import msgspec
 from titan.errors import NotFound
 from titan.exec.host.trees import remove_tree
 from titan.exec.lru import Lru
+from titan.exec.python import snapshots
 from titan.files.fileset import Found
 from titan.limits import (
     CHUNK_BYTES,
@@ -128,15 +131,25 @@ def _move(cwd: Path | None, folder: Path, found: Sequence[Found]) -> None:
                 (link := folder / _FILES / to_name(one.path)).parent.mkdir(
                     parents=True, exist_ok=True
                 )
-                os.link(one.source, link, follow_symlinks=False)
+                _or_copy(partial(os.link, follow_symlinks=False), one.source, link)
         else:
             for name in {to_name(one.path).partition("/")[0] for one in found}:
-                (cwd / name).rename(folder / _FILES / name)
+                _or_copy(os.rename, cwd / name, folder / _FILES / name)
         listing = [LeftFile(one.path, one.size, one.mode, one.mtime_ns) for one in found]
         (folder / _LISTING).write_bytes(msgspec.msgpack.encode(listing))
     except OSError:
         remove_tree(folder)
         raise
+
+
+def _or_copy(move: Callable[[Path, Path], None], source: Path, target: Path) -> None:
+    """Job folders can be on another file system than the data directory."""
+    try:
+        move(source, target)
+    except OSError as error:
+        if error.errno != errno.EXDEV or source.lstat().st_uid != os.geteuid():
+            raise  # another user's process could lead the copy to files that it may not read
+        snapshots.copy_paths(source.parent, target.parent, [source.name])
 
 
 def _pieces(folder: Path, message: FetchLeftFiles) -> Generator[bytes, None, None]:

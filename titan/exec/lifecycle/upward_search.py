@@ -5,51 +5,39 @@
 
 from __future__ import annotations
 
-import os
-import re
-from dataclasses import dataclass
+import time
 from pathlib import Path
 from typing import Final
 
 from titan.exec.attempt_errors import CannotStart
-from titan.exec.lifecycle.execution import Execution, Resource
+from titan.exec.datadir import project_file_in
+from titan.exec.lifecycle.execution import Holder, Resource
 
-# Tools that search upward, and the files that end their search. Git is stopped by `git_stop.py`.
-_SEARCHES: Final = (
-    (("npm", "npx", "pnpm", "yarn", "bun"), ("package.json", "node_modules")),
-    (("cargo",), ("Cargo.toml",)),
-    (("go",), ("go.mod", "go.work")),
-    (("uv", "poetry", "pdm", "hatch"), ("pyproject.toml",)),
-    (("pytest", "tox"), ("pyproject.toml", "setup.cfg", "tox.ini", "pytest.ini", "conftest.py")),
-    (("hg",), (".hg",)),
-)
-_FILES_OF: Final = {tool.encode(): files for tools, files in _SEARCHES for tool in tools}
-_TOOLS: Final = re.compile(rb"(?<![\w.-])(%s)(?![\w./-])" % b"|".join(_FILES_OF))
+_SETTLED_NS: Final = 2_000_000_000  # a change within one tick of the clock leaves the time as it is
 
 
-@dataclass
-class UpwardSearchGuard(Resource[Execution]):
-    """Refuses a job whose command names such a tool, unless its own folder ends the tool's search."""
+class UpwardSearchGuard(Resource[Holder]):
+    """Refuses to start a process below a project. Sandboxes and containers do not see one."""
 
-    work: Path
-    volumes: Path
+    def __init__(self, work: Path, volumes: Path) -> None:
+        self._above_work, self._above_volumes = tuple(work.parents), tuple(volumes.parents)
+        self._clean: dict[Path, int] = {}  # the change times at which folders held no project
 
-    def acquire(self, execution: Execution) -> None:
-        """Raise `CannotStart` if a tool would leave the job's folders."""
-        spec = execution.order.spec
+    def acquire(self, holder: Holder) -> None:
+        """Raises `CannotStart`."""
+        spec = holder.order.spec
         if spec.isolation != "process":
             return
-        command = b" ".join(map(os.fsencode, (spec.shell, *spec.argv)))
-        for tool in _TOOLS.findall(command):
-            files, own = _FILES_OF[tool], execution.workspace.cwd
-            if any(os.path.lexists(own / name) for name in files):
+        for folder in self._above_work + (self._above_volumes if spec.volumes else ()):
+            changed_ns = folder.stat().st_ctime_ns
+            if self._clean.get(folder) == changed_ns:
                 continue
-            above = (*self.work.parents, *(self.volumes.parents if spec.volumes else ()))
-            for path in (folder / name for folder in above for name in files):
-                if os.path.lexists(path):
-                    raise CannotStart(
-                        f"{path} is above this job's folders, where {tool.decode()} would find it "
-                        "and could change your files",
-                        hint="remove it, or restart `titan up` or the worker with a --data outside "
-                        f"{path.parent}",
-                    )
+            if (path := project_file_in(folder)) is not None:
+                raise CannotStart(
+                    f"{path} is above this job's folders, where its tools could find it and change "
+                    "your files",
+                    hint="remove it, or restart `titan up` or the worker; if that does not help, "
+                    f"give it a --data outside {folder}",
+                )
+            if time.time_ns() - changed_ns > _SETTLED_NS:
+                self._clean[folder] = changed_ns

@@ -7,6 +7,7 @@ attempts on this worker copy. This module has what `project_installs.py` and `se
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -121,7 +122,13 @@ def move_in(found: Virtualenv, copy: Path, cwd: Path, places: Sequence[str]) -> 
         path = cwd / name
         if path.is_dir() and not path.is_symlink():
             remove_tree(path)
-        (copy / name).replace(path)
+        try:
+            (copy / name).replace(path)
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+            path.unlink(missing_ok=True)
+            snapshots.copy_paths(copy, cwd, [name])
 
 
 def inputs_digest(order: RunAttempt) -> str:
