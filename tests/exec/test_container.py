@@ -120,6 +120,13 @@ async def test_background_processes_are_named_and_get_signals(
     master.say(
         contained(2, shell=b"trap 'exit 7' TERM; sleep 600 & echo up; wait", timeout_ms=4000)
     )
+    script = bundle(master, a_sh="sleep 600 &\ngrep SigIgn /proc/self/status")
+    master.say(contained(3, shell=b". ./a.sh", bundle=script))
+    master.say(contained(4, argv=(b"ash", b"a.sh"), bundle=script, env={"a.b": "c"}))
+    for attempt in (3, 4):
+        ended = await result(master, attempt)
+        assert ended.detail == "its background processes were killed (sleep)"
+        assert int(ended.log.split()[1], 16) >> (signal.SIGINT - 1) & 1 == 0
     left, stopped = await result(master, 1), await result(master, 2)
     assert (left.exit_code, left.detail) == (3, "its background processes were killed (sleep)")
     assert (stopped.exit_code, log_text(running, 2)) == (7, "up\n")

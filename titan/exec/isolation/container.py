@@ -79,6 +79,8 @@ class Engine:
         self._options = list(options)  # of `run`
         self._images: dict[str, float] = {}  # known to be there → when it was seen
         self._with_user: set[str] = set()  # those that say who runs their programs
+        self._ids: dict[str, str] = {}  # of images, by name
+        self._probes: dict[tuple[str, ...], bool] = {}  # by the ID of the image, and the command
         self._pulls: dict[str, asyncio.Task[None]] = {}
         self._sweep: asyncio.Task[int] | None = None
         self.env = _engine_env(os.environ)
@@ -214,15 +216,39 @@ class Engine:
         if len(self._images) >= IMAGES_REMEMBERED_MAX:
             self._images.clear()
             self._with_user &= {image}
+            self._ids = {image: self._ids[image]}
         self._images[image] = time.monotonic()
 
     def has_user(self, image: str) -> bool:
         """Whether its programs run as somebody else than root, who cannot write where root alone may."""
         return image in self._with_user
 
+    async def succeeds(self, image: str, argv: Sequence[str]) -> bool:
+        """Whether a command succeeds in an image that `ensure` has seen. Runs it once for each."""
+        key = (self._ids.get(image, image), *argv)
+        if key in self._probes:
+            return self._probes[key]
+        words = [*self._base, "run", *self._options, "--rm", "--pull", "never", "--entrypoint", ""]
+        words += ["--label", f"{_LABEL}={self._worker}", "--label", self._own_label]
+        words += [] if self.shares_network() else ["--network", "none"]
+        code, _ = await self._ask([*words, image, *argv])
+        if len(self._probes) >= IMAGES_REMEMBERED_MAX:
+            self._probes.clear()
+        if code != ENGINE_FAILED:
+            self._probes[key] = not code
+        return not code
+
     async def _has(self, image: str) -> bool:
-        argv = [*self._base, "image", "inspect", "--format", "user={{.Config.User}}", image]
+        argv = [
+            *self._base,
+            "image",
+            "inspect",
+            "--format",
+            "id={{.Id}} user={{.Config.User}}",
+            image,
+        ]
         code, said = await self._ask(argv)
+        self._ids[image] = said.rpartition("id=")[2].partition(" ")[0]
         user = said.rpartition("user=")[2].partition(":")[0].strip()
         if code == 0 and user not in _ROOT_USERS:
             self._with_user.add(image)

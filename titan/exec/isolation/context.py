@@ -40,6 +40,7 @@ class ProcessContext:
         self.memory_files: dict[str, int] = {}  # a sandbox's arguments, if they hold secrets
         self.is_container = False  # the engine has been told to run one
         self.is_container_up = False
+        self.has_shell = False  # its image has one that can run its command
 
     def used(self, *, cpu_us: int, memory_mb: int) -> tuple[int, int]:
         """Processor time and memory of all its processes, given those of the main one.

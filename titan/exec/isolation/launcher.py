@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from titan.exec.attempt_errors import NotPrepared, about
+from titan.exec.attempt_errors import CannotStart, NotPrepared, about
 from titan.exec.host import gpus
 from titan.exec.host.job_user import JobUser, group_of
 from titan.exec.host.namespace_users import NamespaceUsers
@@ -132,6 +132,11 @@ class IsolationLauncher:
             self._sandbox()
             return
         await self._engine().ensure(spec.image, log_to=context.log)
+        if left_processes.is_watched(spec) and not spec.shell:
+            with contextlib.suppress(CannotStart, OSError):  # its start reports what is wrong
+                program = _command_in_container(spec, cwd=context.workspace.cwd)[0]
+                if probe := left_processes.probe_for(program):
+                    context.has_shell = await self._engine().succeeds(spec.image, probe)
         if self.has_image_user(spec):
             await asyncio.to_thread(open_to_all, context.workspace, group=self._group(context))
 
@@ -308,7 +313,9 @@ class IsolationLauncher:
             cards=context.devices,
         )
         outer = {**self._engine_env(), **_marks(env), **secret}
-        return Launch(command, outer, {"reach": "main"}, len(command) - len(argv))
+        return Launch(
+            command, outer, {"reach": "main"}, len(command) - len(argv), context.has_shell
+        )
 
     def published(self, order: RunAttempt) -> tuple[str, ...]:
         """The hosts at which the engine publishes a service's port, the one for this machine first.

@@ -6,6 +6,7 @@ import resource
 from typing import Final, NamedTuple
 
 from titan.exec.attempt_errors import NotPrepared
+from titan.exec.isolation.left_processes import watchers_of
 from titan.limits import MIB
 from titan.spec.model import JobSpec
 
@@ -34,11 +35,12 @@ def limits_of(spec: JobSpec) -> Limits:
     """The bounds of a job. What it takes of its worker's counts is what it may have of them."""
     if not (spec.limits or spec.resources):
         return _NO_LIMITS
-    return Limits(
+    limits = Limits(
         cpu_milli=spec.resources.get("cpu_milli", 0),
         memory_mb=spec.resources.get("memory_mb", 0),
         **spec.limits,
     )
+    return limits._replace(processes=limits.processes and limits.processes + watchers_of(spec))
 
 
 def rlimits_of(limits: Limits, *, has_memory_cgroup: bool) -> Rlimits:

@@ -61,6 +61,7 @@ class Launch:
     env: Mapping[bytes, bytes]
     how: dict[str, Any]
     command_at: int = 0  # where in `argv` the job's own command begins
+    has_shell: bool = False  # the container's image has one that can run that command
 
 
 def command(spec: JobSpec, *, cwd: Path, env: Mapping[bytes, bytes], python: str) -> list[bytes]:
