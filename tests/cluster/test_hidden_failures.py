@@ -99,3 +99,15 @@ async def test_a_rerun_with_new_code_names_a_default_that_it_does_not_use(
     file.write_text(text % 2)
     await shared.client.rerun(run, code=file)
     assert [one.args for one in caplog.records if one.name == "titan.sdk.code"] == [("rate", 1, 2)]
+
+
+async def test_a_setup_whose_process_is_killed_gives_no_cached_result_and_fails_in_edition_2(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    jobs = "jobs: [{id: a, command: 'true', cache: 1h, setup: 'sleep 600 &'}]"
+    for edition, state in ((1, "COMPLETED"), (1, "COMPLETED"), (2, "FAILED")):
+        (tmp_path / "p.yaml").write_text(f"edition: {edition}\nname: killed-setup\n{jobs}")
+        run = str(await shared.client.submit_yaml(tmp_path / "p.yaml"))
+        await shared.wait_over(run, timeout_s=60)
+        job = (await shared.jobs(run))["a"]
+        assert (job.state, job.attempts, "killed (sleep)" in job.reason) == (state, 1, True)

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from tests.exec.running import log_text, result
 from tests.exec.support import order
 from titan.exec.files.inputs import Placed
-from titan.exec.files.rank_saves import RECORD, Save
+from titan.exec.files.rank_saves import LATE, Save
 from titan.exec.files.ranks import resume
+from titan.files.given_files import RECORD
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.manifest import FileEntry, Manifest
 
@@ -60,8 +61,55 @@ def test_ranks_resume_from_the_last_save_that_all_completed(edition, first, seco
 
 
 def test_ranks_that_differ_without_numbers_start_over():
-    assert not resume(rank(1), {0: saved(state="a"), 1: saved(state="b")}, {}).files
-    assert resume(rank(1), {0: saved(state="a"), 1: saved(state="a")}, {}).files
+    unnumbered = {0: {}, 1: {}}
+    assert not resume(rank(1), {0: saved(state="a"), 1: saved(state="b")}, unnumbered).files
+    assert resume(rank(1), {0: saved(state="a"), 1: saved(state="a")}, unnumbered).files
+
+
+def test_what_a_released_worker_has_saved_resumes_from_rank_0_as_it_did_there():
+    checkpoints = {0: saved(state="a", own0="c"), 1: saved(state="b", own1="d")}
+    assert resume(rank(1, nodes=2), checkpoints, {}).files == saved(own0="c", own1="d", state="a")
+
+
+@pytest.mark.parametrize(("late", "expected"), [("b", saved(state="b")), ("c", [])])
+def test_a_rank_that_resumed_before_its_first_save_needs_a_shared_state(late, expected):
+    own = counted("a", late)
+    saves = {0: counted("a", "b"), 1: {**own, f"{LATE}state": own["state"][1:]}}
+    found = resume(rank(1, nodes=2), {0: saved(state="b"), 1: saved(state=late)}, saves)
+    assert found.files == expected
+
+
+def resumed(*ranks):
+    """What the last rank finds. Each rank has paths with the contents of their saves, a letter each."""
+    checkpoints, saves = {}, {}
+    for number, files in enumerate(ranks):
+        earlier = {f"{RECORD}-{one[-2]}": one[-2] for one in files.values() if one[1:]}
+        checkpoints[number] = saved(**{path: one[-1] for path, one in files.items()}, **earlier)
+        saves[number] = {path: counted(*one)["state"] for path, one in files.items()}
+    found = resume(rank(len(ranks) - 1, nodes=len(ranks)), checkpoints, saves)
+    return {one.target: one.entry.digest[0] for one in found.files}
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ({"s0": "abc"}, {"s1": "de"}, {"s0": "b", "s1": "e"}),
+        ({"s0": "abc"}, {"s1": "d"}, {}),
+        ({"1of2": "a"}, {"2of2": "de"}, {"1of2": "a", "2of2": "d"}),
+        ({"s0": "ab", "model": "xy"}, {"s1": "d"}, {"s0": "a", "s1": "d", "model": "x"}),
+        ({"g0": "ab", "g1": "ab"}, {"g2": "d", "g3": "de"}, {"g0": "a", "g1": "a", "g2": "d", "g3": "d"}),
+        ({"left": "abc"}, {"right": "de"}, {"left": "b", "right": "e"}),
+        ({"9/r0": "a", "10/r0": "b"}, {"9/r1": "d"}, {"9/r0": "a", "9/r1": "d"}),
+        ({"10/r0": "b"}, {"9/r1": "d"}, {}),
+        ({"step1": "a", "step2": "b"}, {"step1": "d"}, {"step1": "d"}),
+        ({"step1": "a", "step2": "b"}, {"step1": "a"}, {"step1": "a", "step2": "b"}),
+        ({"model": "abc"}, {}, {"model": "c"}),
+        ({"model": "abc"}, {"host": "d"}, {"model": "c", "host": "d"}),
+        ({"model": "abc", "0.log": "x"}, {"1.log": "def"}, {"model": "c", "0.log": "x", "1.log": "f"}),
+    ],
+)  # fmt: skip
+def test_files_with_different_names_are_of_the_same_save(first, second, expected):
+    assert resumed(first, second) == expected
 
 
 @pytest.mark.parametrize("nodes", ["2", "'${{ 1 + 1 }}'"])

@@ -137,6 +137,9 @@ async def test_a_setup_whose_background_process_is_killed_is_named_and_not_cache
         attempt = project.send("true", setup=setup, isolation=isolation)
         assert "sleep" in (await result(project.master, attempt)).detail
         assert "running setup" in log_text(project.worker, attempt)
+    attempt = project.send("true", setup=setup, isolation=isolation, edition=2)
+    ended = await result(project.master, attempt)
+    assert (ended.cause, "sleep" in ended.detail) == ("start_failed", True)
 
 
 @pytest.mark.parametrize(

@@ -80,3 +80,9 @@ class AttemptRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     duration_ms: Since7[int] = 0  # process start to exit; 0 when unknown
     ranks: Since7[tuple[RankRecord, ...]] = ()  # then the fields above tell of the last rank to end
     finding: Since7[tuple[str, ...]] = ()  # `detail` for programs: a code and its arguments
+
+
+# The cause of a rank that resumed from other ranks' saves before it had its own. It spends no retry.
+RESUMED_EARLY: Final = "resumed_early"
+# The last item of an attempt's finding if a background process of its `setup` was killed.
+SETUP_KILLED: Final = "setup_killed"

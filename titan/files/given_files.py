@@ -19,6 +19,8 @@ from titan.limits import METADATA_BYTES_MAX
 
 GIVEN_CHECKPOINT: Final = "given-checkpoint"  # names of the notes, beside the folders
 GIVEN_ARTIFACTS: Final = "given-artifacts"
+# In every publication of a rank, and empty if its saves have no numbers: see `exec/files/rank_saves.py`.
+RECORD: Final = ".titan-saves"
 
 _decode: Final = msgspec.msgpack.Decoder(dict[str, tuple[int, int]]).decode
 

@@ -14,7 +14,7 @@ from titan.spec.problems import Place, Problems
 _NO_SHELL: Final = re.compile(rb"#!(?![^\n]*sh\b)")
 _SETS_ERREXIT: Final = re.compile(rb"(?:^\s*set|\A#!)[^\n;]* (?:-[a-z]*e|-o errexit)", re.MULTILINE)
 _SETS_PIPEFAIL: Final = re.compile(rb" -[a-zA-Z]*o pipefail")
-_PREPARED: Final = ("image", "environment", "requirements", "requirements_file", "python", "setup")
+_PREPARED: Final = ("image", "environment", "requirements", "requirements_file", "python")
 _ADVICE: Final = f"with `edition: {editions.STRICT}`"
 
 
@@ -54,17 +54,17 @@ def _is_retried(attrs: Mapping[str, Any]) -> bool:
 
 
 def _names_edition(attrs: Mapping[str, Any]) -> bool:
-    """`strict` covers neither health checks, nor the shell or port of an image, nor the files of ranks, nor
-    the retried preparation of a job without a shell. Other jobs do not name their edition, so that
-    they still run on clusters and workers of version 7."""
-    if attrs.get("nodes", 1) != 1:
+    """`strict` covers neither health checks, nor the shell or port of an image, nor the files of ranks,
+    nor the background processes of a setup, nor the retried preparation of a job without a shell. Other
+    jobs do not name their edition, so that they still run on clusters and workers of version 7."""
+    if attrs.get("nodes", 1) != 1 or attrs.get("setup"):
         return True
     if _is_retried(attrs) and not attrs.get("shell") and any(map(attrs.get, _PREPARED)):
         return True
     health = attrs.get("health")
     check = b"" if health is None else health.shell
     if attrs.get("isolation") == "container":
-        return bool(attrs.get("shell") or attrs.get("setup") or check or not _is_retried(attrs))
+        return bool(attrs.get("shell") or check or not _is_retried(attrs))
     return bool(check) and (editions.has_pipe(check) or editions.has_steps(check))
 
 

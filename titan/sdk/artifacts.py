@@ -33,8 +33,8 @@ from titan.files.file_metadata import (
     read_listing,
     restore_times,
 )
-from titan.files.fileset import all_found, hashed, look_at, store
-from titan.files.given_files import GIVEN_CHECKPOINT, own_checkpoint
+from titan.files.fileset import Found, all_found, hashed, look_at, store
+from titan.files.given_files import GIVEN_CHECKPOINT, RECORD, own_checkpoint
 from titan.ids import Digest, RunId, is_digest
 from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LIST_PAGE_MAX, PACK_SPAN_BYTES
 from titan.project.bundle import bundle_project
@@ -290,8 +290,11 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         given = Path(os.environ.get("TITAN_CHECKPOINT_DIR", root)).parent / GIVEN_CHECKPOINT
         is_own = given.exists() and await self._has_version(Since.RANK_CHECKPOINTS)
         found = all_found(await asyncio.to_thread(own_checkpoint, given, look) if is_own else look)
-        entries = await asyncio.to_thread(hashed, found)
         with tempfile.TemporaryDirectory(prefix="titan-") as scratch:
+            if is_own and found:
+                await asyncio.to_thread((record := Path(scratch, RECORD)).touch)
+                found = sorted([*found, Found(RECORD, record, 0o644, 0, False)])
+            entries = await asyncio.to_thread(hashed, found)
             with_metadata = await self._stores_metadata()
             manifest = await store(
                 found,

@@ -16,6 +16,7 @@ import msgspec
 
 from titan.api.jobs import GetResults, ResultView
 from titan.api.pipeline_commands import run_command
+from titan.api.states import SETUP_KILLED
 from titan.api.submission import addition
 from titan.api.transient import unreadable
 from titan.api.waits import Wait
@@ -36,7 +37,6 @@ from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - re
 from titan.sdk.call_failed import call_failed
 from titan.sdk.caller import description_of, labels_of, owner, several
 from titan.sdk.graph import main_guard
-from titan.sdk.graph.live_project import live_project
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import (
@@ -335,6 +335,8 @@ class CallsApi(RunsApi, ValuesApi):
         if here := bundle_here(layout.root):
             own = await asyncio.to_thread(changed_project)
             return (Digest(here), Digest("")) if own is None else await self._store_project(own)
+        from titan.sdk.graph.live_project import live_project
+
         project = live_project(layout, split=await self._splits_projects())
         tries_left = PROJECT_PACK_TRIES_MAX
         while True:
@@ -564,6 +566,9 @@ class CallsApi(RunsApi, ValuesApi):
         """What a job that has completed has put out."""
         from titan.calls.arrival import unannotated
 
+        if SETUP_KILLED in view.finding and not self._has_warned_of_setup:
+            self._has_warned_of_setup = True
+            logging.getLogger(__name__).warning("titan: call %s: %s", view.id, view.reason)
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
         if isinstance(job, Node):
             return job.task.typed_result(data, view.notes)

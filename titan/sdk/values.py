@@ -29,7 +29,7 @@ _log = logging.getLogger(__name__)
 class ValuesApi(BlobsApi):
     """Values that a client stores for its calls."""
 
-    _carries_notes = _has_warned_of_notes = _has_warned_of_files = False
+    _carries_notes = _has_warned_of_notes = _has_warned_of_files = _has_warned_of_setup = False
 
     async def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.

@@ -121,6 +121,7 @@ class Since:
     POOL_PROVIDERS: Final = 7  # providers are plug-ins that check their options and report progress
 
     RANK_CHECKPOINTS: Final = 8  # every rank of a multi-node job has its own checkpoint
+    KILLED_SETUPS: Final = 8  # a result is not cached if a process of its `setup` was killed
     PREPARATION_RETRIES: Final = 8  # edition 2 retries a failed preparation without `retries`
     SAVED_RULES: Final = 8  # a saved pipeline keeps the rules that it was saved under
     CALL_FILES: Final = 8  # the files that an executor's calls write are kept

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.api.files import PublishCheckpoint
+from titan.api.states import RESUMED_EARLY
 from titan.errors import DiskFull
 from titan.exec.attempt_errors import about, reason_of
 from titan.exec.blobs.cache import FileCache
@@ -36,7 +37,7 @@ from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_o
 from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import Found, Incomplete, Store
-from titan.files.given_files import GIVEN_CHECKPOINT
+from titan.files.given_files import GIVEN_CHECKPOINT, RECORD
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
     BLOB_SMALL_BYTES,
@@ -72,6 +73,7 @@ log = logging.getLogger(__name__)
 MISSING: Final = "artifact_missing"
 NOT_STORED: Final = "artifacts_not_stored"
 AFTER_RESTART: Final = (CALL_FILES_UNKNOWN, "was restarted")  # it has no earlier state to compare
+_LATE: Final = "this rank resumed before its own first save, so its result does not count"
 _NAMES_TOLD: Final = 3
 _SPACE_RETRY_S: Final = 2.0
 
@@ -109,7 +111,7 @@ class AttemptFiles:
         ] = {}  # ended attempts that wait for space on the masters
         self._queued: set[AttemptId] = set()
         self._resume_remarks: dict[AttemptId, str] = {}
-        self._resumed_saves: dict[AttemptId, rank_saves.Saves] = {}  # until the process starts
+        self._resumed: dict[AttemptId, ranks.Resumed] = {}  # until the process starts
         self._transient = transient
         self.values = CallValues(cache, transient)
         self.checkpoints = Checkpoints(
@@ -143,17 +145,19 @@ class AttemptFiles:
             rank: await inputs.everything_in(one, cache=self._cache)
             for rank, one in manifests.items()
         }
-        saves = {rank: await self._saves_in(files) for rank, files in saved.items()}
+        saves = {
+            rank: await self._saves_in(one)
+            for rank, files in saved.items()
+            for one in files
+            if one.target == RECORD
+        }
         resumed = ranks.resume(order, saved, saves)
-        self._resumed_saves[order.attempt] = resumed.saves
+        self._resumed[order.attempt] = resumed
         await inputs.place(resumed.files, workspace.checkpoint, cache=self._cache)
         await undisturbed(ranks.note_checkpoint, workspace, resumed.given)
         self._resume_remarks[order.attempt] = resumed.remark
 
-    async def _saves_in(self, files: list[inputs.Placed]) -> rank_saves.Saves:
-        record = next((one for one in files if one.target == rank_saves.RECORD), None)
-        if record is None:
-            return {}
+    async def _saves_in(self, record: inputs.Placed) -> rank_saves.Saves:
         async with self._cache.use(record.blob) as blob:
             return await undisturbed(rank_saves.read, blob, record.entry)
 
@@ -168,7 +172,7 @@ class AttemptFiles:
         if not ranks.keeps_checkpoint(order):
             return
         is_filled = order.checkpoint is not None
-        saves = self._resumed_saves.pop(order.attempt, None)  # an adopted rank has missed some
+        resumed = self._resumed.pop(order.attempt, None)  # an adopted rank has missed some
         self.checkpoints.watch(
             order.attempt,
             workspace.checkpoint,
@@ -176,7 +180,7 @@ class AttemptFiles:
             user=user if order.spec.isolation == "process" else None,
             with_metadata=order.version >= Since.FILE_METADATA,
             given=workspace.root / GIVEN_CHECKPOINT if ranks.shares_checkpoint(order) else None,
-            numbered=None if saves is None else (order.attempt - order.rank, saves),
+            numbered=resumed and (order.attempt - order.rank, resumed.saves, resumed.lacking),
         )
 
     def needs_finishing(
@@ -205,6 +209,10 @@ class AttemptFiles:
         An attempt that was cancelled or preempted has neither succeeded nor failed, and leaves no
         artifacts. `say` adds a line to its log.
         """
+        if went_well and await self.checkpoints.is_late(order.attempt):
+            say(_LATE)
+            is_published = await self.checkpoints.publish(order.attempt)
+            return Ending(cause=RESUMED_EARLY if is_published else NOT_STORED, detail=_LATE)
         # A rank that has succeeded runs again if another one fails.
         if (order.is_rank or not went_well) and self.checkpoints.has_news(order.attempt):
             await self.checkpoints.publish(order.attempt)
@@ -334,7 +342,7 @@ class AttemptFiles:
         """Nothing of the attempt is left."""
         self.checkpoints.forget(attempt)
         self._resume_remarks.pop(attempt, None)
-        self._resumed_saves.pop(attempt, None)
+        self._resumed.pop(attempt, None)
         self._waiting.pop(attempt, None)
 
     async def _store_declared(

@@ -23,7 +23,7 @@ from typing import Final
 from titan.api.files import PublishCheckpoint
 from titan.errors import Conflict, TitanError
 from titan.exec.attempt_errors import about, reason_of
-from titan.exec.files.rank_saves import RankSaves, Saves
+from titan.exec.files.rank_saves import Lacking, RankSaves, Saves, empty_record
 from titan.exec.host.job_user import JobUser
 from titan.exec.workspaces.workspace import refuse_link
 from titan.files.fileset import Found, Look, Seen, Store, all_found, look_at, sha256_of, store
@@ -43,7 +43,7 @@ class _Watched:
 
     def __init__(self, folder: Path, *, attempt: AttemptId, user: JobUser | None) -> None:
         self.folder = folder
-        self.published: Look = {}
+        self.published: Look | None = {}  # None: to be published even if unchanged
         self._attempt = attempt
         self._user = user
         self.digests: dict[Seen, Digest] = {}
@@ -98,11 +98,11 @@ class Checkpoints:
         user: JobUser | None = None,
         with_metadata: bool = False,
         given: Path | None = None,
-        numbered: tuple[int, Saves] | None = None,
+        numbered: tuple[int, Saves, Lacking | None] | None = None,
     ) -> None:
         """The attempt is about to start; what is in the folder now is what was published. `user`: with
-        whose rights to read it, if not the worker's. `numbered`: of a rank, the attempt of rank 0 and the
-        saves that it resumes from."""
+        whose rights to read it, if not the worker's. `numbered`: of a rank, the attempt of rank 0, the
+        saves that it resumes from, and what it lacks."""
         watched = self._watched[attempt] = _Watched(folder, attempt=attempt, user=user)
         watched.with_metadata, watched.given = with_metadata, given
         if numbered is not None:
@@ -111,6 +111,7 @@ class Checkpoints:
                     folder,
                     attempt=numbered[0],
                     resumed=numbered[1],
+                    lacking=numbered[2],
                     opener=watched.open,
                     copies=self._scratch / f"{attempt}-saves",
                 )
@@ -134,6 +135,17 @@ class Checkpoints:
             return False  # the job has removed it, and keeps what was published
         except OSError:
             return True  # `publish` says why it cannot be
+
+    async def is_late(self, attempt: AttemptId) -> bool:
+        """Whether the rank has resumed before its own first save. Its next publication says so."""
+        watched = self._watched.get(attempt)
+        if watched is None or watched.saves is None:
+            return False
+        if not await asyncio.to_thread(watched.saves.is_late):
+            return False
+        async with watched.busy:
+            watched.published = None
+        return True
 
     async def run(self, *, period_s: float) -> None:
         """Publish what has changed, again and again, until cancelled."""
@@ -227,7 +239,11 @@ def _copy_of(scratch: Path, seen: Seen) -> Path:
 
 def _take(watched: _Watched, look: Look, scratch: Path) -> tuple[dict[str, FileEntry], list[Found]]:
     """Copy and hash what is new, and add a rank's hidden files. Raises `OSError` if anything changes."""
-    hidden = watched.saves.files(look, scratch) if watched.saves is not None and look else []
+    hidden: list[tuple[Found, FileEntry]] = []
+    if watched.saves is not None and (look or watched.saves.is_late()):
+        hidden = watched.saves.files(look, scratch)
+    elif watched.given is not None and look:
+        hidden = empty_record(scratch)
     taken = {entry.path: entry for _, entry in hidden}
     for path, (seen, source, _) in look.items():
         if seen.size < 0:

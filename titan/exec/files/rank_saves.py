@@ -19,28 +19,59 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from titan.exec.files.rank_peers import is_state, shape_of
 from titan.files.fileset import Found, sha256_of
+from titan.files.given_files import RECORD
 from titan.files.inotify import SaveEvents
 from titan.ids import Digest
 from titan.limits import RANK_EARLIER_BYTES_MAX, RANK_SAVES_MAX
 from titan.spec.manifest import FileEntry
 
-RECORD: Final = ".titan-saves"  # also the start of the names of earlier contents
+LATE: Final = "/"  # in the record, before a path that is `Lacking`
 _CHUNK_BYTES: Final = 1 << 20
+
+Number = tuple[int, int]  # the attempt of rank 0, and the count within that
 
 
 class Save(NamedTuple):
-    """One version of a file. `number`: the attempt of rank 0, and the count within that."""
+    """One version of a file."""
 
-    number: tuple[int, int]
+    number: Number
     digest: str  # "" if it was replaced before it could be read
 
 
 Saves = Mapping[str, list[Save]]  # by path, the oldest first
 
 
+class Lacking(NamedTuple):
+    """What only other ranks had saved when a rank resumed.
+
+    That is right if they save for all. If the rank then saves such files itself, the crash came before
+    its first save, and it has resumed without its own state.
+    """
+
+    shapes: Container[str]
+    is_everything: bool
+
+
+def empty_record(scratch: Path) -> list[tuple[Found, FileEntry]]:
+    """The hidden file of a rank whose saves have no numbers. Blocks."""
+    (scratch / RECORD).write_bytes(b"")
+    return _listed([scratch / RECORD])
+
+
+def _listed(sources: list[Path]) -> list[tuple[Found, FileEntry]]:
+    found = (Found(one.name, one, 0o644, one.stat().st_size, False) for one in sources)
+    return [
+        (one, FileEntry(one.path, Digest(sha256_of(one.source)), one.size, one.mode))
+        for one in found
+    ]
+
+
 def read(blob: Path, entry: FileEntry) -> Saves:
     """The record of a publication. Blocks."""
+    if not entry.size:
+        return {}
     with blob.open("rb") as file:
         file.seek(entry.offset)
         return msgspec.msgpack.decode(file.read(entry.size), type=dict[str, list[Save]])
@@ -55,6 +86,7 @@ class RankSaves:
         *,
         attempt: int,
         resumed: Saves,
+        lacking: Lacking | None,
         opener: Callable[[Path], int],
         copies: Path,
     ) -> None:
@@ -63,6 +95,7 @@ class RankSaves:
         self._folder, self._attempt, self._open, self._copies = folder, attempt, opener, copies
         self._saves = {path: list(saves) for path, saves in resumed.items()}
         self._unread = set(resumed)
+        self._lacking = lacking
         self._kept: dict[str, int] = {}  # the sizes of the copies, by digest
         self._lock = threading.Lock()
         copies.mkdir(exist_ok=True)
@@ -123,21 +156,33 @@ class RankSaves:
                 copy.replace(self._copies / digest)
                 self._kept[digest] = before.st_size
 
+    def is_late(self) -> bool:
+        """Whether the rank has saved something that it was `Lacking`. Blocks."""
+        self._catch_up()
+        with self._lock:
+            return bool(self._late())
+
+    def _late(self) -> Saves:
+        if (lacking := self._lacking) is None:
+            return {}
+        late = {}
+        for path, saves in self._saves.items():
+            new = [one for one in saves if one.number[0] == self._attempt]
+            is_lacking = shape_of(path) in lacking.shapes or (lacking.is_everything and new[1:])
+            if new and is_lacking and is_state(path):
+                late[LATE + path] = new
+        return late
+
     def files(self, taken: Container[str], scratch: Path) -> list[tuple[Found, FileEntry]]:
         """The hidden files for a publication of `taken`, in `scratch`. Blocks."""
         self._catch_up()
         with self._lock:
-            if self._events.has_lost:
-                return []
-            record = {path: saves for path, saves in self._saves.items() if path in taken}
+            counted = {} if self._events.has_lost else self._saves
+            record = {path: saves for path, saves in counted.items() if path in taken}
             sources = [scratch / RECORD]
-            sources[0].write_bytes(msgspec.msgpack.encode(record))
+            sources[0].write_bytes(msgspec.msgpack.encode({**record, **self._late()}))
             earlier = {saves[-2].digest for saves in record.values() if len(saves) > 1}
             for digest in earlier & self._kept.keys():
                 sources.append(scratch / f"{RECORD}-{digest}")
                 sources[-1].hardlink_to(self._copies / digest)
-        found = (Found(one.name, one, 0o644, one.stat().st_size, False) for one in sources)
-        return [
-            (one, FileEntry(one.path, Digest(sha256_of(one.source)), one.size, one.mode))
-            for one in found
-        ]
+        return _listed(sources)

@@ -31,6 +31,7 @@ class IsolationRecord(msgspec.Struct, frozen=True, kw_only=True):
     prefixes: tuple[bytes, ...] = ()
     environment: str = ""  # digest of the virtual environment
     layer: LayerRecord | None = None
+    remark: str = ""  # about its setup
 
 
 class CallRecord(msgspec.Struct, frozen=True, kw_only=True):

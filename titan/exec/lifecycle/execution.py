@@ -14,6 +14,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from msgspec.structs import replace
 
+from titan.api.states import SETUP_KILLED
 from titan.exec.attempt_errors import CannotStart, NoProgram, log_defect, reason_of
 from titan.exec.core_events import (
     DISCONNECTED,
@@ -277,6 +278,8 @@ class Executions:
             details = (killed, end.detail)  # added last, so that no other detail replaces it
             ordered = details[::-1] if end.exit_code or end.cause else details
             end = replace(end, detail="; ".join(filter(None, ordered)))
+        if of_setup and execution.has_succeeded(end):
+            end = replace(end, finding=(*end.finding, SETUP_KILLED))
         execution.end = end
         self.remove(execution)
         self._feed(end)

@@ -35,7 +35,7 @@ from titan.ids import AttemptId
 from titan.limits import INSTALLERS_MAX, PROJECT_BUILDS_MAX
 from titan.project import requirements
 from titan.project.environment import Declaration, find_declaration
-from titan.spec import environments, namespaces
+from titan.spec import editions, environments, namespaces
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
@@ -74,6 +74,7 @@ class JobPython:
             prefixes=tuple(map(os.fsencode, python.prefixes)),
             environment="" if self.environment is None else self.environment.digest,
             layer=None if self.layer is None else self.layer.record(),
+            remark=self.remark,
         )
 
 
@@ -268,6 +269,8 @@ class Environments:
             ),
         )
         python.remark = python.setup.remark
+        if python.remark and spec.edition >= editions.STRICT:
+            raise CannotStart(python.remark, hint="or stop them before the setup ends")
 
     def activate(
         self,
@@ -296,6 +299,7 @@ class Environments:
         """The Python of a process that an earlier worker process started."""
         prefixes = tuple(Path(os.fsdecode(one)) for one in record.prefixes)
         return JobPython(
+            remark=record.remark,
             layer=None if record.layer is None else self._layers.adopt(record.layer),
             environment=self.store.adopt(record.environment),
             interpreter=Interpreter(os.fsdecode(record.python), "", prefixes)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from titan.api.blockers import BlockerKind
 from titan.api.files import KeepRankFiles
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
-from titan.api.states import AttemptRecord, JobState, RankRecord
+from titan.api.states import RESUMED_EARLY, SETUP_KILLED, AttemptRecord, JobState, RankRecord
 from titan.fsm.blockers.find import first_blocker, may_be_limited
 from titan.fsm.budgets import payments
 from titan.fsm.coordination import locks
@@ -266,6 +266,9 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     if is_recomputed and not (cause or cmd.exit_code or attempt.rank):
         cause, detail = _replace_lost(turn, attempt, cmd) or (cause, detail)
+    is_uncacheable = SETUP_KILLED in cmd.finding and state.version >= Since.KILLED_SETUPS
+    if is_uncacheable and run.inputs is not None and job.id in run.inputs.progress:
+        run.inputs.progress[job.id].is_cacheable = False
     if attempt.prepaid:
         rates.settle(turn, attempt)
     if cmd.log and state.version >= Since.ATTEMPT_MEASUREMENTS:
@@ -273,6 +276,9 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     if (cmd.exit_code or cause) and ranks.is_rank(attempt):
         if ranks.has_offline_peer(state, attempt):  # the likely cause, and no fault of the job's
             release(turn, attempt, cause="lost")
+            return turn.done()
+        if cause == RESUMED_EARLY and state.version >= Since.RANK_CHECKPOINTS:
+            release(turn, attempt, cause=cause)
             return turn.done()
     elif attempt.rank:
         _complete_rank(turn, attempt, cmd)

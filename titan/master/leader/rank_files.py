@@ -12,7 +12,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ from titan.files.file_metadata import Link, Listing, decode, read_listing
 from titan.ids import Digest
 from titan.limits import ARTIFACT_FILES_MAX, METADATA_BYTES_MAX, RANK_CLASHES_MAX
 from titan.master.blobs.keeper import BlobKeeper
-from titan.spec.globs import first_match
+from titan.spec.globs import LOGS, first_match
 from titan.spec.manifest import (
     FileEntry,
     FileMetadata,
@@ -30,9 +30,6 @@ from titan.spec.manifest import (
     is_listable,
     manifest_of,
 )
-
-# Logs are expected to differ, and nobody computes a result from them. Jobs may take the first rank's.
-_LOGS: Final = ("**/*.log", "**/log.txt", "**/logs/*")
 
 
 class _File(NamedTuple):
@@ -54,7 +51,7 @@ class Union(NamedTuple):
     def clashes(self) -> tuple[str, ...]:
         """The paths that no job may take."""
         refused = self.differing if self.is_strict else ()
-        return tuple(path for path in refused if first_match(_LOGS, path) is None)
+        return tuple(path for path in refused if first_match(LOGS, path) is None)
 
 
 async def union_of(blobs: BlobKeeper, parts: Mapping[int, Manifest], *, is_strict: bool) -> Union:

@@ -245,8 +245,9 @@ class RankReports:
         if missing and _is_success(report):
             why = f"no file matches {', '.join(map(repr, missing))} on any rank"
             return _failed(report, cause="artifact_missing", detail=why)
-        if spec.keeps_files and not spec.artifacts_out and union.files and not report.finding:
-            return replace(report, finding=(LEFT_FILES,))
+        has_finding = LEFT_FILES in report.finding
+        if spec.keeps_files and not spec.artifacts_out and union.files and not has_finding:
+            return replace(report, finding=(LEFT_FILES, *report.finding))
         return report
 
     async def _with_files(
