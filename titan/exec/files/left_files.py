@@ -21,9 +21,8 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from titan.errors import NotFound
-from titan.exec.host.trees import remove_tree
+from titan.exec.host.trees import copy_paths, remove_tree
 from titan.exec.lru import Lru
-from titan.exec.python import snapshots
 from titan.files.fileset import Found
 from titan.limits import (
     CHUNK_BYTES,
@@ -149,7 +148,7 @@ def _or_copy(move: Callable[[Path, Path], None], source: Path, target: Path) -> 
     except OSError as error:
         if error.errno != errno.EXDEV or source.lstat().st_uid != os.geteuid():
             raise  # another user's process could lead the copy to files that it may not read
-        snapshots.copy_paths(source.parent, target.parent, [source.name])
+        copy_paths(source.parent, target.parent, [source.name])
 
 
 def _pieces(folder: Path, message: FetchLeftFiles) -> Generator[bytes, None, None]:

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
+from titan.exec.host.trees import copy_paths
 from titan.exec.python import installers, second_indexes, versions
 from titan.exec.python.builds import Builder, BuildFailed
 from titan.exec.python.second_indexes import BEST, CHOOSE_STRATEGY
-from titan.exec.python.snapshots import copy_paths
 from titan.exec.python.virtualenvs import VENV
 from titan.project.environment import (
     Declaration,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from titan.exec.attempt_errors import CannotStart
-from titan.exec.host.trees import below, remove_tree
+from titan.exec.host.trees import below, copy_paths, remove_tree
 from titan.exec.python import installers, snapshots
 from titan.exec.python.builds import Contents, Crashed
 from titan.exec.python.layers import Layer
@@ -151,7 +151,7 @@ def _add_project(found: Virtualenv, cwd: Path, layer: Layer, is_cached: bool) ->
         copy = cwd.parent / "tmp" / "titan-project"
         if not snapshots.fits(cwd, contents.paths, replaces=contents.paths):
             raise CannotStart(f"the project cannot be installed into {shown(contents.paths)}")
-        snapshots.copy_paths(found.folder, copy, contents.paths)
+        copy_paths(found.folder, copy, contents.paths)
         move_in(found, copy, cwd, places)
         remove_tree(copy)
     moves = list(zip(contents.origins, places, strict=True))
@@ -161,7 +161,7 @@ def _add_project(found: Virtualenv, cwd: Path, layer: Layer, is_cached: bool) ->
             name = entry.path[start:]
             path = place(name, entry.is_dir(follow_symlinks=False))
             if not entry.is_dir(follow_symlinks=False):
-                snapshots.copy_paths(found.root / PACKAGES, layer.folder, [name])
+                copy_paths(found.root / PACKAGES, layer.folder, [name])
                 if f"{PACKAGES}/{name}" in contents.relocated:
                     snapshots.relocate(path, moves)
 

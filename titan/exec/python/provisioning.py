@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from titan.exec.host.job_user import JobUser
-from titan.exec.host.trees import remove_tree
+from titan.exec.host.trees import copy_paths, remove_tree
 from titan.exec.python import snapshots
 from titan.exec.python.builds import Builder, Contents, JobLog
 from titan.exec.python.layers import Layer
@@ -77,13 +77,13 @@ class Capture:
     def _save(self, root: Path) -> Contents:
         root.chmod(0o700)
         (root / FILES).mkdir()
-        snapshots.copy_paths(self.folder, root / FILES, self.paths)
+        copy_paths(self.folder, root / FILES, self.paths)
         if self.packages is not None:
             refuse_link(self.packages)
             names = [one.name for one in self.packages.iterdir() if one.name != ".lock"]
-            snapshots.copy_paths(self.packages, root / PACKAGES, names)
+            copy_paths(self.packages, root / PACKAGES, names)
         if self.tmp is not None:
-            snapshots.copy_paths(self.tmp, root / TMP, temporary_names(self.tmp))
+            copy_paths(self.tmp, root / TMP, temporary_names(self.tmp))
         relocated = tuple(snapshots.find_mentions(root, self.origins))
         if self.trace is not None:
             self.trace.save(root)
@@ -128,7 +128,7 @@ def move_in(found: Virtualenv, copy: Path, cwd: Path, places: Sequence[str]) -> 
             if error.errno != errno.EXDEV:
                 raise
             path.unlink(missing_ok=True)
-            snapshots.copy_paths(copy, cwd, [name])
+            copy_paths(copy, cwd, [name])
 
 
 def inputs_digest(order: RunAttempt) -> str:

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from titan.exec.attempt_errors import CannotStart, NotPrepared
-from titan.exec.host.trees import below, remove_tree
+from titan.exec.host.trees import below, copy_paths, remove_tree
 from titan.exec.python import node_installs, setup_reads, setup_traces, snapshots, tool_claims
 from titan.exec.python.builds import AlreadyDone, Builder, BuildFailed
 from titan.exec.python.provisioning import (
@@ -397,7 +397,7 @@ class Setups:
             try:
                 (found.root / _SPARE).rename(mine)
             except FileNotFoundError:
-                await undisturbed(snapshots.copy_paths, found.folder, mine, found.contents.paths)
+                await undisturbed(copy_paths, found.folder, mine, found.contents.paths)
             await undisturbed(move_in, found, mine, target.workspace.cwd, _places(target))
             await undisturbed(_restore_tmp, found, target.workspace.tmp, _places(target))
         finally:
@@ -413,7 +413,7 @@ class Setups:
             partial = found.root / f"{_SPARE}.new"
             try:
                 await undisturbed(remove_tree, partial)
-                await undisturbed(snapshots.copy_paths, found.folder, partial, found.contents.paths)
+                await undisturbed(copy_paths, found.folder, partial, found.contents.paths)
                 partial.rename(found.root / _SPARE)
             except OSError:  # the next attempt copies for itself, and reports the error
                 await undisturbed(remove_tree, partial)
@@ -447,7 +447,7 @@ def _places(target: Target) -> tuple[str, ...]:
 def _restore_tmp(found: Virtualenv, tmp: Path, places: Sequence[str]) -> None:
     saved, moves = found.root / TMP, list(zip(found.contents.origins, places, strict=False))
     names = temporary_names(saved) if saved.exists() else []
-    snapshots.copy_paths(saved, tmp, [one for one in names if not os.path.lexists(tmp / one)])
+    copy_paths(saved, tmp, [one for one in names if not os.path.lexists(tmp / one)])
     for name in found.contents.relocated:
         if name.startswith(f"{TMP}/"):
             snapshots.relocate(tmp / name.removeprefix(f"{TMP}/"), moves)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import mmap
 import os
-import shutil
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -63,26 +62,6 @@ def changes_in(root: Path, before: Listing) -> Changes:
 
 def _is_copyable(entry: os.DirEntry[str]) -> bool:
     return entry.is_symlink() or entry.is_dir() or entry.is_file()
-
-
-def copy_paths(source: Path, target: Path, paths: Iterable[str]) -> None:
-    """Copy these files and folders with their times. Links are not followed."""
-    for name in paths:
-        (target / name).parent.mkdir(parents=True, exist_ok=True)
-        if (source / name).is_dir() and not (source / name).is_symlink():
-            shutil.copytree(source / name, target / name, symlinks=True, copy_function=_copy_file)
-        else:
-            _copy_file(str(source / name), str(target / name))
-
-
-def _copy_file(source: str, target: str) -> None:
-    seen = os.lstat(source)
-    if stat.S_ISLNK(seen.st_mode):
-        Path(target).symlink_to(Path(source).readlink())
-    elif stat.S_ISREG(seen.st_mode):
-        shutil.copyfile(source, target)
-        os.chmod(target, seen.st_mode & 0o777)  # noqa: PTH101 - speed; without setuid
-        os.utime(target, ns=(seen.st_atime_ns, seen.st_mtime_ns))
 
 
 def find_mentions(root: Path, origins: Sequence[str]) -> Iterator[str]:

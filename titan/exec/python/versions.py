@@ -15,8 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from titan.exec.host.trees import remove_tree
-from titan.exec.python.snapshots import copy_paths
+from titan.exec.host.trees import copy_paths, remove_tree
 from titan.project.git_versions import EXPORTED, version_settings
 from titan.wire.in_threads import undisturbed
 
