@@ -94,8 +94,8 @@ def test_a_crash_loop_is_listed_although_its_run_has_no_failed_job() -> None:
     machine = MachineDriver()
     machine.host()
     run = machine.submit([job("web", type="service", port=80)])
-    for _ in range(CRASH_LOOP_FAILURES):
-        assert listed(machine) == []
+    for failures in range(CRASH_LOOP_FAILURES):
+        assert listed(machine) == [("service", "web", 1)] * bool(failures)
         machine.do(FinishAttempt(attempt=machine.assign(run, "web"), exit_code=1))
         machine.wait(120_000)
     assert listed(machine) == [("crash_loop", "web", 1)]

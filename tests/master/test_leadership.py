@@ -17,7 +17,7 @@ from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.workers import DescribeWorker, DisconnectWorker, JoinWorker
 from titan.consensus.api import RaftStatus, Role
-from titan.errors import DiskFull, NotLeader, TitanError
+from titan.errors import DiskFull, NotLeader, TitanError, Unavailable
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import PREFILL_PER_SLOT_MAX
@@ -344,6 +344,20 @@ async def test_a_worker_taken_offline_after_its_return_reconnects_with_its_job(i
     assert list(log.replica.state.lost_attempts) == [1]
     await until(lambda: session.connection.is_closed)
     assert not any(isinstance(one, KillAttempt) for one in session.said)
+    await end(task)
+
+
+async def test_a_worker_that_obeys_a_restored_copy_is_refused_and_listed() -> None:
+    leadership, task = await begin(Log(), epoch=1)
+    session = Heard(leadership)
+    register = Register(
+        worker=WORKER, incarnation=1, name="w", capabilities=(), slots=1, resources={},
+        holds=(), epoch_seen=1_790_000_000_000_000, version="",
+    )  # fmt: skip
+    leadership.sessions.on_closed(session)
+    with pytest.raises(Unavailable):
+        await leadership.sessions.register(session, register)
+    assert leadership.sessions.captured() == ["w"]
     await end(task)
 
 

@@ -10,6 +10,7 @@ import pytest
 from tests.master.one_master import one_master
 from titan.cli import main as cli_main
 from titan.errors import UserError
+from titan.master.membership.identity import load_identity, save_identity
 from titan.master.state.restoring import restore
 from titan.sdk import AsyncClient
 
@@ -49,6 +50,29 @@ async def test_the_directory_of_a_stopped_master_is_restored_with_its_whole_log(
     with pytest.raises(UserError, match=rf"belongs to the master {address}, not to"):
         async with one_master(again):
             pass
+
+
+async def test_a_restored_master_does_not_take_an_address_of_a_cluster_that_serves(tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    async with one_master(new.with_name("free")) as master:
+        address = master.config.listen
+    async with one_master(old) as master, AsyncClient(master.config.listen) as client:
+        await client.store_put("k", "1")
+    restore(old, data=new, address=address, now_ms=YEAR_2026_MS)
+    identity = load_identity(new, address=address)
+    assert identity.original == ()  # nobody knows this address
+    identity.original = (master.config.listen,)
+    save_identity(new, identity)
+    async with (
+        one_master(old, listen=master.config.listen),
+        AsyncClient(master.config.listen) as client,
+    ):
+        await client.store_put("k", "2")
+        with pytest.raises(UserError, match="still serving"):
+            async with one_master(new, listen=address):
+                pass
+    async with one_master(new, listen=address):
+        assert load_identity(new, address=address).original == ()
 
 
 async def test_the_command_that_starts_a_restored_master_can_be_copied(

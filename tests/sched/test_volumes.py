@@ -33,6 +33,7 @@ from titan.master.leader.dispatch import run_message
 from titan.master.leader.volumes import tasks_for
 from titan.sched.ready import volumes as planning
 from titan.sched.why.explain import why
+from titan.sched.why.unserved import stranded
 from titan.spec import volumes
 
 DB = volumes.read("db")
@@ -136,6 +137,16 @@ def test_the_end_of_a_long_line_moves_up_when_its_front_leaves_or_cannot_run(wor
     assert answer.text.endswith(f"the same volume go first, starting with 'j0' of run {first}")
     world.must(CancelRun(run=first))
     assert world.started() == [("last", "w1")]
+
+
+def test_a_job_whose_volume_is_on_a_lost_worker_needs_attention(world: Disks) -> None:
+    run = world.submit(job("a", volumes=DB), job("b", volumes=DB))
+    world.started()
+    assert list(stranded(world.state, world.planner)) == []
+    world.end(run, "a")
+    world.expire("w1")
+    assert world.started() == []
+    assert [ready.job for ready, _ in stranded(world.state, world.planner)] == ["b"]
 
 
 def test_a_job_waits_for_a_lost_worker_even_after_it_is_forgotten(world: Disks) -> None:

@@ -20,22 +20,26 @@ from titan.errors import Fatal, UserError
 _LOCK = "lock"
 
 
-def read_backup(disk: Disk, backup: Path, *, machine: ReplicatedMachine, scratch: Path) -> None:
-    """Load a snapshot into `machine`. `scratch`: an empty folder. Raises `UserError` when it is damaged."""
+def read_backup(disk: Disk, backup: Path, *, machine: ReplicatedMachine, scratch: Path) -> Roster:
+    """Load a snapshot into `machine`, and return its members. `scratch`: an empty folder.
+
+    Raises `UserError` when it is damaged.
+    """
     copy = scratch / "backup.tmp"
     try:
         shutil.copyfile(backup, copy)
         files = SnapshotFiles(disk, directory=scratch)
-        files.check(copy)
+        place = files.check(copy)
         machine.restore(files.blocks_behind_place(copy))
     except (DamagedSnapshot, OSError) as error:
         raise UserError(f"{backup} cannot be used: {error}", hint="use another backup") from error
+    return place.roster
 
 
-def read_member(disk: Disk, folder: Path, *, machine: ReplicatedMachine, scratch: Path) -> None:
+def read_member(disk: Disk, folder: Path, *, machine: ReplicatedMachine, scratch: Path) -> Roster:
     """Bring `machine` to the end of the log of a stopped member: nothing that it has written is left out.
 
-    Raises `UserError` when it still runs, or when its files are damaged.
+    Returns its members. Raises `UserError` when it still runs, or when its files are damaged.
     """
     _copy_stopped(disk, folder, scratch)
     members = Membership(address="")
@@ -49,6 +53,8 @@ def read_member(disk: Disk, folder: Path, *, machine: ReplicatedMachine, scratch
         _apply(journal, machine=machine, after=place.index if place is not None else 0)
     except Fatal as error:
         raise UserError(f"{folder} cannot be used: {error}", hint="use a backup") from error
+    else:
+        return members.roster if members.roster.members or place is None else place.roster
     finally:
         journal.abandon()
 

@@ -23,6 +23,11 @@ def beginning(state: State, *, now_ms: int) -> int:
     return max(now_ms * 1000, state.now_ms * 1000, given + _MARGIN)
 
 
+def is_later(epoch: int, *, than: int) -> bool:
+    """Whether `epoch` is of a cluster that was restored after the one with the other."""
+    return epoch - than >= _MARGIN // 2
+
+
 def begin(state: State, *, at: int, adopts_pools: bool = False) -> None:
     """Let `state` count on from `at`. It makes no backups until somebody plans them again: while the old
     cluster lives, as in a drill, they would push out that one's. Nor does it write to its buckets, or

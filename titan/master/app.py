@@ -19,6 +19,7 @@ from titan.config import split_address
 from titan.errors import UserError
 from titan.master.config import MasterConfig
 from titan.master.gc_tuning import LONE_PAUSE_MAX_S, keep_garbage_small
+from titan.master.membership import original
 from titan.master.membership.identity import save_identity
 from titan.master.membership.members import hand_over
 from titan.master.providers.local import LocalProvider, end_launched
@@ -80,6 +81,9 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
     """Open everything; answers the side tasks, by name, that must run as long as the master does."""
     config, member = master.config, master.member
     security, connections = master.security, master.connections
+    if member.identity.original:
+        await original.check_it_is_gone(member.identity)
+        member.identity.original = ()
     # 1. The port first: a second master on the same address fails before it touches the log.
     #    Who calls already is told to wait.
     if security is not None:

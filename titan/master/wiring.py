@@ -258,6 +258,7 @@ class Master:
             storage=self.storage.views,
             storage_users=self.storage.warnings,
             service_errors=self.leadership.service_errors,
+            captured=term.sessions.captured,
         )
         services = [
             KeyEscrow(term, self._keyring, self.keys),

@@ -7,7 +7,7 @@ the state, which is what an election does. Reads the state, never changes it. `f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from titan.api.jobs import AssignAttempt
@@ -356,6 +356,10 @@ class Planner:
         return not self._throttle.fits_quota(
             run.namespace, ranks.total_demand(job), is_service=is_service
         )
+
+    def first_for_volumes(self) -> Iterator[ReadyJob]:
+        """Of the ready jobs that need the same volumes, the first one each."""
+        return self._feed.volumes.firsts()
 
     def ahead_for_volume(self, run: RunId, job: JobId) -> ReadyJob | None:
         """The first of the jobs that keep this one out of the queue: they need the same volumes."""

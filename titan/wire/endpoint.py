@@ -87,12 +87,17 @@ async def dial(
     raise AssertionError("the second try has returned or raised")
 
 
-async def ask_roots(address: str, *, timeout_s: float = 5.0) -> Roots:
-    """What a master says of its cluster's authorities and of the time. Nothing of it is proved."""
+def trusting_anybody() -> ssl.SSLContext:
+    """For questions that send no secret, and whose answers grant nothing."""
     anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     anybody.minimum_version = ssl.TLSVersion.TLSv1_3
     anybody.check_hostname, anybody.verify_mode = False, ssl.CERT_NONE
-    hello = Hello(role=ROLE_JOINER)
+    return anybody
+
+
+async def ask_roots(address: str, *, timeout_s: float = 5.0) -> Roots:
+    """What a master says of its cluster's authorities and of the time. Nothing of it is proved."""
+    anybody, hello = trusting_anybody(), Hello(role=ROLE_JOINER)
     try:
         connection = await _dial(address, hello, Refusing(), timeout_s=timeout_s, tls=anybody)
     except ssl.SSLError as error:

@@ -254,7 +254,7 @@ def _is_crashing(service: Service, *, now_ms: int) -> bool:
 
 
 def _services_down(live: list[Run], *, now_ms: int) -> Iterator[Finding]:
-    """Services that were healthy once. The first start has a deadline of its own."""
+    """A service that was never healthy counts once its first start has failed."""
     for run in live:
         replicas: dict[JobId, list[Service]] = defaultdict(list)
         for name, service in run.services.items():
@@ -262,7 +262,9 @@ def _services_down(live: list[Run], *, now_ms: int) -> Iterator[Finding]:
                 replicas[service.of or name].append(service)
         for name, own in replicas.items():
             declared, since_ms = run.services[name], max(one.health_ms for one in own)
-            is_wanted = declared.released and wanted(declared) > 0
+            is_wanted = (declared.released or declared.restarts) and wanted(declared) > 0
+            if not declared.released and run.jobs[name].history:
+                since_ms = run.jobs[name].history[0].ended_ms
             is_other = any(one.health == HEALTHY or _is_crashing(one, now_ms=now_ms) for one in own)
             if is_wanted and not is_other and now_ms - since_ms >= ATTENTION_OUTAGE_MS:
                 cause = f"has no healthy replica: {own[0].detail}".rstrip(": ")

@@ -21,6 +21,12 @@ class Obstacle(NamedTuple):
     name: str
     why: str
     remedy: str = ""
+    is_in_use: bool = False
+
+    @property
+    def ends_by_itself(self) -> bool:
+        """Whether nobody has to act."""
+        return not self.remedy or self.is_in_use
 
 
 def keys_of(run: Run, job: Job) -> list[str]:
@@ -71,7 +77,9 @@ def obstacle(state: State, run: Run, job: Job) -> Obstacle | None:
     for name, volume in known.items():
         if (writer := writer_of(state, volume)) is not None:
             holder = f"'{writer.job}' of run {writer.run}"
-            return Obstacle(name, f"{holder} is using it", f"completion of {holder}")
+            return Obstacle(
+                name, f"{holder} is using it", f"completion of {holder}", is_in_use=True
+            )
         if volume.is_snapshot_due:
             return Obstacle(name, f"snapshot {volume.last_snapshot} is being taken")
     new = [plain(key) for key in keys if key not in state.volumes]

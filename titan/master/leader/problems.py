@@ -20,6 +20,10 @@ from titan.ids import WorkerId
 from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble
 
+CAPTURED_WORDS: Final = (
+    "has served a restored copy of this cluster and no longer obeys this one; stop one of the two "
+    "clusters, then restart the worker"
+)
 _STATUS: Final = ("cluster", "status")
 _STORAGE: Final = ("cluster", "storage")
 _REFUSES: Final = "full, so this master refuses writes"
@@ -49,6 +53,7 @@ class ClusterProblems:
     storage: Callable[[], list[StorageView]]
     storage_users: Callable[[], Mapping[str, str]]  # by budget; it names other namespaces
     service_errors: Callable[[], tuple[str, ...]]
+    captured: Callable[[], Iterable[str]] = tuple
     masters: list[MasterInfo] = field(default_factory=list)
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
 
@@ -99,6 +104,8 @@ class ClusterProblems:
 
     def _of_workers(self) -> Iterator[Problem]:
         known = self.state().workers
+        for one in self.captured():
+            yield Problem(AttentionKind.WORKER, one, CAPTURED_WORDS, ("workers", "list"))
         for name, health in self.workers().items():
             if (worker := known.get(name)) is None or not worker.online:
                 continue

@@ -30,6 +30,7 @@ from titan.api.workers import (
 )
 from titan.config import is_loopback
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
+from titan.fsm import new_age
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.jobs.ranks import is_rank
 from titan.fsm.kernel.outcomes import Rejected
@@ -45,6 +46,7 @@ from titan.master.leader.bundle_archives import BundleArchives, unreadable_bundl
 from titan.master.leader.dispatch import finding_of, kill_message, result_notes, run_message
 from titan.master.leader.fleet_status import without_harmless
 from titan.master.leader.last_inputs import with_last_inputs
+from titan.master.leader.problems import CAPTURED_WORDS
 from titan.master.leader.proposer import Answer
 from titan.master.leader.rank_reports import RankReports
 from titan.master.secrets import Secrets
@@ -88,6 +90,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CONFIRM_WAIT_S: Final = 0.02  # a confirmation only lets the worker delete its copy of a result
+_CAPTURED_MS: Final = 15_000  # longer than a worker waits between tries
 _STALE_EPOCH: Final = (
     "stale_epoch"  # the state machine's word for an entry of a leadership that is over
 )
@@ -222,6 +225,7 @@ class WorkerSessions:
         self.archives: BundleArchives | None = None  # the master sets it
         self._masters = masters
         self._by_worker: dict[WorkerId, WorkerSession] = {}
+        self._captured_ms: dict[str, int] = {}  # by name: when it last tried
         self.rank_reports = RankReports(leadership)
         self._preparing: set[asyncio.Task[None]] = set()
 
@@ -247,6 +251,7 @@ class WorkerSessions:
     async def register(self, session: WorkerSession, message: Register) -> Registered:
         """Commit that the worker is here, then tell it what is still its own (flow 10)."""
         self._refuse_double(session, message)
+        self._refuse_captured(message)
         session.worker, session.incarnation = message.worker, message.incarnation
         session.reads = message.reads
         if message.time_left_ms is not None:
@@ -305,6 +310,20 @@ class WorkerSessions:
         if self._state.version >= Since.FRACTIONAL_GPUS:
             return message.resources
         return {name: much for name, much in message.resources.items() if name != MILLI}
+
+    def _refuse_captured(self, message: Register) -> None:
+        """It would join, look online, and ignore every order."""
+        if not new_age.is_later(message.epoch_seen, than=self._leadership.epoch):
+            self._captured_ms.pop(message.name, None)
+            return
+        self._captured_ms[message.name] = self._leadership.now_ms()
+        raise Unavailable(f"this worker {CAPTURED_WORDS}")
+
+    def captured(self) -> list[str]:
+        """The names of the workers that keep trying to connect, but obey a restored copy."""
+        since_ms = self._leadership.now_ms() - _CAPTURED_MS
+        self._captured_ms = {name: at for name, at in self._captured_ms.items() if at >= since_ms}
+        return list(self._captured_ms)
 
     def _refuse_double(self, session: WorkerSession, message: Register) -> None:
         old = self._by_worker.get(message.worker)

@@ -28,6 +28,9 @@ class Identity(msgspec.Struct, kw_only=True):
     address: str
     cluster_id: str = ""  # "" until the first leader has named the cluster
     join: tuple[str, ...] = ()  # whom it asks to be let in, until it is a member
+    original: tuple[
+        str, ...
+    ] = ()  # restored at a master's address: the others, until its first start
 
 
 def load_identity(data_dir: Path, *, address: str) -> Identity:

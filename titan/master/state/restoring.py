@@ -98,9 +98,9 @@ def restore(
     scratch.mkdir()
     try:
         if is_whole:
-            consensus.read_member(disk, source / "raft", machine=replica, scratch=scratch)
+            roster = consensus.read_member(disk, source / "raft", machine=replica, scratch=scratch)
         else:
-            consensus.read_backup(disk, source, machine=replica, scratch=scratch)
+            roster = consensus.read_backup(disk, source, machine=replica, scratch=scratch)
         shutil.rmtree(scratch)
         if is_whole and (source / KEYRING).is_file():
             shutil.copy(source / KEYRING, data / KEYRING)  # with its mode
@@ -130,6 +130,8 @@ def restore(
         (data / KEYRING).unlink(missing_ok=True)
         raise
     identity.cluster_id = replica.state.cluster_id
+    if address in roster.addresses:
+        identity.original = tuple(one for one in roster.addresses if one != address)
     save_identity(data, identity)
     return Restored(
         index=index,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import bisect
 import heapq
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
 from typing import Final
 
 from titan.fsm.kernel.events import VolumeChanged
@@ -103,6 +103,10 @@ class VolumeJobs:
         """The first of the job's line, if the job itself is not at the front."""
         known = self.waiting.get((run, job))
         return None if known is None or known[0] in known[1].front else known[1].front[0]
+
+    def firsts(self) -> Iterator[ReadyJob]:
+        """The first job of each line."""
+        return (line.front[0] for line in self._lines.values() if line.front)
 
     def on_volume(self, event: VolumeChanged) -> None:
         """Look at the jobs of one volume again."""

@@ -8,6 +8,7 @@ from itertools import islice
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
 from titan.fsm.state.sharing import Team
+from titan.fsm.volumes import placement
 from titan.limits import ATTENTION_LANES_MAX, QUEUES_TOLD_MAX
 from titan.sched.demand import Need
 from titan.sched.placing.throttle import team_of
@@ -44,6 +45,11 @@ def stranded(state: State, planner: Planner) -> Iterator[tuple[ReadyJob, str]]:
             yield from ((job, cause) for job in planner.queue.samples(lane))
     for lane, words in _over_quota(state, planner):
         yield from ((job, f"it needs {words}") for job in planner.queue.samples(lane))
+    for ready in islice(planner.first_for_volumes(), ATTENTION_LANES_MAX):
+        run, job = state.runs.get(ready.run), state.job(ready.run, ready.job)
+        found = placement.obstacle(state, run, job) if run and job else None
+        if found and not found.ends_by_itself:
+            yield ready, placement.words(found)
 
 
 def _over_quota(state: State, planner: Planner) -> Iterator[tuple[Lane, str]]:
