@@ -5,6 +5,7 @@ import pytest
 from tests.fsm.driver import call, job
 from tests.security.test_job_tokens import Cluster
 from titan.api.coordination import AcquireLock, KvPut
+from titan.api.effects import CommitEffects
 from titan.api.mutations import Add, MutateRun
 from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
@@ -113,6 +114,19 @@ def test_labels_given_at_the_start_do_not_open_a_saved_pipeline(cluster):
 def test_who_is_narrowed_orders_no_workers():
     assert OPERATE not in by("submit:*", role="admin").rights
     assert OPERATE in by(role="admin").rights
+
+
+def test_a_job_writes_only_the_keys_that_its_author_is_limited_to(cluster):
+    machine, may = cluster.machine, read_scopes(["submit:etl-*", "keys:etl/*"])
+    machine.do(AddAccessToken(id="t", digest=b"", owner="ann", valid_ms=1 << 40, may=may))
+    machine.do(SubmitRun(run="r-1", name="etl-x", jobs=JOBS, owner="ann"), client="c", token="t")
+    attempt = machine.state.attempts[machine.assign("r-1", "a")]
+    me = cluster.jobs.principal(cluster.jobs.token_of(attempt))
+    cluster.may(me, KvPut(key="etl/k", value=b""))
+    outside = KvPut(key="prod/k", value=b"")
+    for command in (outside, CommitEffects(effects=(outside,))):
+        with pytest.raises(AccessDenied):
+            cluster.may(me, command)
 
 
 def test_jobs_may_no_more_than_the_token_that_started_them(cluster):

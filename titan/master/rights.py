@@ -112,7 +112,9 @@ def check(state: State, command: Command, by: Principal) -> None:
     for part in parts_of(command):
         if by.job is not None:
             _check_job(state, part, by, by.job)
-        if by.scopes and not (by.job is not None and part.rules.permission.job == OWN):
+        if by.scopes and by.job is not None and part.rules.permission.job == OWN:
+            _check_keys(state, part, by)
+        elif by.scopes:
             _check_scopes(state, part, by)
 
 
@@ -190,6 +192,13 @@ def _check_scopes(state: State, command: Command, by: Principal) -> None:
                 f"{by.name} may not {what} '{thing.name}'",
                 hint=f"access is restricted to {allowed}",
             )
+
+
+def _check_keys(state: State, command: Command, by: Principal) -> None:
+    """Jobs need the store for their own work, so only an author whose scopes name keys limits them."""
+    naming = tuple(each for each in by.scopes if any(one.kind == KEYS for one in each))
+    if naming and any(one.kind == KEYS for one in _things(state, command) or ()):
+        _check_scopes(state, command, by._replace(scopes=naming))
 
 
 def _things(state: State, command: Command) -> Iterator[Thing] | None:
