@@ -246,6 +246,17 @@ async def test_what_a_namespace_had_under_the_named_user_stays_its_own(teams, mo
         edits = f"echo {namespace} | tee -a d/file d/new n/file; mkdir n/{namespace}"
         await teams.run(namespace, f"set -e; cd $TITAN_SHARED; mkdir -p n; {edits}")
     assert (shared / "d/file").read_text().split() == ["old", "new", "b", "default", "a"]
+    for namespace in (
+        "a",
+        "b",
+        "default",
+    ):  # programs that choose their files' modes, or check owners
+        private = "umask 077; echo 1 >> private; test -O private; mv private x; cp x private"
+        await teams.run(namespace, f"set -e; cd $TITAN_SHARED; {private}")
+    assert ((shared / "private").read_text(), (shared / "private").stat().st_uid) == (
+        "1\n" * 3,
+        65534,
+    )
     (shared / "go").touch()
     assert (await result(teams.master, adopted)).exit_code == 3
 

@@ -241,6 +241,7 @@ class WorkerParts:
             user,
             root=self.data.users,
             needed=(*own, *config.sandbox_binds, *named, *map(Path, (*python, shared or "/"))),
+            shared=shared,
             obstacle=why_not_for_several_users(shared),
             share=partial(open_to_namespaces, shared, user=user),
         )

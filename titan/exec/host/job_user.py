@@ -102,7 +102,7 @@ class JobUser(NamedTuple):
         if self.view is None:
             return work()
         with ThreadPoolExecutor(1) as thread:  # which ends with the view
-            thread.submit(private_view.enter, self.view).result()
+            thread.submit(private_view.enter, (*self.view[:2], None)).result()
             return thread.submit(work).result()
 
     def open_folder(self, data: Path, *, also: tuple[str, ...]) -> None:

@@ -43,7 +43,7 @@ class NamespaceUsers:
     """Owns `root`. Blocks: for the worker's start.
 
     `needed` are paths that stay visible to every job. `obstacle` is a reason not to separate users, and
-    `share` lets the new users write to the shared folder.
+    `share` lets the new users write to the `shared` folder, where they cannot be made its owners.
     """
 
     def __init__(
@@ -52,6 +52,7 @@ class NamespaceUsers:
         *,
         root: Path,
         needed: Iterable[Path],
+        shared: str,
         obstacle: str,
         share: Callable[[], None],
     ) -> None:
@@ -63,12 +64,23 @@ class NamespaceUsers:
         root.mkdir(exist_ok=True)
         self._uids = dict(_recorded(root))
         empty = tuple((folder, b"", kept) for folder, kept in self._covers)
-        self._probe = named._replace(uid=_PROBE_UID, view=(bytes(_PASSWD), empty))
+        self._probe = named._replace(uid=_PROBE_UID, view=(bytes(_PASSWD), empty, None))
+        self._swapped = os.fsencode(shared) if shared and self._can_swap(Path(shared)) else b""
+        if self._swapped:
+            obstacle, self._share = "", lambda: None
         if ":" in str(root):
             obstacle = "its --data has a colon, which a home directory cannot have; move it"
         elif not obstacle and _fails(self._probe, "/bin/sh", "-c", ":"):
             obstacle = "it cannot create mount namespaces; give it CAP_SYS_ADMIN"
         self.obstacle = obstacle  # why all namespaces share the named user; "" if they do not
+
+    def _can_swap(self, shared: Path) -> bool:
+        """Whether every namespace can own the named user's files there. Never its home or jobs."""
+        private = (self._root, Path(self.named.home), *map(Path, map(os.fsdecode, _temporary())))
+        if any(one.resolve().is_relative_to(shared) for one in private):
+            return False
+        view = (bytes(_PASSWD), (), (bytes(shared), self.named.uid, _PROBE_UID))
+        return not _fails(self._probe._replace(view=view), "/bin/sh", "-c", ":")
 
     def why_unreadable(self, python: str) -> str:
         """Why some jobs cannot run Python or import Titan; "" if all can."""
@@ -89,11 +101,12 @@ class NamespaceUsers:
                 (path, b"%d" % uid if path in _temporary() else b"", kept)
                 for path, kept in self._covers
             )
+            swap = (self._swapped, self.named.uid, uid) if self._swapped else None
             user = self._users[namespace] = self.named._replace(
                 uid=uid,
                 groups=(*self.named.groups[:-1], group_of_namespace(uid)),
                 home=str(folder / "home"),
-                view=(bytes(folder / "passwd"), covers),
+                view=(bytes(folder / "passwd"), covers, swap),
             )
         return user
 

@@ -10,30 +10,77 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import signal
 import stat
 
 TEMPORARY = (b"/tmp", b"/var/tmp", b"/dev/shm")
 _USERS = b"titan-jobs"  # in each of those, so that the machine's cleanup and quotas apply
 _NAME_CACHE = b"/var/run/nscd"  # the C library would ask it instead of reading /etc/passwd
-_CLONE_NEWNS = 0x20000
+_CLONE_NEWNS, _CLONE_NEWUSER = 0x20000, 0x10000000
+_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442  # system calls, alike on x86 and ARM
+_AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE = -100, 0x1000, 0x8000
+_OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH, _MOUNT_ATTR_IDMAP = 1, 4, 0x100000
+_IDS = 0xFFFF_FFFF
 _MS_BIND, _MS_REC, _MS_SLAVE = 0x1000, 0x4000, 0x80000
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mount.argtypes = (*[ctypes.c_char_p] * 3, ctypes.c_ulong, ctypes.c_char_p)
 
 # A folder, the name of its lasting replacement (b"": an empty one), and the entries that stay visible.
 Cover = tuple[bytes, bytes, tuple[bytes, ...]]
-View = tuple[bytes, tuple[Cover, ...]]  # with the file that stands for /etc/passwd
+# A folder in which the files of the first uid appear to belong to the second, and the reverse.
+Swap = tuple[bytes, int, int]
+View = tuple[bytes, tuple[Cover, ...], Swap | None]  # with the file that stands for /etc/passwd
 
 
 def enter(view: View) -> None:
     """Give the calling thread this view, for good. Raises `OSError`."""
-    passwd, covers = view
+    passwd, covers, swap = view
     _checked(_libc.unshare(_CLONE_NEWNS))
     _mount(None, b"/", _MS_REC | _MS_SLAVE)  # what the machine mounts later still arrives
     _mount(passwd, b"/etc/passwd", _MS_BIND)
+    if swap:
+        _swap_owners(*swap)
     for folder, name, kept in (*covers, (_NAME_CACHE, b"", ())):
         if os.path.isdir(folder):  # noqa: PTH112
             _cover(folder, name, kept)
+
+
+def _swap_owners(folder: bytes, one: int, other: int) -> None:
+    """An ID-mapped mount of the folder over itself. It needs Linux 5.12 and a local file system."""
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, users := _swapping_namespace(*sorted((one, other))))
+        flags = _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
+        stack.callback(os.close, tree := _call(_OPEN_TREE, _AT_FDCWD, folder, flags))
+        wanted = bytes((ctypes.c_uint64 * 4)(_MOUNT_ATTR_IDMAP, 0, 0, users))
+        _call(_MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH | _AT_RECURSIVE, wanted, len(wanted))
+        _call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, folder, _MOVE_MOUNT_F_EMPTY_PATH)
+
+
+def _swapping_namespace(low: int, high: int) -> int:
+    """A descriptor of a user namespace with that mapping. Only a process can create one."""
+    ranges = [(0, 0, low), (low, high, 1), (low + 1, low + 1, high - low - 1), (high, low, 1)]
+    ranges.append((high + 1, high + 1, _IDS - high - 1))
+    child = os.fork()
+    if not child:
+        _libc.unshare(_CLONE_NEWUSER)  # if that fails, so does writing the maps
+        os.kill(os.getpid(), signal.SIGSTOP)
+        os._exit(0)
+    try:
+        os.waitpid(child, os.WUNTRACED)
+        for name, rows in ((b"uid", ranges), (b"gid", [(0, 0, _IDS)])):
+            with open(b"/proc/%d/%s_map" % (child, name), "wb") as file:
+                file.write(b"".join(b"%d %d %d\n" % row for row in rows if row[2]))
+        return os.open(b"/proc/%d/ns/user" % child, os.O_RDONLY | os.O_CLOEXEC)
+    finally:
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
+
+
+def _call(number: int, *arguments: int | bytes) -> int:
+    words = (ctypes.c_long(one) if isinstance(one, int) else one for one in (number, *arguments))
+    result: int = _libc.syscall(*words)
+    _checked(min(result, 0))
+    return result
 
 
 def _cover(folder: bytes, name: bytes, kept: tuple[bytes, ...]) -> None:

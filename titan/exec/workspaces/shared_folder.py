@@ -1,6 +1,7 @@
 """The folder that the jobs of a worker share (`titan worker --shared`). Titan never empties it.
 
-With `--run-as`, namespaces have different uids. A POSIX ACL lets them all write there.
+With `--run-as`, namespaces have different uids. Where the folder cannot be mounted so that each of them
+owns it (`private_view.py`), a POSIX ACL lets them all write there.
 """
 
 from __future__ import annotations
