@@ -9,6 +9,7 @@ from typing import Final
 
 from titan.api.base import Command
 from titan.api.commands import encode_command
+from titan.api.masters import QUORUM_HINT, no_quorum
 from titan.consensus.api import Raft, RaftStatus
 from titan.errors import NotLeader, TitanError
 from titan.master.leader.leadership import Leadership
@@ -138,5 +139,11 @@ class CurrentLeadership:
     def need(self) -> Leadership:
         """The current leadership; raises `NotLeader` when there is none."""
         if self.current is None or not self.current.is_on:
-            raise NotLeader(leader=self._raft.status.leader or None)
+            status = self._raft.status
+            outage = (
+                ""
+                if status.leader
+                else no_quorum(status.voters, up={self._address, *status.peers_up})
+            )
+            raise NotLeader(outage, hint=QUORUM_HINT * bool(outage), leader=status.leader or None)
         return self.current
