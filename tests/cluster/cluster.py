@@ -19,6 +19,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import IO, Any
 
+import aiohttp
+
 from tests.cluster import forks
 from titan.api.jobs import JobView
 from titan.api.runs import RunView
@@ -118,6 +120,15 @@ class Cluster:
             self.client.cluster_info, lambda _: all(map(_serves_http, self.masters)), timeout_s=20
         )
 
+    async def wait_whole(self) -> None:
+        """Until every master serves HTTP and follows the leader, so that any one may die."""
+        await self.wait_http()
+        await self.wait_until(
+            self.client.cluster_info,
+            lambda info: info.leader and all(one.role != "down" for one in info.masters),
+            timeout_s=20,
+        )
+
     async def stop(self) -> None:
         """End everything, by force where it must be; leaves no process."""
         await self.client.close()
@@ -163,6 +174,15 @@ class Cluster:
         member.send(signal.SIGCONT)
 
     # --- looking ------------------------------------------------------------------------------
+
+    def session(self, **options: Any) -> aiohttp.ClientSession:
+        """For HTTP requests in the client's namespace."""
+
+        async def in_namespace(request: aiohttp.ClientRequest, send: Any) -> aiohttp.ClientResponse:
+            request.url = request.url.update_query(namespace=self.client.namespace)
+            return await send(request)
+
+        return aiohttp.ClientSession(middlewares=[in_namespace], **options)
 
     async def run_view(self, run: str) -> RunView:
         return await self.client.get_run(run)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -13,6 +14,8 @@ import pytest
 from tests.cluster.cluster import Cluster, running
 from titan.errors import Conflict
 from titan.limits import NAMESPACES_MAX
+
+pytest.register_assert_rewrite("tests.cluster.http_steps")
 
 FAILED = pytest.StashKey[bool]()
 SHARED = pytest.StashKey["SharedProcesses"]()
@@ -60,10 +63,11 @@ async def single(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterato
 
 
 class SharedProcesses:
-    """The master and worker behind `shared`. They start on first use, and again after `stop`."""
+    """The processes behind `shared` or `reused`. They start on first use, and again after `stop`."""
 
-    def __init__(self, folders: pytest.TempPathFactory) -> None:
+    def __init__(self, folders: pytest.TempPathFactory, **shape: int) -> None:
         self._folders = folders
+        self._shape = shape
         self._cluster: Cluster | None = None
         self._uses = 0
         self._unused_since: float | None = None
@@ -81,7 +85,7 @@ class SharedProcesses:
         if self._uses == NAMESPACES_MAX:
             self.stop()
         if self._cluster is None:
-            self._cluster = Cluster(self._folders.mktemp("shared"), masters=1, workers=1, slots=2)
+            self._cluster = Cluster(self._folders.mktemp("shared"), **self._shape)
             self._cluster.processes.start()
         self._uses += 1
         return self._cluster.in_namespace(f"test-{self._uses}")
@@ -96,7 +100,9 @@ class SharedProcesses:
 def shared_processes(
     tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config
 ) -> Iterator[SharedProcesses]:
-    made = pytestconfig.stash[SHARED] = SharedProcesses(tmp_path_factory)
+    made = pytestconfig.stash[SHARED] = SharedProcesses(
+        tmp_path_factory, masters=1, workers=1, slots=2
+    )
     yield made
     made.stop()
 
@@ -111,8 +117,45 @@ async def shared(
 
     Clients and commands that the test starts are in that namespace too, by `TITAN_NAMESPACE`.
     """
-    made, is_reusable = shared_processes.in_new_namespace(), False
+    async with _in_turn(shared_processes, request, monkeypatch) as made:
+        yield made
+        if not request.node.stash.get(FAILED, False):
+            assert not made.processes.dead(), "a test that ends a member needs another fixture"
+
+
+@pytest.fixture(scope="module")
+def module_processes(
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[SharedProcesses]:
+    made = SharedProcesses(tmp_path_factory, **request.module.REUSED)
+    yield made
+    made.stop()
+
+
+@pytest.fixture
+async def reused(
+    module_processes: SharedProcesses,
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+) -> AsyncIterator[Cluster]:
+    """Like `shared`, on a cluster of the shape `REUSED` that the tests of one file share.
+
+    A test may leave workers and a minority of the masters dead: they start again for the next one.
+    """
+    async with _in_turn(module_processes, request, monkeypatch) as made:
+        await made.wait_whole()
+        yield made
+
+
+@contextlib.asynccontextmanager
+async def _in_turn(
+    processes: SharedProcesses, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Cluster]:
+    made, is_reusable = processes.in_new_namespace(), False
     try:
+        for member in made.processes.dead():
+            assert member.exit_code == -signal.SIGKILL, f"{member.name} has ended by itself"
+            member.start()
         await made.wait_ready()
         monkeypatch.setenv("TITAN_NAMESPACE", made.client.namespace)
         yield made
@@ -123,12 +166,11 @@ async def shared(
         await made.client.close()
         if not is_reusable:
             made.show_logs()
-            shared_processes.stop()
+            processes.stop()
 
 
 async def _end_all_work(cluster: Cluster) -> None:
-    """Leave the next test an idle worker. Fails if this test has changed or added a member."""
-    assert not cluster.processes.dead(), "a test that ends a member needs a cluster of its own"
+    """Leave the next test idle workers. Fails if this test has changed or added a member."""
     client = cluster.client
     for schedule in await client.list_schedules():
         await client.delete_schedule(schedule.name)
@@ -142,4 +184,6 @@ async def _end_all_work(cluster: Cluster) -> None:
                     await client.cancel(run.id)
         return [(one.state, one.running) for one in await client.list_workers()]
 
-    await cluster.wait_until(workers, lambda seen: seen == [("online", 0)], timeout_s=30)
+    if all(worker.is_alive for worker in cluster.workers):
+        idle = [("online", 0)] * len(cluster.workers)
+        await cluster.wait_until(workers, idle.__eq__, timeout_s=30)

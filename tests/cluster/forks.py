@@ -17,6 +17,7 @@ import io
 import json
 import os
 import resource
+import runpy
 import select
 import shlex
 import shutil
@@ -35,6 +36,7 @@ READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ", "TITAN_TEST_NO_F
 REQUEST_BYTES_MAX = 1 << 20
 LAG_PERIOD_S = "TITAN_TEST_LAG_PERIOD_S"  # how often a forked master measures its loop's lag
 LIMITS = "TITAN_TEST_LIMITS"  # in JSON, values of `titan.limits` that a fork changes
+SCRIPT = "TITAN_TEST_SCRIPT"  # a file that a fork runs first, to adapt Titan or its arguments
 
 
 def _startup_conditions(env: Mapping[str, str]) -> object:
@@ -271,6 +273,8 @@ def _settle(env: dict[str, str], cwd: str) -> None:
     os.environ.clear()
     os.environ.update(env)
     tempfile.tempdir = None
+    # A master starts with a full collection, which would copy every page of the server.
+    gc.unfreeze = lambda: None
     if LAG_PERIOD_S in env and (meter := sys.modules.get("titan.master.metrics.loop_lag")):
         meter.PERIOD_S = float(env[LAG_PERIOD_S])
     for name, value in json.loads(env.get(LIMITS, "{}")).items():
@@ -343,6 +347,8 @@ def _main() -> None:
             _find_logins()
         sys.argv = [main.__file__, *arguments]
         try:
+            if script := os.environ.pop(SCRIPT, ""):
+                runpy.run_path(script, run_name="__main__")
             main.main()
         except SystemExit as leaving:
             _leave(leaving.code)

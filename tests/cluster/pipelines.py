@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import json
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -58,3 +61,11 @@ async def deploy(cluster: Cluster, path: Path) -> str:
     code, out, err = await titan("deploy", str(path), "--masters", ",".join(cluster.addresses))
     assert code == 0, err
     return out.split()[-1]
+
+
+@contextlib.contextmanager
+def held(file: Path) -> Iterator[str]:
+    """A command that ends when the block does, and takes no CPU time until then."""
+    with file.open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield f"flock --shared {file} true"
