@@ -46,7 +46,14 @@ if "TITAN_EXAMPLES" not in os.environ:
     providers.is_local_module_file = lambda _path: False
 
 # A parallel run starts these first, so that it does not end with one process working alone.
-LONGEST = ("tests/sim/test_sim.py", "tests/examples/", "tests/browser/", "tests/chaos/")
+LONGEST = (
+    "tests/sim/test_sim.py",
+    "tests/examples/",
+    "tests/browser/",
+    "tests/chaos/",
+    "tests/cluster/test_upgrade.py",
+    "tests/cluster/test_mcp.py",
+)
 
 
 @pytest.fixture

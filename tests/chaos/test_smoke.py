@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 from collections.abc import AsyncIterator
@@ -24,8 +25,9 @@ from tests.cluster import forks
 from tests.cluster.cluster import wait_until
 from tests.sizes import LONG
 
-LANES = ("kill-leader", "pause-leader", "kill-follower"), ("kill-worker", "pause-worker")
-REST_MS = 10 if LONG else 60
+CUTS = SCENARIOS["partitions"].lanes[0] if LONG else ("isolate-leader",)
+LANES = ("kill-leader", "pause-leader", "kill-follower", *CUTS), ("kill-worker", "pause-worker")
+REST_MS = 10 if LONG else 100
 
 
 async def until_each_fault_has_ended(world: World) -> None:
@@ -38,25 +40,41 @@ async def until_each_fault_has_ended(world: World) -> None:
     await wait_until(ended, set().union(*LANES).issubset, timeout_s=90)
 
 
+# What `chaos.launcher` does, in a process that has imported Titan already.
+DETOURS = """
+import json, os, sys
+from chaos.launcher import endpoint, take_detours
+direct = endpoint.dial
+take_detours(json.loads(os.environ.get("CHAOS_ROUTES", "{}")))
+for name, module in list(sys.modules.items()):
+    if name.startswith("titan.") and vars(module).get("dial") is direct:
+        module.dial = endpoint.dial
+"""
+
+
 @pytest.fixture
-def forked_masters(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They lack the wrong clock, which only a new interpreter can have."""
-    plain = Member._spawn
+def forked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Only the first process starts as the harness does it. Forks lack the wrong clock."""
+    plain, count, script = Member._spawn, itertools.count(), tmp_path / "detours.py"
+    script.write_text(DETOURS)
 
     def spawn(member: Member, log: IO[bytes]) -> object:
-        words = member._command[3:-2]  # between `python -m MODULE` and `--die-with-parent PID`
-        if words[0] != "node":
+        if not next(count):
             return plain(member, log)
+        words = member._command[3:-2]  # between `python -m MODULE` and `--die-with-parent PID`
+        own = {name: value for name, value in member._env.items() if name != "PYTHONPATH"}
+        env = {**os.environ, **own, forks.SCRIPT: str(script), forks.LAG_PERIOD_S: "0.25"}
         return forks.spawn(
-            words, stdout=log, stderr=log, env=os.environ, name=member.name, dies_with_tests=True
-        )
+            words, stdout=log, stderr=log, env=env, cwd=member.release, name=member.name,
+            dies_with_tests=True,
+        )  # fmt: skip
 
     monkeypatch.setattr(Member, "_spawn", spawn)
 
 
 SMOKE = Scenario(
     "smoke",
-    "kills and pauses, close together",
+    "kills, pauses and partitions, close together",
     LANES,
     gap_s=(0.2, 1.0),
     script=None if LONG else until_each_fault_has_ended,
@@ -73,28 +91,16 @@ async def judged(settings: Settings, scenario: Scenario, out: Path) -> History:
 
 
 @pytest.mark.cluster
-@pytest.mark.usefixtures("forked_masters")
-async def test_promises_hold_while_members_are_killed_and_paused(tmp_path: Path) -> None:
-    settings = Settings("kills-and-pauses", seed=11, duration_s=20, rest_ms=REST_MS)
+@pytest.mark.usefixtures("forked")
+async def test_promises_hold_while_members_are_killed_paused_and_cut_off(tmp_path: Path) -> None:
+    settings = Settings(
+        "kills-and-pauses", seed=11, duration_s=40, network="proxy", rest_ms=REST_MS
+    )
     history = await judged(settings, SMOKE, tmp_path)
-    assert len(spans(history)) >= 4
+    assert len(spans(history)) >= 6
+    assert history.meta["network_used"] == "proxy"
     assert sum(op.known for op in history.ops) > 100
     assert any(op.known for op in history.with_verb("submit"))
-
-
-@pytest.mark.cluster
-async def test_promises_hold_across_partitions_by_proxy(tmp_path: Path) -> None:
-    settings = Settings(
-        "partitions",
-        seed=12,
-        duration_s=10 if LONG else 6,
-        network="proxy",
-        workers=0,
-        rest_ms=REST_MS,
-    )
-    history = await judged(settings, SCENARIOS["partitions"], tmp_path)
-    assert spans(history)
-    assert history.meta["network_used"] == "proxy"
 
 
 # --- the proxy alone ----------------------------------------------------------------------------

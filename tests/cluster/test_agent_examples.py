@@ -19,6 +19,7 @@ import pytest
 from tests.cluster.cluster import Cluster, kill
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+REUSED = {"masters": 1, "workers": 1, "slots": 4}
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "examples/agents"
 CODER, RESEARCH = re.findall(r"```sh\npython (.+)\n```", (FOLDER / "README.md").read_text())
@@ -85,7 +86,7 @@ async def merged_source(folder: Path) -> str:
 
 
 async def kill_in_the_middle(cluster: Cluster, model: Model) -> None:
-    """The leader dies during three calls; the workers die when those are committed and children wait."""
+    """The leader dies during three calls; the worker dies when those are committed and children wait."""
 
     async def held() -> int:
         return len(model.held)
@@ -95,7 +96,7 @@ async def kill_in_the_middle(cluster: Cluster, model: Model) -> None:
 
     await cluster.wait_until(held, lambda count: count == 3, timeout_s=60)
     await cluster.client.pause(everything=True)
-    await cluster.kill_leader()
+    (await cluster.kill_leader()).start()
     model.go_on.set()
     await cluster.wait_until(pending, lambda count: count == 5, timeout_s=60)
     for worker in cluster.workers:
@@ -104,16 +105,16 @@ async def kill_in_the_middle(cluster: Cluster, model: Model) -> None:
 
 
 async def test_both_agents_outlive_leader_and_workers_and_repeat_no_call(
-    cluster: Cluster, model: Model, tmp_path: Path
+    reused: Cluster, model: Model, tmp_path: Path
 ) -> None:
-    client = cluster.client
+    client = reused.client
     await client.set_secret("MODEL_KEY", "sk-of-the-test")
     async with (
-        started(f"{CODER} --url {model.url} --secret MODEL_KEY", cluster, tmp_path) as coder,
-        started(f"{RESEARCH} --url {model.url}", cluster, tmp_path) as research,
+        started(f"{CODER} --url {model.url} --secret MODEL_KEY", reused, tmp_path) as coder,
+        started(f"{RESEARCH} --url {model.url}", reused, tmp_path) as research,
     ):
-        await kill_in_the_middle(cluster, model)
-        await cluster.wait_until(client.pending_gates, bool, timeout_s=90)
+        await kill_in_the_middle(reused, model)
+        await reused.wait_until(client.pending_gates, bool, timeout_s=90)
         assert "findall" not in await merged_source(tmp_path)
         coded, found = await said_by(coder, typed=b"y\n"), await said_by(research)
 
@@ -133,11 +134,11 @@ async def test_both_agents_outlive_leader_and_workers_and_repeat_no_call(
 
 
 async def test_a_no_merges_nothing_and_a_small_budget_still_gives_an_answer(
-    single: Cluster, tmp_path: Path
+    reused: Cluster, tmp_path: Path
 ) -> None:
     async with (
-        started(CODER, single, tmp_path) as coder,
-        started(f"{RESEARCH} --tokens 8300", single, tmp_path) as research,
+        started(CODER, reused, tmp_path) as coder,
+        started(f"{RESEARCH} --tokens 8300", reused, tmp_path) as research,
     ):
         assert "not merged: nobody approved" in await said_by(coder, typed=b"n\n")
         found = await said_by(research)

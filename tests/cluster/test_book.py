@@ -31,12 +31,11 @@ PAGES = ROOT / "docs/operate"
 LAPTOP = "laptop"
 TROUBLES = "Common problems"
 TITAN = """#!/bin/sh
-case $1 in install | doctor) exec "$0-adapted" "$@" ;; esac
+case $1 in install | doctor) export {script}="$0-adapted" ;; esac
 exec {forked} "$@"
 """
-ADAPTED = """#!{python}
+ADAPTED = """
 import sys, pathlib
-from titan.cli.main import main
 words = sys.argv[1:]
 if words[:1] == ["install"]:  # without root, and safe although it is loopback
     from titan.cli.servers import install
@@ -48,9 +47,8 @@ if words[:1] == ["doctor"]:  # on its own machine
     home, all = pathlib.Path.home(), processes.running
     processes.running = lambda: [one for one in all() if home in one.data.parents]
 sys.argv = ["titan", *words]
-sys.exit(main())
 """
-SYSTEMD = "#!{python}\nimport sys\nfrom tests.cluster import systemd\nsys.exit(systemd.main())\n"
+SYSTEMD = "#!{python} -S\nimport sys\nfrom tests.cluster import systemd\nsys.exit(systemd.main())\n"
 SUDO = '#!/bin/sh\nexec "$@"\n'
 
 
@@ -100,7 +98,7 @@ class Book:
             ("systemctl", SYSTEMD), ("journalctl", SYSTEMD),
         ):  # fmt: skip
             (self._tools / name).write_text(
-                text.format(python=sys.executable, forked=forks.program())
+                text.format(python=sys.executable, forked=forks.program(), script=forks.SCRIPT)
             )
             (self._tools / name).chmod(0o755)
 

@@ -16,12 +16,15 @@ from concurrent.futures import BrokenExecutor
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from tests.cluster import forks
+from tests.cluster.cluster import Member
 from titan.api import submission
 from titan.api.runs import SubmitRun
+from titan.cli import local
 from titan.errors import Conflict, ConnectionLost, TimedOut
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import AsyncClient, CallFailed, OpenRun, TitanClient, TitanJob, pipeline, task
@@ -34,6 +37,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 @pytest.fixture(scope="module")
 def shared() -> Iterator[SharedCluster]:
     shared = SharedCluster()
+    with mock.patch.object(local.Member, "start", Member.start), shared.isolated():
+        pass  # it has started, as forks
     yield shared
     shared.stop()
 

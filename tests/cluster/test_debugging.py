@@ -12,6 +12,7 @@ import termios
 import pytest
 import pytest_asyncio
 
+from tests.cluster import forks
 from tests.cluster.cluster import Cluster, running, titan
 from tests.exec.engines import needs_bubblewrap
 from titan.errors import Conflict
@@ -195,9 +196,9 @@ async def test_new_code_keeps_the_input_of_a_command(shared, tmp_path):
     project.mkdir()
     (tmp_path / "data").write_text("outside\n")
     (project / "s.sh").write_text("exit 1\n")
-    words = ("-m", "titan.cli.main", "run", "-d", "-i", "--in", "../data", "s.sh")
+    words = ("run", "-d", "-i", "--in", "../data", "s.sh")
     run = (
-        await local(sys.executable, *words, input="piped\n", cwd=project, env=env_of(shared))
+        await local(forks.program(), *words, input="piped\n", cwd=project, env=env_of(shared))
     ).strip()
     await shared.client.wait(run)
     assert await shared.client._local_changes(run, project) == []

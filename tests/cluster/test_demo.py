@@ -3,21 +3,44 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import shutil
 import sys
 from pathlib import Path
 
 import psutil
 import pytest
+import yaml
+
+from tests.sizes import LONG
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
 EXAMPLE = Path(__file__).parents[2] / "examples/wordcount"
 
 
-async def test_the_demo_passes_and_leaves_no_process(tmp_path: Path) -> None:
+def smaller(folder: Path) -> Path:
+    """A copy in which six mappers count one package: two still run when the leader dies."""
+    copy = Path(shutil.copytree(EXAMPLE, folder))
+    pipeline = yaml.safe_load((copy / "pipeline.yaml").read_text())
+    split, *mappers, reduce = pipeline["jobs"]
+    assert split["args"] == reduce["args"] == [str(len(mappers))]
+    assert reduce["depends_on"] == [one["id"] for one in mappers]
+    split["args"] = reduce["args"] = ["6"]
+    del mappers[6:], reduce["depends_on"][6:]
+    (copy / "pipeline.yaml").write_text(json.dumps({**pipeline, "jobs": [split, *mappers, reduce]}))
+    with (copy / "words.py").open("a") as file:
+        file.write('LIBRARY /= "email"\n')
+    return copy
+
+
+async def test_the_demo_passes_and_leaves_no_process(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    example = EXAMPLE if LONG else smaller(tmp_path_factory.mktemp("demo") / "wordcount")
     process = await asyncio.create_subprocess_exec(
         sys.executable,
-        str(EXAMPLE / "demo.py"),
+        str(example / "demo.py"),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         env={"PATH": "/usr/bin:/bin", "TMPDIR": str(tmp_path)},

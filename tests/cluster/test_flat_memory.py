@@ -2,12 +2,12 @@
 
 import asyncio
 import fcntl
-import gc
 import json
 import os
 import re
+import subprocess
+import sys
 import time
-import weakref
 from collections import Counter
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from pathlib import Path
@@ -17,7 +17,6 @@ import pytest
 
 from tests.cluster.cluster import Cluster, wait_until
 from titan.cli import local
-from titan.master import gc_tuning
 from titan.sdk import AsyncClient, TitanJob
 from titan.security.credentials import Credentials
 from titan.security.enrolling import enroll
@@ -167,9 +166,12 @@ async def test_with_tls(tmp_path, monkeypatch):
         await check_flat(census, visits(f"https://{master.http}", headers=headers))
 
 
-async def test_frozen_cycles_are_collected_once_the_pause_is_affordable(monkeypatch):
-    monkeypatch.setattr(gc_tuning, "FULL_EVERY_S", 0)
-    monkeypatch.setattr(gc_tuning, "FREEZE_EVERY_S", 0.01)
+FROZEN_CYCLE = """
+import asyncio, gc, weakref
+from titan.master import gc_tuning
+
+async def main():
+    gc_tuning.FULL_EVERY_S, gc_tuning.FREEZE_EVERY_S = 0, 0.01
     cycle, asked, may_pause = asyncio.Event(), asyncio.Queue(), iter((0, 0, 60))
     cycle.itself, left = cycle, weakref.ref(cycle)
 
@@ -188,3 +190,11 @@ async def test_frozen_cycles_are_collected_once_the_pause_is_affordable(monkeypa
     finally:
         task.cancel()
         await asyncio.wait([task])
+
+asyncio.run(main())
+"""
+
+
+def test_frozen_cycles_are_collected_once_the_pause_is_affordable():
+    """In a process of its own, since it collects and unfreezes everything."""
+    subprocess.run([sys.executable, "-c", FROZEN_CYCLE], check=True, timeout=60)

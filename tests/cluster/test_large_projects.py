@@ -49,7 +49,6 @@ async def test_edits_reach_current_and_released_workers(tmp_path):
         with tarfile.open(tmp_path / "tar") as archive:
             assert archive.extractfile("value").read() == b"six\n"
 
-        (tmp_path / "released").mkdir()
-        worker, env = cluster.workers[0], checkout(PREVIOUS, tmp_path / "released")
+        worker, env = cluster.workers[0], checkout(PREVIOUS)
         cluster.workers[0] = await replace(worker, worker.with_options(env=env))
         await run_with("ten")

@@ -55,7 +55,7 @@ async def all_gone(members: list[psutil.Process]) -> None:
     await wait_until(alive, lambda left: left == [], timeout_s=20)
 
 
-async def test_up_starts_a_cluster_and_sigterm_leaves_nothing(tmp_path: Path) -> None:
+async def test_up_keeps_its_data_and_leaves_no_process_however_it_ends(tmp_path: Path) -> None:
     env = tmp_path / ".env"
     env.write_text("# for jobs\nexport API_KEY='a b=c'\nREGION=eu\n")
     options = ("--masters", "1", "--workers", "1", "--env-file", str(env))
@@ -67,28 +67,22 @@ async def test_up_starts_a_cluster_and_sigterm_leaves_nothing(tmp_path: Path) ->
         path = write_pipeline(tmp_path / "p.yaml", jobs)
         code, _, err = await titan("run", str(path), "--masters", said["masters"][0]["address"])
         assert code == 0, err
+        masters = ("--masters", said["masters"][0]["address"])
+        assert (await titan("store", "set", "k", "v", *masters))[0] == 0
         process.send_signal(signal.SIGTERM)
         assert await asyncio.wait_for(process.wait(), 30) == 0
     await all_gone(members)
 
-
-async def test_members_do_not_outlive_a_killed_supervisor(tmp_path: Path) -> None:
-    async with up(tmp_path / "data", "--masters", "1", "--workers", "1") as (process, _):
+    async with up(tmp_path / "data", *options) as (process, again):
+        assert again["masters"] == said["masters"]
+        assert (await titan("store", "get", "k", *masters))[1] == "v\n"
         members = family(process.pid)
+        assert len(members) >= 2
         process.kill()
         assert await process.wait() == -signal.SIGKILL
     await all_gone(members)
 
-
-async def test_up_goes_on_with_the_data_it_left(tmp_path: Path) -> None:
-    data = tmp_path / "data"
-    async with up(data, "--masters", "1", "--workers", "0") as (_, first):
-        masters = first["masters"][0]["address"]
-        assert (await titan("store", "set", "k", "v", "--masters", masters))[0] == 0
-    async with up(data, "--masters", "1", "--workers", "0") as (_, second):
-        assert second["masters"] == first["masters"]
-        assert (await titan("store", "get", "k", "--masters", masters))[1] == "v\n"
-    code, _, err = await titan("up", "--masters", "3", "--data", str(data))
+    code, _, err = await titan("up", "--masters", "3", "--data", str(tmp_path / "data"))
     assert code == 2
     assert "a cluster of 1 master" in err
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster import forks
 from tests.cluster.cluster import Cluster, titan, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
@@ -42,7 +43,7 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(shared: Cluster, tmp_p
     assert (code, out) == (1, "")
     assert err.endswith("ValueError: x\n")
     assert (await shared.client.get_job("python3")).reason.endswith("ValueError: x")
-    mine = f"{sys.executable} -m titan run -i --"
+    mine = f"{forks.program()} run -i --"
     line = f"{mine} cat < .gitignore; echo x | {mine} cat"
     piped = await asyncio.create_subprocess_shell(line, cwd=here, env=os.environ | env, stdout=-1)
     assert (await piped.communicate())[0] == b"secret\nx\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import shutil
@@ -10,6 +11,7 @@ import signal
 import subprocess
 import sys
 import tarfile
+import tempfile
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Container, Iterable, Iterator
@@ -50,22 +52,38 @@ def frequent_digests(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
-    yield from forked(RELEASED, tmp_path_factory.mktemp("released"))
+def released() -> Iterator[dict[str, str]]:
+    yield from forked(RELEASED)
 
 
 @pytest.fixture
-def previous(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
-    yield from forked(PREVIOUS, tmp_path_factory.mktemp("previous"))
+def previous() -> Iterator[dict[str, str]]:
+    yield from forked(PREVIOUS)
 
 
 @pytest.fixture
-def latest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
-    yield from forked(LATEST, tmp_path_factory.mktemp("latest"))
+def latest() -> Iterator[dict[str, str]]:
+    yield from forked(LATEST)
 
 
-def checkout(commit: str, folder: Path) -> dict[str, str]:
-    """The environment in which `python -m titan…` is that commit."""
+def checkout(commit: str) -> dict[str, str]:
+    """The environment in which `python -m titan…` is that commit.
+
+    Its files stay in `build/`, since compiling a release takes longer than starting a cluster.
+    """
+    folder = REPOSITORY / "build/releases" / commit
+    if not folder.exists():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=folder.parent) as name:
+            (new := Path(name, "new")).mkdir()
+            extract(commit, new)
+            with contextlib.suppress(OSError):  # another test process was first
+                new.rename(folder)
+    assert (folder / "titan").is_dir()
+    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
+
+
+def extract(commit: str, folder: Path) -> None:
     archive = folder / "titan.tar"
     command = ["git", "archive", f"--output={archive}", commit, "titan"]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
@@ -78,12 +96,10 @@ def checkout(commit: str, folder: Path) -> dict[str, str]:
         packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since 3.11.4
         packed.extractall(folder)
     archive.unlink()
-    # Without bytecode, each process would compile the release anew.
-    return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
-def forked(commit: str, folder: Path) -> Iterator[dict[str, str]]:
-    env = checkout(commit, folder)
+def forked(commit: str) -> Iterator[dict[str, str]]:
+    env = checkout(commit)
     with forks.of_release(env):
         yield env
 
@@ -176,7 +192,7 @@ async def a_released_worker_tells_the_namespace(cluster: Cluster) -> None:
 async def test_a_cluster_goes_to_this_version_and_back_under_load(
     tmp_path: Path, released: dict[str, str]
 ) -> None:
-    cluster = Cluster(tmp_path / "c", masters=3, workers=2, slots=4)
+    cluster = Cluster(tmp_path / "c", masters=3, workers=2 if LONG else 1, slots=4)
     masters, workers, ledger = cluster.masters, cluster.workers, tmp_path / "ledger"
     ledger.touch()
     of_today = {member.name: member for member in (*masters, *workers)}

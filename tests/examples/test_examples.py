@@ -229,7 +229,7 @@ def small_repository(folder: Path) -> Path:
 
 
 def small_wordcount(folder: Path) -> Path:
-    """Two mappers count one package. `tests/cluster/test_demo.py` runs the example at full size."""
+    """Two mappers count one package. In `make fuzz`, the example runs at full size."""
     copy = shutil.copytree(EXAMPLES / "wordcount", folder / "examples/wordcount")
     pipeline = yaml.safe_load((copy / "pipeline.yaml").read_text())
     split, first, second, *_, reduce = pipeline["jobs"]

@@ -250,8 +250,7 @@ async def test_a_job_fails_on_a_corrupt_input(
 async def test_released_clients_and_workers_use_the_bucket_through_masters(
     cluster: Cluster, project: Path, tmp_path: Path
 ) -> None:
-    (tmp_path / "released").mkdir()
-    env = {**os.environ, **checkout(RELEASED, tmp_path / "released")}
+    env = {**os.environ, **checkout(RELEASED)}
     data = await publish(cluster.client, tmp_path / "file")
     for index in range(len(cluster.workers)):
         await cluster.kill_worker(index)
