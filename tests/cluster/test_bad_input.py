@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import contextlib
 import struct
 from pathlib import Path
 
@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.cluster import Cluster, Member, titan, wait_until
 from tests.cluster.pipelines import write_pipeline
 from titan.cli.local import quiet_ports
-from titan.limits import HELLO_TIMEOUT_S, MIB
+from titan.limits import BUNDLE_UNPACKED_BYTES_MAX, HELLO_TIMEOUT_S
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -58,14 +58,13 @@ async def test_a_missing_pipeline_file_is_a_users_mistake(shared: Cluster) -> No
     assert "nowhere.yaml" in await refused(shared, "deploy", "nowhere.yaml")
 
 
-async def test_a_bundle_of_300_mib_is_refused_and_names_the_large_file(
+async def test_a_bundle_over_the_limit_is_refused_and_names_the_large_file(
     shared: Cluster, tmp_path: Path
 ) -> None:
     project = tmp_path / "project"
     project.mkdir()
     with (project / "data.bin").open("wb") as data:
-        for _ in range(300):  # of chance, so that packing cannot make it small
-            data.write(os.urandom(MIB))
+        data.truncate(BUNDLE_UNPACKED_BYTES_MAX + 1)
     (project / "a.sh").write_text("true\n")
     (project / "pipeline.yaml").write_text("jobs: [{id: a, file: a.sh}]\n")
     assert "data.bin" in await refused(shared, "deploy", str(project / "pipeline.yaml"))
@@ -82,6 +81,8 @@ async def test_a_frame_that_lies_about_its_length_costs_only_its_connection(
     async with asyncio.timeout(HELLO_TIMEOUT_S + 5):
         await reader.read()
     writer.close()
+    with contextlib.suppress(ConnectionError):
+        await writer.wait_closed()
     await still_works(shared)
 
 
@@ -92,6 +93,8 @@ async def test_a_client_that_says_nothing_is_closed(shared: Cluster) -> None:
         await reader.read()
     assert reader.at_eof()
     writer.close()
+    with contextlib.suppress(ConnectionError):
+        await writer.wait_closed()
     await still_works(shared)
 
 

@@ -72,10 +72,14 @@ async def worker_with_a_clock(
         await task
 
 
-@pytest.mark.parametrize("offset_ns", [_HOURS_NS, -_HOURS_NS], ids=["ahead", "behind"])
 async def test_a_worker_whose_clock_is_hours_off_changes_no_result_and_no_timer(
-    single: Cluster, tmp_path: Path, offset_ns: int
+    single: Cluster, tmp_path: Path
 ) -> None:
+    for offset_ns in (_HOURS_NS, -_HOURS_NS):
+        await jobs_with_timers(single, tmp_path, offset_ns)
+
+
+async def jobs_with_timers(single: Cluster, tmp_path: Path, offset_ns: int) -> None:
     """Delays, back-offs and time-outs are of the masters and of clocks that only count."""
     jobs: list[dict[str, Any]] = [
         {"id": "plain", "command": "echo well"},
@@ -86,7 +90,9 @@ async def test_a_worker_whose_clock_is_hours_off_changes_no_result_and_no_timer(
     for job in jobs:
         job["requirement"] = "SKEWED"
     path = write_pipeline(tmp_path / "skewed.yaml", jobs)
-    async with worker_with_a_clock(single, tmp_path / "w", lambda: time.time_ns() + offset_ns):
+    async with worker_with_a_clock(
+        single, tmp_path / f"w{offset_ns}", lambda: time.time_ns() + offset_ns
+    ):
         started = time.monotonic()
         run = str(await single.client.submit_yaml(path))
         await single.wait_over(run, timeout_s=30)

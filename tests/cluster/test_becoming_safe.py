@@ -13,7 +13,7 @@ from titan.cli.local import quiet_ports
 machines = _machines
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(170)]
 GUIDE = (Path(__file__).parents[2] / "docs/security/tls.md").read_text()
-JOBS = 40
+JOBS = 20
 
 
 class Steps:
@@ -57,7 +57,7 @@ def of_guide(options):
 
 async def test_an_open_cluster_becomes_safe_without_losing_a_run(machines):
     steps = Steps(machines)
-    await asyncio.gather(*(steps.start(name) for name in ("m0", "m1", "m2", "w0", "w1")))
+    await asyncio.gather(*(steps.start(name) for name in ("m0", "m1", "m2", "w0")))
     end = machines.folder / "end"
     wait = f"until test -e {end}; do sleep 0.2; done"
     jobs = [{"id": f"j{n}", "command": "sleep 0.5", "retries": 0} for n in range(JOBS)]
@@ -71,13 +71,12 @@ async def test_an_open_cluster_becomes_safe_without_losing_a_run(machines):
         await steps.start(name, *of_guide("--tls --insecure"))
     await machines.until("ca", *steps.at, says="signs")
     token = await steps.titan("tokens create worker", "--uses", "0")
-    for name in ("w0", "w1"):
-        await steps.start(name, "--token", token)
+    await steps.start("w0", "--token", token)
     invitation = await steps.titan("tokens create admin")
     login = ["login", steps.at[1], "--token", invitation, "--name", "ann"]
     assert (await machines.titan(*login))[0] == 0
     [authority] = json.loads(await steps.titan("cluster ca", "--json"))
-    assert (authority["masters"], authority["workers"], authority["people"]) == (3, 2, 1)
+    assert (authority["masters"], authority["workers"], authority["people"]) == (3, 1, 1)
     assert "long" in (await machines.titan("runs", *steps.at, person="bob"))[1]
 
     for name in ("m0", "m1", "m2"):

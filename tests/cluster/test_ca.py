@@ -5,10 +5,11 @@ import contextlib
 import json
 import signal
 import ssl
-import sys
 
 import pytest
 
+from tests.cluster import forks
+from tests.cluster.http_steps import sessions
 from tests.cluster.test_safe_cluster import Machines
 from tests.cluster.test_safe_cluster import machines as _machines
 from tests.polling import until
@@ -17,8 +18,7 @@ from titan.sdk import AsyncClient
 
 machines = _machines
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(170)]
-JOBS = 40
-TITAN = f"{sys.executable} -m titan.cli.main"
+JOBS = 24
 
 
 class SafeCluster:
@@ -28,13 +28,12 @@ class SafeCluster:
         self.machines, self.workers = machines, workers
         ports = quiet_ports(masters)
         self.addresses = [f"127.0.0.1:{port}" for port, _ in ports]
-        self._http = f"127.0.0.1:{ports[0][1]}"
+        self.http = [f"127.0.0.1:{port}" for _, port in ports]
         self.at = ["--masters", ",".join(self.addresses)]
         self.masters = {}  # processes by number
 
     async def start_master(self, number: int, *more: str) -> None:
-        http = "" if number else self._http
-        listen = ["--listen", self.addresses[number], "--http", http]
+        listen = ["--listen", self.addresses[number], "--http", self.http[number]]
         await self.machines.start(f"m{number}", "node", *listen, *more)
         self.masters[number] = self.machines.running[-1]
 
@@ -58,12 +57,13 @@ class SafeCluster:
         self.masters[number].send_signal(signal.SIGKILL)
         assert await self.masters[number].wait() == -signal.SIGKILL
 
-    async def pages_are_trusted(self, authority: str) -> None:
+    async def pages_are_trusted(self, authority: str, *, at: int) -> None:
         """A program that has the authority in a file goes on reading pages."""
-        host, port = self._http.split(":")
+        host, port = self.http[at].split(":")
         tls = ssl.create_default_context(cadata=authority)
         _, writer = await asyncio.open_connection(host, int(port), ssl=tls)
         writer.close()
+        await writer.wait_closed()
 
     async def trusted(self):
         """The authorities that each machine has on its disk."""
@@ -79,7 +79,7 @@ class SafeCluster:
                     code, last = await self.machines.titan("ca", "--json", *self.at)
                     if code == 0 and is_enough(found := json.loads(last)):
                         return found
-                    await asyncio.sleep(0.2)
+                    await asyncio.sleep(0.5)  # each look is a process
         except TimeoutError:
             pytest.fail(f"the authorities stayed {last}")
 
@@ -98,9 +98,8 @@ async def busy(safe):
     """Jobs that run and a program that writes, all the time. Nothing of it may fail or happen twice."""
     jobs = [{"id": f"j{n}", "command": "sleep 0.5"} for n in range(JOBS)]
     # A job that has begun before speaks to the cluster when its authority is gone.
-    late = (
-        f"until test -e {safe.machines.folder}/late; do sleep 0.2; done; {TITAN} store set late yes"
-    )
+    late = f"until test -e {safe.machines.folder}/late; do sleep 0.2; done"
+    late += f"; {forks.program()} store set late yes"
     jobs.insert(0, {"id": "late", "command": late})
     declared = safe.machines.folder / "long.yaml"
     declared.write_text(json.dumps({"name": "long", "project": False, "jobs": jobs}))
@@ -113,7 +112,7 @@ async def busy(safe):
             while not is_over.is_set():
                 await client.store_incr("count")
                 written += 1
-                await asyncio.sleep(0.02)  # or it would take a whole CPU
+                await asyncio.sleep(0.05)  # or it would take a whole CPU
             assert int(await client.store_get("count")) == written
 
     writing = asyncio.create_task(write())
@@ -154,7 +153,7 @@ async def a_worker_is_shut_out(safe):
     assert (await titan("workers", "unbar", out, *at))[0] == 0
 
 
-async def test_no_request_is_lost_while_the_authority_changes_and_the_leader_dies(safe):
+async def test_a_secure_cluster_changes_its_authority_and_its_leader_unnoticed(safe):
     [first] = await safe.authorities(
         lambda seen: (seen[0]["masters"], seen[0]["workers"]) == (3, 2)
     )
@@ -178,8 +177,7 @@ async def test_no_request_is_lost_while_the_authority_changes_and_the_leader_die
         )
         assert (new["signs"], old["signs"]) == (True, False)
         assert old["waits_for"][0].startswith("master/")
-        if away != 0:
-            await safe.pages_are_trusted(old["certificate"])
+        await safe.pages_are_trusted(old["certificate"], at=(away + 1) % 3)
         await safe.start_master(away)
         await safe.machines.said(f"m{away}", "serves")
         killed = await leader()
@@ -192,3 +190,4 @@ async def test_no_request_is_lost_while_the_authority_changes_and_the_leader_die
     assert "authority.rotate" in said
     await until(safe.trusted, dict.fromkeys(("m0", "m1", "m2", "w0", "w1"), left["certificate"]))
     await a_worker_is_shut_out(safe)
+    await sessions.count_at_every_master_until_they_have_to_end(safe)

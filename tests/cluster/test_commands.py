@@ -34,18 +34,6 @@ async def finished_run(cluster: Cluster, folder: Path, jobs: list[dict[str, Any]
     return run
 
 
-async def test_cluster_status_has_the_published_shape(cluster: Cluster) -> None:
-    status = await as_json(cluster, "cluster", "status")
-    assert set(status) >= {"cluster_id", "masters", "workers"}
-    assert sorted(m["role"] for m in status["masters"]) == ["follower", "follower", "leader"]
-    assert {m["address"] for m in status["masters"]} == set(cluster.addresses)
-    for master in status["masters"]:
-        assert set(master) >= {"id", "address", "http", "role", "member", "term", "applied_index"}
-    for worker in status["workers"]:
-        assert set(worker) >= {"id", "state", "capabilities", "slots", "running"}
-        assert (worker["state"], worker["slots"]) == ("online", 4)
-
-
 async def test_what_is_kept_is_shown_and_changed_for_the_whole_cluster(single: Cluster) -> None:
     before = await as_json(single, "cluster", "retention")
     assert before["runs_max"] == 10_000
@@ -56,15 +44,6 @@ async def test_what_is_kept_is_shown_and_changed_for_the_whole_cluster(single: C
     refused = await call(single, "cluster", "retention", "--files-for", "1", code=2)
     assert "--files-for" in refused
     await as_json(single, "cluster", "retention", "--runs", "10000", "--for", "2592000")
-
-
-async def test_a_dead_master_is_shown_as_down(cluster: Cluster) -> None:
-    dead = await cluster.kill_leader()
-    await cluster.leader()
-    status = await as_json(cluster, "cluster", "status")
-    roles = {m["address"]: m["role"] for m in status["masters"]}
-    assert roles[dead.address] == "down"
-    assert sorted(roles.values()) == ["down", "follower", "leader"]
 
 
 async def test_runs_and_jobs_have_the_published_shapes(shared: Cluster, tmp_path: Path) -> None:

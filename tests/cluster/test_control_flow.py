@@ -1,8 +1,7 @@
-"""Conditions and foreach on real clusters: the page about them, and a fan-out through a failover."""
+"""Conditions and foreach on real clusters: the page about them, and large outputs and lists."""
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
@@ -42,44 +41,6 @@ async def test_the_examples_of_the_page_do_what_it_says(shared: Cluster, tmp_pat
     run = str(await shared.client.submit_dag("squares", names["jobs"]))  # type: ignore[arg-type]
     assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
     assert await shared.client.get_output("square", run) == [1, 4, 9]
-
-
-async def test_a_fan_out_and_its_join_outlive_the_leader(cluster: Cluster, tmp_path: Path) -> None:
-    starts = tmp_path / "starts"
-    starts.mkdir()
-    jobs = [
-        {"id": "split", "command": "echo '{\"items\": [0, 1, 2, 3, 4, 5, 6, 7]}' > $TITAN_OUTPUT"},
-        {
-            "id": "each",
-            "depends_on": "split",
-            "foreach": "outputs.split.items",
-            "when": "item != 5",
-            "command": f"echo x >> {starts}/$TITAN_ITEM_INDEX; sleep 0.6; "
-            "echo $((TITAN_ITEM * 10)) > $TITAN_OUTPUT",
-        },
-        {"id": "yes", "depends_on": "each", "when": "outputs.each[7] == 70", "command": "true"},
-        {"id": "no", "depends_on": "each", "when": "outputs.each[7] != 70", "command": "true"},
-        {"id": "end", "depends_on": ["yes", "no"], "trigger": "none_failed", "command": "true"},
-    ]
-    path = tmp_path / "fan.yaml"
-    path.write_text(json.dumps({"project": False, "jobs": jobs}))
-    run = str(await cluster.client.submit_yaml(path))
-    await cluster.wait_until(
-        lambda: states(cluster, run),
-        lambda found: found.get("each.0") in ("RUNNING", "COMPLETED"),
-        timeout_s=10,
-    )
-    assert (await states(cluster, run))["each"] == "PENDING"
-    await cluster.kill_leader()
-    assert (await cluster.wait_over(run, timeout_s=40)).state == "COMPLETED"
-    found = await states(cluster, run)
-    assert (found["yes"], found["no"], found["end"]) == ("COMPLETED", "SKIPPED", "COMPLETED")
-    assert found["each.5"] == "SKIPPED"
-    expected = [0, 10, 20, 30, 40, None, 60, 70]
-    assert await cluster.client.get_output("each", run) == expected
-    assert {file.name: file.read_text() for file in starts.iterdir()} == {
-        str(n): "x\n" for n in range(8) if n != 5
-    }
 
 
 async def test_a_large_output_is_a_blob_that_is_fetched(shared: Cluster) -> None:

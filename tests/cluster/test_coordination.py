@@ -1,4 +1,4 @@
-"""Watches, locks and signals on a real cluster, through the death of the leader, and their commands."""
+"""The commands for watches, locks and signals, on a real cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import pytest
 from tests.cluster import forks
 from tests.cluster.cluster import Cluster, titan
 from titan.sdk import AsyncClient, TitanJob
-from titan.sdk.transport.key_watch import KeyChange
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 TASK = """
@@ -26,74 +25,10 @@ with me.commit() as c:
 """
 
 
-async def write(client: AsyncClient, written: list[str], stop: asyncio.Event) -> None:
-    """Values of one key, as they were acknowledged, one after the other."""
-    while not stop.is_set():
-        value = str(len(written))
-        await client.store_put("w/n", value)
-        written.append(value)
-    await client.store_put("w/end", "")
-
-
-async def collect(client: AsyncClient) -> list[KeyChange]:
-    seen = []
-    async for change in client.watch("w/"):
-        if change.key == "w/end":
-            break
-        seen.append(change)
-    return seen
-
-
-async def test_a_watch_and_a_queue_for_a_lock_outlive_the_leader(cluster: Cluster) -> None:
-    clients = [AsyncClient(cluster.addresses) for _ in range(4)]
-    writer, watcher, holder, waiter = clients
-    try:
-        await writer.store_put("w/n", "first")
-        stop = asyncio.Event()
-        watching = asyncio.create_task(collect(watcher))
-        held, wanted = holder.lock("l", ttl_s=60), waiter.lock("l", ttl_s=60)
-        assert await held.acquire()
-        turn = asyncio.create_task(wanted.acquire())
-        signal = asyncio.create_task(watcher.wait_for("flag", "up", timeout=60))
-
-        async def waiting() -> int:
-            return (await cluster.client.list_locks())[0].waiting
-
-        await cluster.wait_until(waiting, lambda count: count == 1, timeout_s=10)
-        written: list[str] = []
-        writing = asyncio.create_task(write(writer, written, stop))
-
-        async def progress() -> int:
-            return len(written)
-
-        for kills in range(1, 3):
-            await cluster.wait_until(progress, lambda n, k=kills: n >= 100 * k, timeout_s=30)  # type: ignore[misc]
-            dead = await cluster.leader()
-            await cluster.kill_leader()
-            await cluster.leader(unlike=dead.address)
-            dead.start()
-        stop.set()
-        await writing
-        token = held.token
-        assert await held.release()
-        assert await asyncio.wait_for(turn, 20)
-        assert wanted.token > token
-        await holder.store_put("flag", "up")
-        assert await signal == "up"
-        seen = await asyncio.wait_for(watching, 20)
-        values = [change.item.value for change in seen if change.item is not None]
-        assert values == ["first", *written]
-        indices = [change.index for change in seen]
-        assert indices == sorted(set(indices))
-        assert len(written) > 200
-    finally:
-        await asyncio.gather(*[client.close() for client in clients])
-
-
 async def test_a_task_is_told_by_the_command_line_and_what_it_does_is_shown(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client, masters = single.client, ",".join(single.addresses)
+    client, masters = shared.client, ",".join(shared.addresses)
     script = tmp_path / "task.py"
     script.write_text(TASK)
     run = await client.submit_dag("n", [TitanJob("a", script)])
@@ -107,7 +42,7 @@ async def test_a_task_is_told_by_the_command_line_and_what_it_does_is_shown(
     async def progress() -> float | None:
         return (await client.get_job("a", run)).progress
 
-    await single.wait_until(progress, lambda seen: seen == 0.5, timeout_s=20)
+    await shared.wait_until(progress, lambda seen: seen == 0.5, timeout_s=20)
     assert "50% half way" in await call("jobs", run.id)
     assert json.loads(await call("jobs", run.id, "--json"))[0]["note"] == "half way"
     assert "is not JSON" in await call("signal", f"{run.id}/a", "go", "{", code=2)

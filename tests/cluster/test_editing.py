@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from tests.cluster.cluster import Cluster
-from tests.cluster.test_http_declarations import Page
+from tests.cluster.http_steps.declarations import Page
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -22,9 +21,9 @@ LOOSE = "project: false\njobs: [{id: a, file: ../etl/load.sh}, {id: b, command: 
 
 
 async def test_an_edit_keeps_everything_that_it_does_not_change(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client, folder = single.client, tmp_path / "etl"
+    client, folder = shared.client, tmp_path / "etl"
     folder.mkdir()
     (folder / "etl.yaml").write_text(YAML)
     (folder / "load.sh").write_text("echo old")
@@ -34,8 +33,8 @@ async def test_an_edit_keeps_everything_that_it_does_not_change(
     (folder / "unwanted").touch()
     await client.save_dag("etl", folder / "etl.yaml", labels={"team": "data"})
     run = await client.submit_yaml(folder / "etl.yaml", parameters={"env": "prod"})
-    async with aiohttp.ClientSession() as session:
-        page = Page(single, session)
+    async with shared.session() as session:
+        page = Page(shared, session)
         source = await page.done("GET", f"runs/{run}/source")
         assert (source["yaml"], source["left_out"]) == (YAML, ["large.bin"])
         untouched = {"yaml": YAML, "base": source["base"]}
@@ -68,7 +67,7 @@ async def test_an_edit_keeps_everything_that_it_does_not_change(
         later = {**edit, "yaml": edit["yaml"] + "# More.\n", "base_version": 2}
         assert "not in effect" in (await page.done("PUT", "pipelines/etl", later))["notes"][0]
         assert (await client.get_schedule("etl")).spec.cron == "5 0 29 2 *"
-        await _files_outside_the_folder(page, single, tmp_path / "loose")
+        await _files_outside_the_folder(page, shared, tmp_path / "loose")
 
 
 async def _files_outside_the_folder(page: Page, cluster: Cluster, folder: Path) -> None:

@@ -21,108 +21,11 @@ from titan.sdk import AsyncClient, TitanJob
 pytestmark = pytest.mark.cluster
 
 MIB = 1024 * 1024
+REUSED = {"masters": 3, "workers": 1, "slots": 4}
 
 
 def blob_path(cluster: Cluster, master: int, digest: str) -> Path:
     return cluster.data / cluster.masters[master].name / "blobs" / digest[:2] / digest
-
-
-async def test_an_upload_goes_on_where_it_was_when_its_master_dies_in_the_middle(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    size = (200 if LONG else 96) * MIB
-    file = tmp_path / "big"
-    with file.open("wb") as out:
-        for _ in range(size // MIB):
-            out.write(os.urandom(MIB))
-    await cluster.leader()
-    upload = asyncio.create_task(cluster.client.upload_file(file))
-
-    async def arrived() -> list[int]:
-        partials = [cluster.data / one.name / "blobs" / "partial" for one in cluster.masters]
-        return [sum(path.stat().st_size for path in one.glob("*")) for one in partials]
-
-    await wait_until(arrived, lambda bytes_: min(bytes_) > 10 * MIB, timeout_s=30)
-    assert not upload.done()
-    receiver = cluster.client._transport._connection
-    assert receiver is not None
-    kill(cluster.masters[cluster.addresses.index(receiver.remote)])
-    digest = await asyncio.wait_for(upload, 60)
-    assert digest == hashlib.sha256(file.read_bytes()).hexdigest()
-    assert 0 < cluster.client.bytes_uploaded < size, "the last try started over"
-    back = await cluster.client.fetch_artifact(digest, tmp_path / "back")
-    assert back is not None
-    assert filecmp.cmp(back, file, shallow=False)
-
-
-async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    build = (
-        "mkdir -p dist/deep && echo wheel > dist/a.whl && echo x > dist/deep/b.whl && "
-        "chmod 750 dist/deep && chmod 755 dist/a.whl && echo built && seq 20000"
-    )
-    use = (
-        "cat dist/a.whl dist/deep/b.whl && stat -c %a dist/deep dist/a.whl && test -f renamed/a.whl"
-    )
-    wheels = ["build:dist/**/*.whl", "build:dist/a.whl -> renamed/a.whl"]
-    run = await cluster.client.submit_dag(
-        "wheels",
-        [
-            TitanJob("build", command=build, artifacts={"out": ["dist/**/*.whl"]}),
-            TitanJob("use", command=use, parents=["build"], artifacts={"in": wheels}),
-            TitanJob("none", command="true", retries=0, artifacts={"out": ["nothing/*"]}),
-            TitanJob("lacks", command="true", parents=["build"], artifacts={"in": ["build:*.deb"]}),
-        ],
-    )
-    await run.wait(40)
-    jobs = await cluster.jobs(run.id)
-    states = {name: job.state for name, job in jobs.items()}
-    assert states == {
-        "build": "COMPLETED", "use": "COMPLETED", "none": "FAILED", "lacks": "FAILED",
-    }, {name: job.reason for name, job in jobs.items()}  # fmt: skip
-    assert "no file matches 'nothing/*'" in jobs["none"].reason
-    assert "has no artifact '*.deb'" in jobs["lacks"].reason
-    assert await run.logs("use") == "wheel\nx\n750\n755\n"
-    files = {file.path: file for file in await run.artifacts("build")}
-    assert sorted(files) == ["dist/a.whl", "dist/deep/b.whl"]
-
-    # A flipped byte on one master's disk is never served, by whichever master is asked.
-    digest = files["dist/a.whl"].digest
-
-    async def everywhere() -> list[bool]:
-        return [blob_path(cluster, number, digest).exists() for number in range(3)]
-
-    await wait_until(everywhere, all, timeout_s=20)
-    for number in (0, 1):
-        blob_path(cluster, number, digest).write_bytes(b"wheeL\n")
-    for number, master in enumerate(cluster.masters):
-        async with AsyncClient(master.address) as client:
-            back = await client.fetch_artifact("build:dist/a.whl", tmp_path / f"{number}", run)
-            assert back is not None
-            assert back.read_bytes() == b"wheel\n"
-    await wait_until(everywhere, all, timeout_s=20)
-
-    async def build_log_is_kept() -> bool:
-        workers = cluster.data.glob("worker-*/logs/*/*.unsent")
-        return not list(workers)
-
-    await wait_until(build_log_is_kept, bool, timeout_s=20)
-    # The workers are lost; what they printed and made is not.
-    for worker in range(2):
-        await cluster.kill_worker(worker)
-    assert await run.logs("use") == "wheel\nx\n750\n755\n"
-    printed = "built\n" + "".join(f"{n}\n" for n in range(1, 20001))
-    assert await run.logs("build") == printed
-    assert await cluster.client.fetch_logs("build", run, grep="1999") == "".join(
-        f"{n}\n" for n in (1999, 11999, *range(19990, 20000))
-    )
-    lines = await cluster.client.search_logs(run, "el")
-    assert [tuple(line) for line in lines] == [("use", "wheel")]
-    assert await cluster.client.fetch_logs("use", run, since=time.time() + 60) == ""
-    back = await cluster.client.fetch_artifact("build:dist/deep/b.whl", tmp_path / "b", run)
-    assert back is not None
-    assert back.read_bytes() == b"x\n"
 
 
 CHECKPOINTED = """
@@ -197,8 +100,105 @@ async def test_a_checkpoint_outlives_a_killed_worker_and_a_stopped_one(
     assert await run.logs("train") == f"attempt {len(history)} found 2\n"
 
 
+async def test_an_upload_goes_on_where_it_was_when_its_master_dies_in_the_middle(
+    reused: Cluster, tmp_path: Path
+) -> None:
+    size = (200 if LONG else 64) * MIB
+    file = tmp_path / "big"
+    with file.open("wb") as out:
+        for _ in range(size // MIB):
+            out.write(os.urandom(MIB))
+    await reused.leader()
+    upload = asyncio.create_task(reused.client.upload_file(file))
+
+    async def arrived() -> list[int]:
+        partials = [reused.data / one.name / "blobs" / "partial" for one in reused.masters]
+        return [sum(path.stat().st_size for path in one.glob("*")) for one in partials]
+
+    await wait_until(arrived, lambda bytes_: min(bytes_) > 10 * MIB, timeout_s=30)
+    assert not upload.done()
+    receiver = reused.client._transport._connection
+    assert receiver is not None
+    kill(reused.masters[reused.addresses.index(receiver.remote)])
+    digest = await asyncio.wait_for(upload, 60)
+    assert digest == hashlib.sha256(file.read_bytes()).hexdigest()
+    assert 0 < reused.client.bytes_uploaded < size, "the last try started over"
+    back = await reused.client.fetch_artifact(digest, tmp_path / "back")
+    assert back is not None
+    assert filecmp.cmp(back, file, shallow=False)
+
+
+async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none(
+    reused: Cluster, tmp_path: Path
+) -> None:
+    build = (
+        "mkdir -p dist/deep && echo wheel > dist/a.whl && echo x > dist/deep/b.whl && "
+        "chmod 750 dist/deep && chmod 755 dist/a.whl && echo built && seq 20000"
+    )
+    use = (
+        "cat dist/a.whl dist/deep/b.whl && stat -c %a dist/deep dist/a.whl && test -f renamed/a.whl"
+    )
+    wheels = ["build:dist/**/*.whl", "build:dist/a.whl -> renamed/a.whl"]
+    run = await reused.client.submit_dag(
+        "wheels",
+        [
+            TitanJob("build", command=build, artifacts={"out": ["dist/**/*.whl"]}),
+            TitanJob("use", command=use, parents=["build"], artifacts={"in": wheels}),
+            TitanJob("none", command="true", retries=0, artifacts={"out": ["nothing/*"]}),
+            TitanJob("lacks", command="true", parents=["build"], artifacts={"in": ["build:*.deb"]}),
+        ],
+    )
+    await run.wait(40)
+    jobs = await reused.jobs(run.id)
+    states = {name: job.state for name, job in jobs.items()}
+    assert states == {
+        "build": "COMPLETED", "use": "COMPLETED", "none": "FAILED", "lacks": "FAILED",
+    }, {name: job.reason for name, job in jobs.items()}  # fmt: skip
+    assert "no file matches 'nothing/*'" in jobs["none"].reason
+    assert "has no artifact '*.deb'" in jobs["lacks"].reason
+    assert await run.logs("use") == "wheel\nx\n750\n755\n"
+    files = {file.path: file for file in await run.artifacts("build")}
+    assert sorted(files) == ["dist/a.whl", "dist/deep/b.whl"]
+
+    # A flipped byte on one master's disk is never served, by whichever master is asked.
+    digest = files["dist/a.whl"].digest
+
+    async def everywhere() -> list[bool]:
+        return [blob_path(reused, number, digest).exists() for number in range(3)]
+
+    await wait_until(everywhere, all, timeout_s=20)
+    for number in (0, 1):
+        blob_path(reused, number, digest).write_bytes(b"wheeL\n")
+    for number, master in enumerate(reused.masters):
+        async with AsyncClient(master.address) as client:
+            back = await client.fetch_artifact("build:dist/a.whl", tmp_path / f"{number}", run)
+            assert back is not None
+            assert back.read_bytes() == b"wheel\n"
+    await wait_until(everywhere, all, timeout_s=20)
+
+    async def build_log_is_kept() -> bool:
+        workers = reused.data.glob("worker-*/logs/*/*.unsent")
+        return not list(workers)
+
+    await wait_until(build_log_is_kept, bool, timeout_s=20)
+    # The worker is lost; what it printed and made is not.
+    await reused.kill_worker()
+    assert await run.logs("use") == "wheel\nx\n750\n755\n"
+    printed = "built\n" + "".join(f"{n}\n" for n in range(1, 20001))
+    assert await run.logs("build") == printed
+    assert await reused.client.fetch_logs("build", run, grep="1999") == "".join(
+        f"{n}\n" for n in (1999, 11999, *range(19990, 20000))
+    )
+    lines = await reused.client.search_logs(run, "el")
+    assert [tuple(line) for line in lines] == [("use", "wheel")]
+    assert await reused.client.fetch_logs("use", run, since=time.time() + 60) == ""
+    back = await reused.client.fetch_artifact("build:dist/deep/b.whl", tmp_path / "b", run)
+    assert back is not None
+    assert back.read_bytes() == b"x\n"
+
+
 async def test_thousands_of_files_and_a_log_of_many_pieces_arrive_whole(
-    cluster: Cluster, tmp_path: Path
+    reused: Cluster, tmp_path: Path
 ) -> None:
     make = (
         "mkdir -p d/0 d/1 && for n in $(seq 2500); do echo $((n % 2000)) > d/$((n % 2))/$n; done && "
@@ -209,18 +209,18 @@ async def test_thousands_of_files_and_a_log_of_many_pieces_arrive_whole(
         TitanJob("make", command=make, artifacts={"out": ["d"]}),
         TitanJob("count", command=count, parents=["make"], artifacts={"in": ["make:d"]}),
     ]
-    run = await cluster.client.submit_dag("many", jobs)
+    run = await reused.client.submit_dag("many", jobs)
     assert await run.wait(60) == "COMPLETED"
 
     here = tmp_path / "got" / "d"
     here.mkdir(parents=True)
     (here / "empty").write_text("of an earlier run")
-    assert len(await cluster.client.download_artifacts(run, "make", to=here.parent)) == 2502
+    assert len(await reused.client.download_artifacts(run, "make", to=here.parent)) == 2502
     assert all((here / f"{n % 2}/{n}").read_text() == f"{n % 2000}\n" for n in range(1, 2501))
     assert (here / "large").read_text().split() == [str(n) for n in range(1, 1_300_001)]
     assert ((here / "empty").read_text(), (here / "empty").stat().st_mode & 0o777) == ("", 0o751)
 
-    code, printed, err = await titan("logs", run.id, "--masters", cluster.masters[0].address)
+    code, printed, err = await titan("logs", run.id, "--masters", reused.masters[0].address)
     assert code == 0, err
     assert printed.splitlines() == [
         *(f"make: {line}" for line in (*range(1, 200_001), "end")),

@@ -1,4 +1,4 @@
-"""Functions on real clusters: a leader that dies among many calls, children, the example."""
+"""Functions on real clusters: calls of every kind, environments, scripts, the example."""
 
 from __future__ import annotations
 
@@ -6,22 +6,19 @@ import asyncio
 import os
 import re
 import sys
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.cluster.cluster import Cluster, running
+from tests.cluster.cluster import Cluster
 from tests.exec.wheels import make_wheel, offline
-from tests.sizes import LONG
 from titan.sdk import TitanClient, pipeline
 from titan.sdk.calls import CallFailed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
 ROOT = Path(__file__).parents[2]
-CALLS = 2000 if LONG else 600
 
 
 @pytest.fixture
@@ -32,41 +29,6 @@ def many(monkeypatch: pytest.MonkeyPatch) -> Any:
 
     yield many
     sys.modules.pop("many", None)
-
-
-@pytest.fixture
-async def narrow(tmp_path: Path) -> AsyncIterator[Cluster]:
-    """Each slot costs the start of a function process."""
-    made = Cluster(tmp_path / "cluster", masters=3, workers=2, slots=4 if LONG else 1)
-    async with running(made, has_failed=lambda: True) as ready:
-        yield ready
-
-
-async def test_many_calls_outlive_their_leader_and_each_counts_once(
-    narrow: Cluster, many: Any
-) -> None:
-    with pipeline("many") as p:
-        squares = [many.square(x) for x in range(CALLS)]
-        sums = [many.total(squares[at : at + 100]) for at in range(0, CALLS, 100)]
-        whole = many.total(sums)
-        for _ in range(50):
-            many.count("counted")
-    run = await narrow.client.submit_pipeline(p)
-
-    async def ended() -> int:
-        return (await narrow.run_view(run.id)).jobs.get("COMPLETED", 0)
-
-    before = await narrow.wait_until(ended, lambda found: found > CALLS // 20, timeout_s=60)
-    await narrow.kill_leader()
-    assert before < len(p.nodes), "the leader died after the end"
-    assert await run.result(whole, timeout=120) == sum(x * x for x in range(CALLS))
-    assert await run.wait(60) == "COMPLETED"
-    found = await run.results(timeout=60)
-    assert [found[node.id] for node in squares] == [x * x for x in range(CALLS)]
-    assert await narrow.client.store_get("counted") == "50"
-    jobs = await narrow.jobs(run.id)
-    ends = [sum(record.exit_code == 0 for record in job.history) for job in jobs.values()]
-    assert set(ends) == {1}
 
 
 async def test_calls_of_every_kind_on_one_cluster(shared: Cluster, many: Any) -> None:

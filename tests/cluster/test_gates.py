@@ -1,4 +1,4 @@
-"""Gates on real clusters: many people at once, a leader that dies, scripts and commands."""
+"""Gates on real clusters: scripts, forms, commands and the example."""
 
 from __future__ import annotations
 
@@ -16,13 +16,10 @@ import pytest
 
 from tests.cluster import forks
 from tests.cluster.cluster import Cluster, titan
-from titan.errors import Conflict
-from titan.sdk import AsyncClient, TitanJob
-from titan.sdk.gates import Decided
+from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
-DECIDERS = 100
 ROOT = Path(__file__).parents[2]
 
 
@@ -40,113 +37,31 @@ async def until_waiting(cluster: Cluster, run: str, gate: str) -> None:
     await cluster.wait_until(look, lambda state: state == "WAITING", timeout_s=20)
 
 
-async def test_a_hundred_deciders_and_a_leader_that_dies_give_one_outcome(
-    cluster: Cluster,
-) -> None:
+async def test_the_gate_after_a_job_is_decided_by_the_name_of_the_job(shared: Cluster) -> None:
     jobs = [
-        TitanJob("ok", job_type="gate"),
-        TitanJob("yes", command="true", parents=["ok"]),
-        TitanJob("no", command="true", parents=["ok"], trigger="any_failed"),
+        TitanJob("build", command="true", hitl_message="Deploy it?", max_wait_seconds=3600),
+        TitanJob("deploy", command="true", parents=["build"]),
     ]
-    run = await cluster.client.submit_dag("vote", jobs)
-    await until_waiting(cluster, run.id, "ok")
-    clients = [AsyncClient([cluster.addresses[n % 3]]) for n in range(DECIDERS)]
-    try:
-        votes = [
-            asyncio.create_task(decide(client, run.id, n), name=f"decider {n}")
-            for n, client in enumerate(clients)
-        ]
-        await asyncio.wait(votes, return_when=asyncio.FIRST_COMPLETED)
-        undecided = sum(not vote.done() for vote in votes)
-        await cluster.kill_leader()
-        heard = await asyncio.gather(*votes)
-    finally:
-        await asyncio.gather(*(client.close() for client in clients))
-    assert undecided > 0, "everybody had an answer before the leader died"
-    accepted = [(n, one) for n, one in enumerate(heard) if isinstance(one, Decided)]
-    refused = [one for one in heard if isinstance(one, Conflict)]
-    assert len(accepted) == 1
-    assert len(refused) == DECIDERS - 1
-    winner, done = accepted[0]
-    state = "COMPLETED" if winner % 2 else "FAILED"
-    assert done.state == state
-    assert {error.reason for error in refused} == {"gate_decided"}
-    word = "approved" if winner % 2 else "rejected"
-    assert all(f"{word} by person-{winner}," in str(error) for error in refused)
-    await cluster.wait_over(run.id, timeout_s=30)
-    states = {name: job.state for name, job in (await cluster.jobs(run.id)).items()}
-    went, stayed = ("yes", "no") if winner % 2 else ("no", "yes")
-    assert states == {"ok": state, went: "COMPLETED", stayed: "SKIPPED"}
-    decisions = (await cluster.client.get_gate("ok", run.id)).decisions
-    assert [one.by for one in decisions] == [f"person-{winner}"]
+    run = (await shared.client.submit_dag("release", jobs)).id
+    await until_waiting(shared, run, "hitl-gate-build")
+    assert await shared.client.get_job_status("deploy") == "PENDING"
+    shown = json.loads(await call(shared, "gates", "--json"))
+    assert [(one["run"], one["id"], one["message"]) for one in shown] == [
+        (run, "hitl-gate-build", "Deploy it?")
+    ]
+    assert "waiting for approval: Deploy it?" in await call(shared, "jobs", run)
+    said = await call(shared, "approve", "build", "--comment", "good", "--by", "ann")
+    assert said.startswith(f"hitl-gate-build of run {run} is COMPLETED\n")
+    assert "are unverified" in said
+    assert (await shared.wait_over(run, timeout_s=30)).state == "COMPLETED"
+    late = await call(shared, "reject", "build", code=5)
+    assert "was approved by ann, at 20" in late
+    history = json.loads(await call(shared, "status", "hitl-gate-build", "--json"))
+    assert [(one["by"], one["comment"]) for one in history["decisions"]] == [("ann", "good")]
 
 
-async def decide(client: AsyncClient, run: str, n: int) -> Decided | Conflict:
-    """Odd ones approve, even ones reject; what this one heard."""
-    work = client.approve if n % 2 else client.reject
-    try:
-        return await work("ok", run, by=f"person-{n}")
-    except Conflict as error:
-        return error
-
-
-V1_SCRIPT = """
-import sys, time
-from titan.sdk import TitanClient, TitanJob
-
-client = TitanClient()
-jobs = [
-    TitanJob("build", sys.argv[1], hitl_message="Deploy it?", max_wait_seconds=3600),
-    TitanJob("deploy", sys.argv[1], parents=["build"]),
-]
-run = client.submit_dag("release", jobs)
-print(run, flush=True)
-while client.get_job_status("hitl-gate-build") != "WAITING":
-    time.sleep(0.05)
-assert client.get_job_status("deploy") == "PENDING"
-sys.stdin.readline()
-print(run.wait(timeout=30))
-"""
-
-
-async def test_a_script_as_for_v1_waits_at_the_gate_after_a_job(
-    single: Cluster, tmp_path: Path
-) -> None:
-    (tmp_path / "work.py").write_text("print('working')\n")
-    (tmp_path / "script.py").write_text(V1_SCRIPT)
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, str(tmp_path / "script.py"), str(tmp_path / "work.py")),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        env={"TITAN_MASTERS": single.addresses[0], "PATH": "/usr/bin:/bin"},
-    )
-    try:
-        assert process.stdout is not None
-        run = (await asyncio.wait_for(process.stdout.readline(), 20)).decode().strip()
-        await until_waiting(single, run, "hitl-gate-build")
-        shown = json.loads(await call(single, "gates", "--json"))
-        assert [(one["run"], one["id"], one["message"]) for one in shown] == [
-            (run, "hitl-gate-build", "Deploy it?")
-        ]
-        assert "waiting for approval: Deploy it?" in await call(single, "jobs", run)
-        said = await call(single, "approve", "build", "--comment", "good", "--by", "ann")
-        assert said.startswith(f"hitl-gate-build of run {run} is COMPLETED\n")
-        assert "are unverified" in said
-        out, _ = await asyncio.wait_for(process.communicate(b"\n"), 40)
-        assert out.decode().split() == ["COMPLETED"]
-        assert process.returncode == 0
-        late = await call(single, "reject", "build", code=5)
-        assert "was approved by ann, at 20" in late
-        history = json.loads(await call(single, "status", "hitl-gate-build", "--json"))
-        assert [(one["by"], one["comment"]) for one in history["decisions"]] == [("ann", "good")]
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-
-
-async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
-    client = single.client
+async def test_forms_roles_time_outs_and_late_children(shared: Cluster) -> None:
+    client = shared.client
     form = {"region": {"choices": ["eu", "us"], "required": True}, "copies": {"default": 2}}
     read = (
         "import titan.sdk as s; me = s.current(); "
@@ -159,46 +74,46 @@ async def test_forms_roles_time_outs_and_late_children(single: Cluster) -> None:
         TitanJob("slow", job_type="gate", max_wait_seconds=0.5),
     ]  # fmt: skip
     run = str(await client.submit_dag("forms", jobs))
-    await until_waiting(single, run, "ask")
-    table = await call(single, "gates", "--run", run)
+    await until_waiting(shared, run, "ask")
+    table = await call(shared, "gates", "--run", run)
     assert "0 of 2" in table
     assert "region*, copies" in table
     ops = ("--role", "ops")
-    denied = await call(single, "approve", "ask", "--by", "eve", code=77)
+    denied = await call(shared, "approve", "ask", "--by", "eve", code=77)
     assert "can only be decided by roles ops" in denied
     wrong = await call(
-        single, "approve", "ask", *ops, "--by", "ann", "--answer", "region=mars", code=2
+        shared, "approve", "ask", *ops, "--by", "ann", "--answer", "region=mars", code=2
     )
     assert "region must be one of eu, us" in wrong
-    first = await call(single, "approve", "ask", *ops, "--by", "ann", "--answer", "region=eu")
+    first = await call(shared, "approve", "ask", *ops, "--by", "ann", "--answer", "region=eu")
     assert first.startswith(f"ask of run {run}: 1 of 2 approvals\n")
-    again = await call(single, "approve", "ask", *ops, "--by", "ann", "--answer", "region=eu")
+    again = await call(shared, "approve", "ask", *ops, "--by", "ann", "--answer", "region=eu")
     assert again == first
     second = await call(
-        single, "approve", "ask", *ops, "--by", "bob", "--answer", "copies=3", "--json"
+        shared, "approve", "ask", *ops, "--by", "bob", "--answer", "copies=3", "--json"
     )
     assert json.loads(second)["state"] == "WAITING"  # ann has approved 2 copies, not 3
-    third = await call(single, "approve", "ask", *ops, "--by", "ann", "--json")
+    third = await call(shared, "approve", "ask", *ops, "--by", "ann", "--json")
     assert json.loads(third)["state"] == "COMPLETED"
-    view = await single.wait_over(run, timeout_s=30)
+    view = await shared.wait_over(run, timeout_s=30)
     assert view.state == "FAILED"  # of the gate that nobody decided
-    jobs_now = await single.jobs(run)
+    jobs_now = await shared.jobs(run)
     assert jobs_now["slow"].reason == "no decision within 0.5 s"
     assert jobs_now["use"].state == "COMPLETED", jobs_now["use"].reason
     answers: Any = await client.get_output("ask", run)
     assert answers == {"region": "eu", "copies": 3}
     assert "answer {'region': 'eu', 'copies': 3}" in await client.fetch_logs("use", run)
     assert await client.pending_gates() == []
-    assert "no pending approvals" in await call(single, "gates")
+    assert "no pending approvals" in await call(shared, "gates")
     await client.retry("slow", run)
-    await until_waiting(single, run, "slow")
-    await decide_over_http(single, run)
+    await until_waiting(shared, run, "slow")
+    await decide_over_http(shared, run)
 
 
-async def decide_over_http(single: Cluster, run: str) -> None:
-    base = f"http://{single.masters[0].http}/api/v1"
+async def decide_over_http(shared: Cluster, run: str) -> None:
+    base = f"http://{shared.masters[0].http}/api/v1"
     change = {"X-Titan-Request": "1"}
-    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=20)) as session:
+    async with shared.session(timeout=aiohttp.ClientTimeout(total=20)) as session:
         async with session.get(f"{base}/gates?consistent=1") as answer:
             assert [one["id"] for one in (await answer.json())["items"]] == ["slow"]
         url = f"{base}/runs/{run}/gates/slow"
@@ -246,7 +161,7 @@ async def test_the_example_goes_as_its_readme_says(shared: Cluster, tmp_path: Pa
     assert await shared.client.store_list("release/") == []
 
 
-async def shell(single: Cluster, line: str) -> str:
+async def shell(shared: Cluster, line: str) -> str:
     """One line of a README, in the root of the repository."""
     folder = f"{Path(forks.program()).parent}:{Path(sys.executable).parent}"
     process = await asyncio.create_subprocess_shell(
@@ -254,7 +169,7 @@ async def shell(single: Cluster, line: str) -> str:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         cwd=ROOT,
-        env={**os.environ, "PATH": f"{folder}:/usr/bin:/bin", "TITAN_MASTERS": single.addresses[0]},
+        env={**os.environ, "PATH": f"{folder}:/usr/bin:/bin", "TITAN_MASTERS": shared.addresses[0]},
     )
     out, _ = await asyncio.wait_for(process.communicate(), 30)
     assert process.returncode == 0, (line, out.decode())

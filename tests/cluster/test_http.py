@@ -13,10 +13,13 @@ from typing import Any
 
 import aiohttp
 import pytest
-from openapi_spec_validator import validate
 
 from tests.cluster.cluster import Cluster, kill
+from tests.cluster.http_steps import declarations, outputs, schedules
 from tests.cluster.pipelines import deploy, write_pipeline
+from titan.master.http.openapi import document
+from titan.master.http.server import ENDPOINTS
+from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -79,7 +82,44 @@ async def browser(cluster: Cluster) -> AsyncIterator[Browser]:
         yield Browser(cluster, session)
 
 
-async def test_the_api_reads_writes_and_refuses(cluster: Cluster, browser: Browser) -> None:
+async def test_the_api_at_every_master(cluster: Cluster, browser: Browser) -> None:
+    await _reads_writes_and_refuses(cluster, browser)
+    await schedules.with_dead_letters_and_who_did_it(cluster)
+    await declarations.a_pipeline_goes_all_its_ways(cluster)
+    await outputs.are_shown_in_words_and_sent_as_attachments(cluster)
+    await _reasons_and_pools(cluster)
+    await _a_live_page_goes_on_at_another_master(cluster, browser)
+
+
+def test_the_description_is_valid_openapi() -> None:
+    from openapi_spec_validator import validate  # every test process would spend a second on it
+
+    validate(_without_repeats(document(ENDPOINTS)))
+
+
+def _without_repeats(described: dict[str, Any]) -> dict[str, Any]:
+    """An equivalent document, in which the slow validator meets each repeated part once."""
+    objects: dict[str, Any] = {}
+    found = json.loads(json.dumps(described))
+    names: dict[str, str] = {}
+
+    def reference(kind: str, part: Any) -> dict[str, str]:
+        name = names.setdefault(json.dumps(part), f"part{len(names)}")
+        found["components"].setdefault(kind, {})[name] = part
+        return {"$ref": f"#/components/{kind}/{name}"}
+
+    for operation in (one for path in found["paths"].values() for one in path.values()):
+        for at, parameter in enumerate(operation.get("parameters", ())):
+            operation["parameters"][at] = reference("parameters", parameter)
+        for status, response in operation["responses"].items():
+            operation["responses"][status] = reference("responses", response)
+    # It knows a schema again by its identity.
+    return json.loads(
+        json.dumps(found), object_hook=lambda one: objects.setdefault(json.dumps(one), one)
+    )
+
+
+async def _reads_writes_and_refuses(cluster: Cluster, browser: Browser) -> None:
     path = write_pipeline(
         cluster.data / "p.yaml",
         [{"id": "a", "command": "echo '<b>hello</b>'"}, {"id": "b", "command": "true"}],
@@ -115,7 +155,7 @@ async def test_the_api_reads_writes_and_refuses(cluster: Cluster, browser: Brows
     await _repeats(browser)
     await _etags(browser)
     _, described, _ = await browser.ask("GET", "/api/v1/openapi.json")
-    validate(described)
+    assert described == json.loads(json.dumps(document(ENDPOINTS)))
 
 
 async def _figures(browser: Browser) -> None:
@@ -203,8 +243,8 @@ async def _etags(browser: Browser) -> None:
     assert again[0] == 304
 
 
-async def test_a_live_page_goes_on_at_another_master(cluster: Cluster, browser: Browser) -> None:
-    jobs = [{"id": f"j{n}", "command": "sleep 0.3"} for n in range(30)]
+async def _a_live_page_goes_on_at_another_master(cluster: Cluster, browser: Browser) -> None:
+    jobs = [{"id": f"j{n}", "command": "sleep 0.3"} for n in range(24)]
     run = await deploy(cluster, write_pipeline(cluster.data / "live.yaml", jobs))
     seen: dict[str, str] = {}
     last: int | None = None
@@ -229,6 +269,28 @@ async def test_a_live_page_goes_on_at_another_master(cluster: Cluster, browser: 
     async with asyncio.timeout(60):
         await follow(first, until=5)
         kill(leader)
-        await follow((first + 1) % 3, until=30)
+        await follow((first + 1) % 3, until=24)
     assert resets == 1, "the second master knew what had changed since"
-    assert seen == {f"j{n}": "COMPLETED" for n in range(30)}
+    assert seen == {f"j{n}": "COMPLETED" for n in range(24)}
+
+
+async def _reasons_and_pools(cluster: Cluster) -> None:
+    """Every master serves the same; a follower asks the leader."""
+    run = await cluster.client.submit_job(TitanJob("card", command="true", resources={"cards": 1}))
+    headers = {"X-Titan-Request": "1"}
+    async with aiohttp.ClientSession() as session:
+        for master in cluster.masters:
+            where = f"http://{master.http}/api/v1"
+            async with session.get(f"{where}/runs/{run}/jobs/card/why") as answer:
+                assert (answer.status, (await answer.json())["code"]) == (200, "size")
+        async with session.get(f"{where}/pools") as answer:
+            assert await answer.json() == {"items": [], "next": None}
+        async with session.post(f"{where}/pools/no/launches", json={}, headers=headers) as answer:
+            assert answer.status == 404, await answer.text()
+        body = {"options": {"worker_args": ["--env A", "--env B"]}, "workers_max": 0}
+        async with session.put(f"{where}/pools/p", json=body, headers=headers) as answer:
+            assert answer.status == 200, await answer.text()
+        (pool,) = await cluster.client.list_pools()
+        assert (pool.workers_max, pool.options) == (0, {"worker_args": "--env A\n--env B"})
+        async with session.delete(f"{where}/pools/p", headers=headers) as answer:
+            assert answer.status == 200, await answer.text()

@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.cluster.cluster import titan, wait_until
+from tests.cluster.cluster import Cluster, running, titan, wait_until
 from tests.cluster.receiver import receiving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -106,7 +106,13 @@ async def rejected_webhooks_are_listed(cluster):
     assert (status, answer["outcome"]) == (200, "failed")
 
 
-async def test_a_webhook_waits_out_a_frozen_leader(cluster, tmp_path):
+async def test_a_webhook_waits_out_a_frozen_leader(tmp_path):
+    async with running(Cluster(tmp_path / "cluster", masters=3, workers=0, slots=0)) as cluster:
+        await cluster.wait_whole()
+        await push_while_frozen(cluster, tmp_path)
+
+
+async def push_while_frozen(cluster, tmp_path):
     await deploy(cluster, tmp_path)
     leader = await cluster.leader()
     follower = next(one for one in cluster.masters if one is not leader)

@@ -7,6 +7,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.cluster import forks
 from tests.cluster.test_safe_cluster import machines  # noqa: F401  a fixture
 from tests.exec.engines import needs_bubblewrap
 from titan.sdk import AsyncClient, TitanJob, pipeline
@@ -34,7 +35,7 @@ def attempt(name, call):
 other = next(run.id for run in client.list_runs() if run.name == "other")
 attempt("keys", lambda: client.store_put("from", "job"))
 attempt("own run", lambda: titan.sdk.current().submit(TitanJob("child", command="true")))
-command = f"{sys.executable} -m titan.cli.main store set sub 1"
+command = f"{sys.argv[1]} store set sub 1"
 attempt("new run", lambda: client.submit_job(TitanJob("sub", command=command)))
 attempt("other run", lambda: client.cancel(other))
 attempt("gate", lambda: client.approve("ok", other))
@@ -64,12 +65,14 @@ time.sleep(99)
 
 
 async def test_a_job_does_what_is_its_own_and_nothing_else(machines):  # noqa: F811
-    at = await machines.found()
+    at = await machines.found("--slots", "1")
     write = machines.folder.joinpath
     write("other.yaml").write_text("name: other\nproject: false\njobs: [{id: ok, type: gate}]\n")
     assert (await machines.titan("deploy", str(write("other.yaml")), *at))[0] == 0
     write("job.py").write_text(JOB)
-    write("me.yaml").write_text("name: me\nproject: false\njobs: [{id: a, file: job.py}]\n")
+    write("me.yaml").write_text(
+        f"name: me\nproject: false\njobs: [{{id: a, file: job.py, args: [{forks.program()}]}}]\n"
+    )
     code, said = await machines.titan("run", str(write("me.yaml")), *at)
     assert code == 0, said
     _, said = await machines.titan("store", "get", "seen", *at)

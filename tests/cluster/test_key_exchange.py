@@ -21,20 +21,25 @@ from titan.wire.messages import ROLE_CLIENT, GetRingKeys, Hello
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
+_OPEN: list[Peers] = []  # of `one_more`; they hold connections until the test ends
+
 
 @pytest.fixture
 async def masters(tmp_path: Path) -> AsyncIterator[Cluster]:
     async with running(Cluster(tmp_path / "c", masters=3, workers=0, slots=0)) as made:
         yield made
+        while _OPEN:
+            _OPEN.pop().close()
 
 
 def one_more(masters: Cluster, folder: Path, *, version: int = 4) -> tuple[KeyExchange, Keyring]:
     """The keys' side of a master that waits to be added: it greets as one and counts for none."""
     hello = hello_of_master(address="127.0.0.1:1", cluster_id="", incarnation=1)
     ring = Keyring(folder)
+    _OPEN.append(peers := Peers(lambda: masters.addresses, hello=lambda: hello))
     exchange = KeyExchange(
         ring,
-        Peers(lambda: masters.addresses, hello=lambda: hello),
+        peers,
         address="127.0.0.1:1",
         voters=lambda: masters.addresses,
         version=lambda: version,
@@ -50,7 +55,13 @@ async def all_have(folders: list[Path], ids: set[str]) -> None:
     await wait_until(look, lambda seen: all(ids <= one for one in seen), timeout_s=20)
 
 
-async def test_a_key_reaches_masters_that_were_off_or_come_later_and_no_other_file(
+async def test_keys_reach_all_masters_and_nobody_else(masters: Cluster, tmp_path: Path) -> None:
+    await clients_get_no_keys_and_older_masters_are_not_asked(masters, tmp_path)
+    await two_masters_that_make_the_first_key_at_once_read_each_others_secrets(masters, tmp_path)
+    await a_key_reaches_masters_that_were_off_or_come_later_and_no_other_file(masters, tmp_path)
+
+
+async def a_key_reaches_masters_that_were_off_or_come_later_and_no_other_file(
     masters: Cluster, tmp_path: Path
 ) -> None:
     exchange, _ = one_more(masters, tmp_path / "mine")
@@ -88,7 +99,7 @@ async def test_a_key_reaches_masters_that_were_off_or_come_later_and_no_other_fi
     assert holding == {"keyring.json"}
 
 
-async def test_two_masters_that_make_the_first_key_at_once_read_each_others_secrets(
+async def two_masters_that_make_the_first_key_at_once_read_each_others_secrets(
     masters: Cluster, tmp_path: Path
 ) -> None:
     (one, ours), (other, theirs) = (one_more(masters, tmp_path / name) for name in "ab")
@@ -105,14 +116,14 @@ async def test_two_masters_that_make_the_first_key_at_once_read_each_others_secr
         await one.get("of nobody")
 
 
-async def test_clients_get_no_keys_and_older_masters_are_not_asked(
+async def clients_get_no_keys_and_older_masters_are_not_asked(
     masters: Cluster, tmp_path: Path
 ) -> None:
     client = await dial(masters.addresses[0], Hello(role=ROLE_CLIENT), Refusing())
     with pytest.raises(AccessDenied, match="only masters"):
         await client.call(GetRingKeys(), timeout_s=5)
     client.close()
-    during_upgrade, _ = one_more(masters, tmp_path / "mine", version=3)
+    during_upgrade, _ = one_more(masters, tmp_path / "older", version=3)
     with pytest.raises(Unavailable, match="not every master can store") as refused:
         await during_upgrade.share(new_secrets_key("k"))
     assert "upgrading" in refused.value.hint

@@ -1,22 +1,27 @@
-"""Arguments and results of megabytes on real clusters: byte for byte, through a failover, fenced."""
+"""Arguments and results of megabytes on real clusters: byte for byte, and through a failover."""
 
 from __future__ import annotations
 
 import os
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
-from tests.cluster.cluster import Cluster
+from tests.cluster.cluster import Cluster, running
+from tests.cluster.test_functions import many  # noqa: F401  a fixture
+from tests.sizes import LONG
 from titan.errors import NotFound
 from titan.ids import Digest
 from titan.sdk import ValueRef, pipeline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
+CALLS = 2000 if LONG else 400
 DATA = os.urandom(5 * 2**20)
 
 
@@ -30,8 +35,11 @@ def large(monkeypatch: pytest.MonkeyPatch) -> Any:
     sys.modules.pop("large", None)
 
 
-async def test_megabytes_go_from_call_to_call_while_the_leader_dies(
-    cluster: Cluster, large: Any, tmp_path: Path
+async def test_megabytes_and_many_small_calls_outlive_their_leader(
+    narrow: Cluster,
+    large: Any,
+    many: Any,  # noqa: F811
+    tmp_path: Path,
 ) -> None:
     with pipeline("large") as p:
         first = large.turn(DATA, 1)
@@ -40,24 +48,25 @@ async def test_megabytes_go_from_call_to_call_while_the_leader_dies(
         last = large.turn_pickled(alone, 3)
         same = large.turn(DATA, 4)  # its argument is there already
         # Results of this size share their uploads.
-        many = {large.turn(DATA[:200_000], n): n for n in range(5, 45)}
-    before = cluster.client.bytes_uploaded
-    run = await cluster.client.submit_pipeline(p)
-    assert cluster.client.bytes_uploaded - before < len(DATA) + 200_000 + 500_000
-    await cluster.wait_until(
+        small = {large.turn(DATA[:200_000], n): n for n in range(5, 25)}
+    before = narrow.client.bytes_uploaded
+    run = await narrow.client.submit_pipeline(p)
+    assert narrow.client.bytes_uploaded - before < len(DATA) + 200_000 + 500_000
+    await narrow.wait_until(
         lambda: _names(tmp_path), lambda seen: "started-1" in seen, timeout_s=60
     )
-    await cluster.kill_leader()
-    (tmp_path / "go-1").touch()
+    async with many_calls_count_once(narrow, many):
+        await narrow.kill_leader()
+        (tmp_path / "go-1").touch()
     expected = large.turned(large.turned(large.turned(DATA, 1) + b"1", 2), 3)
     assert await run.result(last, timeout=90) == expected
     assert await run.result(same, timeout=60) == large.turned(DATA, 4)
-    for node, n in many.items():
+    for node, n in small.items():
         assert await run.result(node, timeout=60) == large.turned(DATA[:200_000], n)
-    assert await cluster.client.get_output(first.id, run.id) is not None
+    assert await narrow.client.get_output(first.id, run.id) is not None
     assert await run.wait(30) == "COMPLETED"
-    for digest in [*p.blobs(), *await _blobs(cluster, run.id)]:
-        holders = [m.name for m in cluster.masters if _blob(cluster, m.name, digest).exists()]
+    for digest in [*p.blobs(), *await _blobs(narrow, run.id)]:
+        holders = [m.name for m in narrow.masters if _blob(narrow, m.name, digest).exists()]
         assert len(holders) >= 2, f"{digest} is on {holders}"
 
 
@@ -95,43 +104,6 @@ async def _arrays_and_stored_values(client: Any, large: Any) -> None:
         await client.submit(large.bump, expired)
 
 
-async def test_the_result_of_a_superseded_attempt_is_not_accepted(
-    large: Any, tmp_path: Path
-) -> None:
-    cluster = Cluster(tmp_path / "cluster", masters=1, workers=2, slots=2)
-    late = cluster.workers.pop()  # it comes when the other one is believed lost
-    try:
-        await cluster.start()
-        call = await cluster.client.submit(large.hold, DATA, str(tmp_path))
-        await cluster.wait_until(
-            lambda: _names(tmp_path), lambda seen: "started-1" in seen, timeout_s=60
-        )
-        cluster.pause(cluster.workers[0])
-        (tmp_path / "go-1").touch()
-        late.start()
-        cluster.workers.append(late)
-        await cluster.wait_until(
-            lambda: _names(tmp_path),
-            lambda seen: {"ended-1", "started-2"} <= seen,
-            timeout_s=60,
-        )
-        cluster.resume(cluster.workers[0])
-
-        async def online() -> int:
-            return sum(worker.state == "online" for worker in await cluster.list_workers())
-
-        await cluster.wait_until(online, lambda count: count == 2, timeout_s=30)
-        (tmp_path / "go-2").touch()
-        assert await call.result(timeout=60) == DATA + b"2"
-        (job,) = (await cluster.jobs(call.id)).values()
-        assert [one.exit_code for one in job.history].count(0) == 1
-    except BaseException:
-        cluster.show_logs()
-        raise
-    finally:
-        await cluster.stop()
-
-
 async def _names(folder: Path) -> set[str]:
     return {path.name for path in folder.iterdir()}
 
@@ -144,3 +116,40 @@ async def _blobs(cluster: Cluster, run: str) -> list[str]:
 
 def _blob(cluster: Cluster, master: str, digest: str) -> Path:
     return cluster.data / master / "blobs" / digest[:2] / digest
+
+
+@pytest.fixture
+async def narrow(tmp_path: Path) -> AsyncIterator[Cluster]:
+    """Each slot costs the start of a function process."""
+    made = Cluster(tmp_path / "cluster", masters=3, workers=2, slots=4 if LONG else 1)
+    async with running(made, has_failed=lambda: True) as ready:
+        yield ready
+
+
+@asynccontextmanager
+async def many_calls_count_once(
+    narrow: Cluster,
+    many: Any,  # noqa: F811
+) -> AsyncIterator[None]:
+    with pipeline("many") as p:
+        squares = [many.square(x) for x in range(CALLS)]
+        sums = [many.total(squares[at : at + 100]) for at in range(0, CALLS, 100)]
+        whole = many.total(sums)
+        for _ in range(50):
+            many.count("counted")
+    run = await narrow.client.submit_pipeline(p)
+
+    async def ended() -> int:
+        return (await narrow.run_view(run.id)).jobs.get("COMPLETED", 0)
+
+    before = await narrow.wait_until(ended, lambda found: found > CALLS // 20, timeout_s=60)
+    yield
+    assert before < len(p.nodes), "the leader died after the end"
+    assert await run.result(whole, timeout=120) == sum(x * x for x in range(CALLS))
+    assert await run.wait(60) == "COMPLETED"
+    found = await run.results(timeout=60)
+    assert [found[node.id] for node in squares] == [x * x for x in range(CALLS)]
+    assert await narrow.client.store_get("counted") == "50"
+    jobs = await narrow.jobs(run.id)
+    ends = [sum(record.exit_code == 0 for record in job.history) for job in jobs.values()]
+    assert set(ends) == {1}

@@ -14,7 +14,7 @@ import pytest
 from tests.cluster import forks
 from tests.cluster.cluster import Cluster
 from titan.cli.local import quiet_ports
-from titan.sdk import TitanJob
+from titan.sdk import AsyncClient, TitanJob
 
 if TYPE_CHECKING:  # every test process would spend two seconds on it
     from mcp import Client
@@ -34,6 +34,7 @@ V1_TOOLS = {
     "deploy_script",
 }
 DECIDING = {"approve_hitl_gate", "reject_hitl_gate"}
+QUICK = {"health": {"interval": 0.1, "min_healthy": 0}, "drain": 0}
 FAILING = "${MENDED:+exit 0}; echo begun; echo 'ValueError: no column rows' >&2; echo bye; exit 3"
 
 
@@ -158,7 +159,7 @@ async def _restarts_and_rolls_back_a_service(client: Client, cluster: Cluster) -
     path, seen = cluster.data / "service.yaml", cluster.data / "versions"
     for version in (1, 2):
         command = f"echo {version} >> {seen}; exec {sys.executable} -m http.server $TITAN_PORT"
-        jobs = [{"id": "api", "type": "service", "port": 0, "command": command}]
+        jobs = [{"id": "api", "type": "service", "port": 0, "command": command, **QUICK}]
         path.write_text(json.dumps({"project": False, "jobs": jobs}))
         await cluster.client.deploy_services(path)
     for action in ("restart", "rollback"):
@@ -221,6 +222,7 @@ async def the_tools_of_titan_v1_mean_what_they_did(client: Client, single: Clust
 
 
 async def saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
+    client: Client,
     single: Cluster,
 ) -> None:
     inputs = {"day": {"type": "string", "required": True}, "copies": {"type": "int", "default": 2}}
@@ -228,22 +230,17 @@ async def saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
         "day report", [TitanJob("a", command="echo $TITAN_PARAM_DAY")], parameters=inputs
     )
     await single.client.save_dag("day_report", [TitanJob("other", command="false")])
-    async with served(single, "--jobs", "2", "--agent", "helper") as client:
-        [tool] = [
-            one for one in (await client.list_tools()).tools if "day report" in one.description
-        ]
-        assert tool.input_schema["required"] == ["day"]
-        assert tool.input_schema["properties"]["copies"] == {"type": "integer", "default": 2}
-        for _ in range(2):
-            assert "has started" in await say(client, tool.name, day="01")
-        assert "budget" in await refused(client, tool.name, day="03")
-        more = [{"add_yaml": "jobs: [{id: free, command: 'true'}]"}]
-        assert "budget" in await refused(
-            client, "plan_change", run=await _run(client), changes=more
-        )
-        for stage in await single.client.list_runs(name="day report"):
-            await single.client.wait(stage.id, 30)
-        assert (await single.client.agent_run("helper")).jobs == {"COMPLETED": 2}
+    [tool] = [one for one in (await client.list_tools()).tools if "day report" in one.description]
+    assert tool.input_schema["required"] == ["day"]
+    assert tool.input_schema["properties"]["copies"] == {"type": "integer", "default": 2}
+    for _ in range(2):
+        assert "has started" in await say(client, tool.name, day="01")
+    assert "budget" in await refused(client, tool.name, day="03")
+    more = [{"add_yaml": "jobs: [{id: free, command: 'true'}]"}]
+    assert "budget" in await refused(client, "plan_change", run=await _run(client), changes=more)
+    for stage in await single.client.list_runs(name="day report"):
+        await single.client.wait(stage.id, 30)
+    assert (await single.client.agent_run("helper")).jobs == {"COMPLETED": 2}
 
 
 async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
@@ -260,6 +257,7 @@ async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
         "--key",
         "s3cret",
         "--no-approvals",
+        *("--jobs", "2", "--agent", "helper"),
         stderr=asyncio.subprocess.PIPE,
     )
     try:
@@ -283,6 +281,9 @@ async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
             assert "ok" in await say(client, "ping_master")
             around = {"run": await _run(client), "changes": [{"skip": "watch"}]}
             assert "approvals are disabled" in await refused(client, "plan_change", **around)
+            await saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(
+                client, single
+            )
     finally:
         process.terminate()
         await process.wait()
@@ -290,19 +291,23 @@ async def over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(
 
 async def test_an_assistant_works_with_a_cluster(single: Cluster) -> None:
     await it_finds_a_failure_and_repairs_the_live_run_after_a_yes(single)
-    await saved_pipelines_are_tools_with_typed_parameters_and_the_budget_holds(single)
     await over_http_it_wants_its_key_and_leaves_out_what_is_not_allowed(single)
-    await read_only_it_has_no_tool_that_changes_anything(single)
+    await read_only_it_reads_its_namespace_and_changes_nothing(single)
 
 
-async def read_only_it_has_no_tool_that_changes_anything(single: Cluster) -> None:
-    async with served(single, "--read-only") as client:
+async def read_only_it_reads_its_namespace_and_changes_nothing(single: Cluster) -> None:
+    async with (
+        AsyncClient(single.addresses, namespace="research") as research,
+        served(single, "--read-only", "--namespace", "research") as client,
+    ):
         tools = (await client.list_tools()).tools
         assert all(one.annotations.read_only_hint for one in tools)
-        run = await single.client.submit_job(TitanJob("open", job_type="gate"))
+        await research.store_put("k", "of research")
+        assert "of research" in await say(client, "store_get", key="k")
+        run = await research.submit_job(TitanJob("open", job_type="gate"))
         await refused(client, "cancel_run", run=run.id)
         await refused(client, "approve_hitl_gate", gate_id="open", run_id=run.id)
-        assert not (await single.client.get_run(run.id)).over
+        assert not (await research.get_run(run.id)).over
 
 
 async def _approves_only_what_it_has_listed(client: Client, cluster: Cluster) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
+import uuid
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.cluster.cluster import Cluster, Member, titan, wait_until
+from tests.cluster.cluster import Cluster, Member, running, titan, wait_until
 from tests.sizes import LONG
 from titan.cli.local import quiet_ports
 from titan.sdk import AsyncClient, TitanJob
@@ -22,10 +23,11 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 class Writers:
     """Clients that write key after key; any error of any write fails the test."""
 
-    def __init__(self, cluster: Cluster, *, count: int = 4) -> None:
+    def __init__(self, cluster: Cluster, *, count: int = 4 if LONG else 2) -> None:
         self._clients = [AsyncClient(cluster.addresses) for _ in range(count)]
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping = False
+        self._prefix = uuid.uuid4().hex  # no key is there from earlier writers
         self.written = [0] * count
         self.longest_s = 0.0
 
@@ -47,10 +49,10 @@ class Writers:
     async def _write(self, number: int, client: AsyncClient) -> None:
         while not self._stopping:
             begun = time.monotonic()
-            await client.store_put(f"w{number}/{self.written[number]:06}", "x")
+            await client.store_put(f"{self._prefix}/{number}/{self.written[number]:06}", "x")
             self.longest_s = max(self.longest_s, time.monotonic() - begun)
             self.written[number] += 1
-            await asyncio.sleep(0 if LONG else 0.01)  # or they would take a whole CPU
+            await asyncio.sleep(0 if LONG else 0.02)  # or they would take a whole CPU
 
     async def more(self) -> None:
         """Until every writer has written again."""
@@ -71,9 +73,12 @@ class Writers:
     async def all_kept(self, client: AsyncClient) -> bool:
         for number, count in enumerate(self.written):
             for first in range(0, count, 1000):  # what one answer lists at most
-                prefix = f"w{number}/{first // 1000:03}"
+                prefix = f"{self._prefix}/{number}/{first // 1000:03}"
                 found = {item.key for item in await client.store_list(prefix)}
-                wanted = {f"w{number}/{i:06}" for i in range(first, min(count, first + 1000))}
+                wanted = {
+                    f"{self._prefix}/{number}/{i:06}"
+                    for i in range(first, min(count, first + 1000))
+                }
                 if wanted - found:
                     return False
         return True
@@ -101,7 +106,15 @@ def voters(info: ClusterInfo) -> set[str]:
     return {m.address for m in info.masters if not m.is_learner and m.role != "down"}
 
 
-async def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
+async def test_masters_hand_over_restart_come_and_go_under_load(tmp_path: Path) -> None:
+    async with running(Cluster(tmp_path / "cluster", masters=3, workers=1, slots=1)) as cluster:
+        await cluster.wait_whole()
+        await the_leadership_moves_on_request(cluster)
+        await a_rolling_restart_fails_no_request(cluster)
+        await masters_are_added_removed_and_replaced(cluster)
+
+
+async def a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
     async with Writers(cluster) as writers:
         for _ in range(3 if LONG else 1):
             for member in list(cluster.masters):
@@ -124,8 +137,9 @@ async def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
     assert await writers.all_kept(cluster.client)
 
 
-async def test_masters_are_added_removed_and_replaced_under_load(cluster: Cluster) -> None:
+async def masters_are_added_removed_and_replaced(cluster: Cluster) -> None:
     masters = ",".join(cluster.addresses)
+    earlier = len(await cluster.client.audit(kind="master"))
     async with Writers(cluster) as writers:
         fourth = newcomer(cluster, "master-4")
         fourth.start()
@@ -160,7 +174,9 @@ async def test_masters_are_added_removed_and_replaced_under_load(cluster: Cluste
         await writers.more()
     assert await writers.all_kept(cluster.client)
     orders = await cluster.client.audit(kind="master")
-    told = [(one.action, one.object, one.who.partition(" ")[0]) for one in reversed(orders)]
+    told = [(one.action, one.object, one.who.partition(" ")[0]) for one in reversed(orders)][
+        earlier:
+    ]
     assert told[0] == ("master.add", fourth.address, "master"), "it has asked by itself"
     assert told[-2:] == [
         ("master.remove", victim.address, "cli"),
@@ -171,7 +187,7 @@ async def test_masters_are_added_removed_and_replaced_under_load(cluster: Cluste
     )
 
 
-async def test_the_leadership_moves_on_request_and_nothing_fails(cluster: Cluster) -> None:
+async def the_leadership_moves_on_request(cluster: Cluster) -> None:
     masters = ",".join(cluster.addresses)
     async with Writers(cluster) as writers:
         for _ in range(3):
@@ -187,22 +203,22 @@ async def test_the_leadership_moves_on_request_and_nothing_fails(cluster: Cluste
 
 
 async def test_a_backup_becomes_a_cluster_of_one_for_living_workers_that_others_enter(
-    cluster: Cluster, tmp_path: Path
+    single: Cluster, tmp_path: Path
 ) -> None:
-    masters = ",".join(cluster.addresses)
+    masters = ",".join(single.addresses)
     for number in range(50):
-        await cluster.client.store_put(f"kept/{number}", "v")
+        await single.client.store_put(f"kept/{number}", "v")
     backup = tmp_path / "backup.titan"
     code, _, err = await titan("cluster", "snapshot", "--output", str(backup), "--masters", masters)
     assert code == 0, err
     assert backup.stat().st_size > 0
     # The backup knows neither of these attempts nor of the next leader's epoch; the workers do.
     jobs = [TitanJob(f"j{number}", command="true") for number in range(16)]
-    await cluster.wait_over(await cluster.client.submit_dag("before", jobs), timeout_s=20)
-    leader = (await cluster.kill_leader()).address
-    await cluster.leader(unlike=leader)
-    cluster.kill_all_masters()
-    address, home = cluster.addresses[0], tmp_path / "restored"
+    await single.wait_over(await single.client.submit_dag("before", jobs), timeout_s=20)
+    (await single.kill_leader()).start()
+    await single.wait_over(await single.client.submit_dag("later", jobs[:1]), timeout_s=20)
+    single.kill_all_masters()
+    address, home = single.addresses[0], tmp_path / "restored"
     code, _, err = await titan(
         "cluster", "restore", str(backup), "--data", str(home), "--listen", address
     )

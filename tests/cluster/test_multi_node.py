@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
-from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import Cluster, running, titan
+from tests.cluster.cluster import titan
 from titan.errors import NotFound
 from titan.limits import RANK_CLASHES_MAX
 from titan.sdk import TitanJob
@@ -46,20 +44,17 @@ sys.exit(1)
 """
 
 
-@pytest.fixture
-async def pair(tmp_path: Path):
-    async with running(Cluster(tmp_path / "cluster", masters=1, workers=2, slots=1)) as ready:
-        yield ready
+REUSED = {"masters": 1, "workers": 2, "slots": 1}
 
 
-async def test_preemption_and_a_killed_worker_restart_all_ranks_without_a_retry(pair, tmp_path):
-    client = pair.client
+async def test_preemption_and_a_killed_worker_restart_all_ranks_without_a_retry(reused, tmp_path):
+    client = reused.client
 
     async def until_met(attempt: int) -> None:
         async def count() -> int:
             return sum((tmp_path / f"{attempt}.{rank}").exists() for rank in (0, 1))
 
-        await pair.wait_until(count, lambda found: found == 2, timeout_s=30)
+        await reused.wait_until(count, lambda found: found == 2, timeout_s=30)
 
     command = [sys.executable, "-c", RANK, str(tmp_path)]
     job = TitanJob("train", command=command, nodes=2, retries=0, preemptible=True)
@@ -67,8 +62,8 @@ async def test_preemption_and_a_killed_worker_restart_all_ranks_without_a_retry(
     await until_met(1)
     await client.submit_dag("urgent", [TitanJob("now", command="true", priority=5, nodes=2)])
     await until_met(2)
-    (await pair.kill_worker()).start()
-    assert (await pair.wait_over(run.id, timeout_s=40)).state == "COMPLETED"
+    (await reused.kill_worker()).start()
+    assert (await reused.wait_over(run.id, timeout_s=40)).state == "COMPLETED"
     seen = await client.get_job("train", run)
     assert [one.cause for one in seen.history] == ["preempted", "lost", ""]
     logs = [await client.fetch_logs("train", run, rank=rank) for rank in (0, 1)]
@@ -77,19 +72,16 @@ async def test_preemption_and_a_killed_worker_restart_all_ranks_without_a_retry(
         await client.fetch_logs("train", run, rank=2)
 
 
-async def test_users_hear_of_what_happens_on_other_ranks(pair, tmp_path):
+async def test_users_hear_of_what_happens_on_other_ranks(reused, tmp_path):
     script = 'echo "I am $NODE_RANK"; [ $NODE_RANK = 0 ] || { sleep 0.3; exit 7; }'
-    words = ["run", "--masters", pair.addresses[0], "--no-files", "--nodes", "2", "--", script]
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "titan", *words, cwd=tmp_path, stdout=-1, stderr=-1
-    )
-    out, err = await process.communicate()
-    assert (process.returncode, out) == (7, b"I am 0\n"), err
-    assert b"rank 1: exit code 7" in err
-    assert b"--rank 1" in err
+    words = ["run", "--masters", reused.addresses[0], "--no-files", "--nodes", "2", "--", script]
+    code, out, err = await titan(*words, cwd=tmp_path)
+    assert (code, out) == (7, "I am 0\n"), err
+    assert "rank 1: exit code 7" in err
+    assert "--rank 1" in err
 
 
-async def test_files_come_from_all_ranks_and_each_resumes_from_its_checkpoint(pair, tmp_path):
+async def test_files_come_from_all_ranks_and_each_resumes_from_its_checkpoint(reused, tmp_path):
     # Both ranks fail at once, then rank 0 alone while rank 1 saves on SIGTERM. Only rank 0 saves
     # `model`. Both save `step`, but rank 1 not in the second attempt.
     train = f"""
@@ -116,9 +108,9 @@ async def test_files_come_from_all_ranks_and_each_resumes_from_its_checkpoint(pa
         TitanJob("merge", command=merge, parents=["train"], artifacts={"in": wanted}),
         TitanJob("mixed", command="cat own", parents=["train"], artifacts={"in": ["train:own"]}),
     ]
-    client = pair.client
+    client = reused.client
     run = await client.submit_dag("shards", jobs)
-    await pair.wait_over(run.id, timeout_s=60)
+    await reused.wait_over(run.id, timeout_s=60)
     found = [
         await client.fetch_logs("train", run, attempt=attempt, rank=rank)
         for attempt in (2, 3)
@@ -134,7 +126,7 @@ async def test_files_come_from_all_ranks_and_each_resumes_from_its_checkpoint(pa
     assert await client.fetch_logs("mixed", run) == "0\n"
 
 
-async def test_a_crash_between_the_saves_of_two_ranks_resumes_both_from_the_same(pair, tmp_path):
+async def test_a_crash_between_the_saves_of_two_ranks_resumes_both_from_the_same(reused, tmp_path):
     train = f"""
         r=$NODE_RANK n=$TITAN_ATTEMPT_NUMBER; cd $TITAN_CHECKPOINT_DIR
         echo found $(cat shared own/state 2>/dev/null); [ $n = 3 ] && exit
@@ -145,10 +137,10 @@ async def test_a_crash_between_the_saves_of_two_ranks_resumes_both_from_the_same
         done
         touch {tmp_path}/$n.$r; until [ -e {tmp_path}/$n.$((1 - r)) ]; do sleep 0.02; done; exit 1
     """
-    run = await pair.client.submit_dag("t", [TitanJob("t", command=train, nodes=2, retries=2)])
-    await pair.wait_over(run.id, timeout_s=60)
+    run = await reused.client.submit_dag("t", [TitanJob("t", command=train, nodes=2, retries=2)])
+    await reused.wait_over(run.id, timeout_s=60)
     for attempt, rank in ((2, 0), (2, 1), (3, 0), (3, 1)):
-        text = await pair.client.fetch_logs("t", run, attempt=attempt, rank=rank)
+        text = await reused.client.fetch_logs("t", run, attempt=attempt, rank=rank)
         assert text == f"found {attempt - 1}.2 {rank}:{attempt - 1}.2\n"
 
 
@@ -174,9 +166,9 @@ jobs:
 """
 
 
-async def test_only_edition_2_refuses_a_path_about_which_ranks_differ(pair, tmp_path):
+async def test_only_edition_2_refuses_a_path_about_which_ranks_differ(reused, tmp_path):
     (folder := tmp_path / "project").mkdir()
-    env = {"TITAN_MASTERS": pair.addresses[0]}
+    env = {"TITAN_MASTERS": reused.addresses[0]}
     for edition, count, is_refused in ((1, RANK_CLASHES_MAX + 1, False), (2, 1, True)):
         (folder / "p.yaml").write_text(f"edition: {edition}" + CLASHING.format(count=count))
         code, out, err = await titan("run", "p.yaml", cwd=folder, env=env)
@@ -205,8 +197,8 @@ sys.exit(1)
 """
 
 
-async def test_the_files_of_ranks_survive_a_rerun_a_new_leader_and_the_cache(pair, tmp_path):
-    client, command = pair.client, [sys.executable, "-c", TASK, str(tmp_path)]
+async def test_the_files_of_ranks_survive_a_rerun_a_new_leader_and_the_cache(reused, tmp_path):
+    client, command = reused.client, [sys.executable, "-c", TASK, str(tmp_path)]
     files = {"out": ["part-*"]}
     jobs = [
         TitanJob("train", command=command, nodes=2, retries=0, cache=600, artifacts=files),
@@ -215,20 +207,20 @@ async def test_the_files_of_ranks_survive_a_rerun_a_new_leader_and_the_cache(pai
         ),
     ]
     run = await client.submit_dag("shards", jobs)
-    assert (await pair.wait_over(run.id, timeout_s=40)).state == "FAILED"
+    assert (await reused.wait_over(run.id, timeout_s=40)).state == "FAILED"
     (tmp_path / "rerun").touch()
     await client.rerun(run)
 
     async def exit_codes() -> list[int]:
         return [one.exit_code for one in (await client.get_job("train", run)).ranks]
 
-    await pair.wait_until(exit_codes, lambda codes: codes == [None, 0], timeout_s=30)
-    (await pair.kill_leader()).start()
+    await reused.wait_until(exit_codes, lambda codes: codes == [None, 0], timeout_s=30)
+    (await reused.kill_leader()).start()
     (tmp_path / "go").touch()
-    assert (await pair.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
+    assert (await reused.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
     (tmp_path / "running-1").unlink()
     cached = await client.submit_dag("shards", jobs)
-    await pair.wait_over(cached.id, timeout_s=30)
+    await reused.wait_over(cached.id, timeout_s=30)
     assert not (tmp_path / "running-1").exists()
     for one in (run, cached):
         assert await client.fetch_logs("use", one) == "saved-0 saved-1;" * 2

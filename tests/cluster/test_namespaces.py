@@ -6,27 +6,26 @@ import asyncio
 import hashlib
 import hmac
 import json
-import sys
 from pathlib import Path
 
 import aiohttp
 import pytest
 
+from tests.cluster import forks
 from tests.cluster.cluster import Cluster, titan
-from tests.cluster.test_mcp import say, served
 from titan.sdk import AsyncClient, pipeline
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
-PIPELINE = f"""
+PIPELINE = """
 name: etl
 project: false
 triggers:
-  push: {{webhook: github, secret: PW}}
+  push: {webhook: github, secret: PW}
 jobs:
   - id: load
-    env: {{PW: "${{{{ secrets.PW }}}}"}}
-    command: echo in $TITAN_NAMESPACE; {sys.executable} -m titan store set got "$PW"
+    env: {PW: "${{ secrets.PW }}"}
+    command: echo in $TITAN_NAMESPACE; PROGRAM store set got "$PW"
 """
 
 
@@ -34,7 +33,7 @@ async def test_two_teams_use_the_same_names_through_a_failover(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "etl.yaml"
-    file.write_text(PIPELINE)
+    file.write_text(PIPELINE.replace("PROGRAM", forks.program()))
     at = ("--masters", ",".join(cluster.addresses))
     async with AsyncClient(cluster.addresses, namespace="research") as research:
         clients = (research, cluster.client)
@@ -66,9 +65,6 @@ async def test_two_teams_use_the_same_names_through_a_failover(
                 many.count("calls")
             assert await (await client.submit_pipeline(calls)).wait(60) == "COMPLETED"
         assert [await client.store_get("calls") for client in clients] == ["2", "1"]
-
-    async with served(cluster, "--namespace", "research") as assistant:
-        assert "secret of research" in await say(assistant, "store_get", key="got")
 
     monkeypatch.setenv("TITAN_NAMESPACE", "research")
     for name in (run, run[-6:]):

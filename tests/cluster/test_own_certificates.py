@@ -72,6 +72,7 @@ async def shown(address):
     _, writer = await asyncio.open_connection(host, int(port), ssl=anybody)
     der = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
     writer.close()
+    await writer.wait_closed()
     return x509.load_der_x509_certificate(der).serial_number
 
 

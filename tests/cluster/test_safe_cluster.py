@@ -5,7 +5,6 @@ import json
 import os
 import re
 import signal
-import sys
 import tempfile
 from pathlib import Path
 
@@ -73,11 +72,11 @@ class Machines:
         return found[0]
 
     async def until(self, *words, says, person="ann"):
-        last = ""
+        last, delay_s = "", 0.1
         try:
             async with asyncio.timeout(30):
                 while says not in (last := (await self.titan(*words, person=person))[1]):
-                    await asyncio.sleep(0.1)
+                    await asyncio.sleep(delay_s := min(1.5 * delay_s, 1))  # each look is a process
         except TimeoutError:
             pytest.fail(f"{words} never said {says!r}; last: {last}")
         return last
@@ -136,7 +135,7 @@ async def test_only_those_who_were_let_in_get_in(machines):
 
     await machines.until("cluster", "status", *at, says="follower")
     await machines.until("workers", *at, says="online")
-    command = f"{sys.executable} -m titan.cli.main store set by job"
+    command = f"{forks.program()} store set by job"
     (machines.folder / "hi.yaml").write_text(
         f"name: hi\nproject: false\njobs: [{{id: a, command: {command}}}]\n"
     )

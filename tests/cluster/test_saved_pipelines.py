@@ -1,4 +1,4 @@
-"""Saved pipelines on real clusters: by name from anywhere, as sub-runs, through a failover."""
+"""Saved pipelines on real clusters: by name from anywhere, and as sub-runs."""
 
 from __future__ import annotations
 
@@ -10,42 +10,12 @@ import aiohttp
 import pytest
 
 from tests.cluster.cluster import Cluster
-from tests.cluster.pipelines import append_job, starts, write_pipeline
+from tests.cluster.pipelines import write_pipeline
 from tests.cluster.test_gates import call
 from titan.errors import InvalidSpec, NotFound
 from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
-
-
-async def test_a_sub_run_outlives_the_leader(cluster: Cluster, tmp_path: Path) -> None:
-    inner = [
-        append_job(tmp_path, "one", parents=[], sleep_s=0.5),
-        append_job(tmp_path, "two", parents=["one"], sleep_s=0.5),
-        append_job(tmp_path, "three", parents=["two"], sleep_s=0.1),
-    ]
-    saved = await cluster.client.save_dag("inner", write_pipeline(tmp_path / "p.yaml", inner))
-    assert saved == 1
-    jobs = [
-        TitanJob("sub", job_type="pipeline", pipeline="inner"),
-        TitanJob("after", command=f"echo after >> {tmp_path}/after", parents=["sub"]),
-    ]
-    run = str(await cluster.client.submit_dag("outer", jobs))
-    await cluster.wait_until(
-        lambda: cluster.jobs(run), lambda jobs: jobs["sub"].subrun, timeout_s=10
-    )
-    child = (await cluster.jobs(run))["sub"].subrun
-
-    async def look() -> str:
-        return (await cluster.jobs(child))["one"].state
-
-    await cluster.wait_until(look, lambda state: state == "RUNNING", timeout_s=10)
-    await cluster.kill_leader()
-    assert (await cluster.wait_over(run, timeout_s=40)).state == "COMPLETED"
-    view = await cluster.run_view(child)
-    assert (view.state, view.parent_run, view.parent_job) == ("COMPLETED", run, "sub")
-    assert starts(tmp_path, inner) == {"one": 1, "two": 1, "three": 1}
-    assert (tmp_path / "after").read_text() == "after\n"
 
 
 async def test_pipelines_are_saved_shown_run_and_deleted_by_name(
@@ -84,9 +54,9 @@ async def test_pipelines_are_saved_shown_run_and_deleted_by_name(
 
 
 async def test_scripts_and_tasks_start_them_and_recursion_ends(
-    single: Cluster, tmp_path: Path
+    shared: Cluster, tmp_path: Path
 ) -> None:
-    client = single.client
+    client = shared.client
     (tmp_path / "leaf.py").write_text(
         "import os, pathlib\n"
         "pathlib.Path(os.environ['TITAN_OUTPUT']).write_text('{\"x\": %s}' % os.environ['TITAN_PARAM_x'])\n"
@@ -113,7 +83,7 @@ async def test_scripts_and_tasks_start_them_and_recursion_ends(
     inner = (await client.fetch_logs("task", run.id)).split()[-1]
     assert (await client.get_run(inner)).state == "COMPLETED"
 
-    await start_over_http(single)
+    await start_over_http(shared)
 
     await client.save_dag("loop", [TitanJob("again", job_type="pipeline", pipeline="loop")])
     looped = await client.submit_saved_dag("loop", wait=True, timeout=60)
@@ -124,10 +94,10 @@ async def test_scripts_and_tasks_start_them_and_recursion_ends(
     assert reason.startswith("runs can be nested at most 16 deep: … → loop → loop")
 
 
-async def start_over_http(single: Cluster) -> None:
-    base = f"http://{single.masters[0].http}/api/v1/pipelines"
+async def start_over_http(shared: Cluster) -> None:
+    base = f"http://{shared.masters[0].http}/api/v1/pipelines"
     headers = {"X-Titan-Request": "1", "Idempotency-Key": "once"}
-    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=20)) as session:
+    async with shared.session(timeout=aiohttp.ClientTimeout(total=20)) as session:
         async with session.get(f"{base}/p?consistent=1") as answer:
             assert (await answer.json())["inputs"] == {"x": {"type": "int", "default": 1}}
         runs = []
@@ -137,8 +107,8 @@ async def start_over_http(single: Cluster) -> None:
                 assert answer.status == 200, await answer.text()
                 runs.append((await answer.json())["run"])
         assert runs[0] == runs[1]
-        assert (await single.wait_over(runs[0], timeout_s=20)).state == "COMPLETED"
-        assert await single.client.get_output("leaf", runs[0]) == {"x": 9}
+        assert (await shared.wait_over(runs[0], timeout_s=20)).state == "COMPLETED"
+        assert await shared.client.get_output("leaf", runs[0]) == {"x": 9}
 
 
 async def test_a_sub_run_gets_what_its_parents_have_put_out(

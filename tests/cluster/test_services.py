@@ -183,33 +183,34 @@ async def test_a_bad_version_on_a_fixed_port_gives_way_to_the_old_one(
 
 
 async def test_a_replacement_goes_on_when_the_leader_dies_in_the_middle(
-    cluster: Cluster, tmp_path: Path
+    two_workers: Cluster, tmp_path: Path
 ) -> None:
     file = write_pipeline(tmp_path / "web.yaml", [server(tmp_path)])
-    old = await cluster.client.deploy_services(file)
-    before = await is_healthy(cluster)
+    old = await two_workers.client.deploy_services(file)
+    before = await is_healthy(two_workers)
     gate = tmp_path / "gate"
     slow = server(tmp_path, "v2")
     slow["health"] = {"command": f"test -e {gate}", "interval": 0.2, "min_healthy": 0.5}
     file = write_pipeline(tmp_path / "new.yaml", [slow])
-    deploying = asyncio.create_task(cluster.client.deploy_services(file, 60))
+    deploying = asyncio.create_task(two_workers.client.deploy_services(file, 60))
 
     async def lives() -> int:
         return len(pids(tmp_path))
 
     await wait_until(lives, lambda count: count == 2, timeout_s=20)
-    await cluster.kill_leader()
+    master = await two_workers.kill_leader()
     assert ask(before.address) == "v1"
+    master.start()
     gate.touch()
     new = await asyncio.wait_for(deploying, 40)
-    view = await cluster.client.get_service("web")
+    view = await two_workers.client.get_service("web")
     assert (view.run, view.version, ask(view.address)) == (new.id, "current", "v2")
     await all_dead(pids(tmp_path)[0])
-    jobs = await cluster.jobs(old.id)
+    jobs = await two_workers.jobs(old.id)
     assert (jobs["web"].state, jobs["web"].reason) == ("COMPLETED", f"replaced by run {new}")
 
-    await cluster.client.set_worker_mode(view.worker, "draining")
-    moved = await is_healthy(cluster, after=view.attempt, not_on=view.worker)
+    await two_workers.client.set_worker_mode(view.worker, "draining")
+    moved = await is_healthy(two_workers, after=view.attempt, not_on=view.worker)
 
     async def look() -> str:
         return ask(moved.address)  # what its health command says is not that it listens
@@ -219,12 +220,12 @@ async def test_a_replacement_goes_on_when_the_leader_dies_in_the_middle(
     async def words() -> str:
         """Of the attempt whose worker has left."""
         try:
-            return await cluster.client.fetch_logs("web", new.id, attempt=1)
+            return await two_workers.client.fetch_logs("web", new.id, attempt=1)
         except TitanError as error:
             return str(error)
 
     await wait_until(words, lambda said: said == "serving v2\n", timeout_s=10)
-    assert await cluster.client.fetch_logs("web", old.id) == "serving v1\n"
+    assert await two_workers.client.fetch_logs("web", old.id) == "serving v1\n"
 
 
 async def test_python_stops_and_deploys_too(shared: Cluster, tmp_path: Path) -> None:

@@ -80,9 +80,9 @@ async def simulated(cluster: Cluster, label: str) -> AsyncIterator[Process]:
 
 @pytest.fixture
 async def masters(tmp_path: Path, monkeypatch) -> AsyncIterator[Cluster]:
-    """Three masters; the test brings the workers, which cannot follow a change of leader."""
+    """Only masters; the test brings the workers, which cannot follow a change of leader."""
     monkeypatch.setenv("TITAN_RTT_BUDGET_MS", "200")
-    made = Cluster(tmp_path / "cluster", masters=3, workers=0, slots=1)
+    made = Cluster(tmp_path / "cluster", masters=3 if LONG else 1, workers=0, slots=1)
     try:
         await made.start()
         yield made

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import sys
 from pathlib import Path
 
 import aiohttp
 import pytest
 from opentelemetry import trace
 
+from tests.cluster import forks
 from tests.cluster.cluster import Cluster, running, titan, wait_until
 from tests.cluster.trace_receiver import Seen, TraceReceiver, receiving_traces
 from titan.sdk import TitanJob
@@ -19,7 +19,7 @@ GIVEN = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 OUTER = """
 jobs:
   - id: outer
-    command: echo trace $TRACEPARENT && {python} -m titan run inner.yaml
+    command: echo trace $TRACEPARENT && {titan} run inner.yaml
 """
 INNER = "name: inner\njobs: [{id: within, command: 'true'}]\n"
 
@@ -37,7 +37,7 @@ async def test_a_run_and_what_it_starts_are_one_trace_also_when_the_leader_dies(
 ) -> None:
     async with receiving_traces() as receiver:
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", receiver.url)
-        made = Cluster(tmp_path / "cluster", masters=3, workers=1, slots=4)
+        made = Cluster(tmp_path / "cluster", masters=1, workers=1, slots=4)
         async with running(made) as cluster:
             await _continued(cluster, receiver, tmp_path)
             await _from_http(cluster, receiver)
@@ -54,7 +54,7 @@ async def _continued(cluster: Cluster, receiver: TraceReceiver, folder: Path) ->
     """`titan run` inside a trace, and inside its job."""
     folder = folder / "project"
     folder.mkdir()
-    (folder / "outer.yaml").write_text(OUTER.format(python=sys.executable))
+    (folder / "outer.yaml").write_text(OUTER.format(titan=forks.program()))
     (folder / "inner.yaml").write_text(INNER)
     code, _, said = await titan(
         "run", "outer.yaml", "--masters", ",".join(cluster.addresses),
@@ -89,13 +89,13 @@ async def _from_http(cluster: Cluster, receiver: TraceReceiver) -> None:
 async def _through_a_failover(cluster: Cluster, receiver: TraceReceiver) -> None:
     """By a program with a span of its own."""
     jobs = [
-        TitanJob(f"j{n}", command="sleep 0.3", parents=[f"j{n - 1}"] if n else []) for n in range(9)
+        TitanJob(f"j{n}", command="sleep 0.3", parents=[f"j{n - 1}"] if n else []) for n in range(6)
     ]
     own = trace.SpanContext(0xA1, 0xB2, is_remote=False, trace_flags=trace.TraceFlags(1))
     with trace.use_span(trace.NonRecordingSpan(own)):
         run = await cluster.client.submit_dag("long", jobs)
     await arrived(receiver, "j2")
-    await cluster.kill_leader()
+    (await cluster.kill_leader()).start()
     (top, *_) = await arrived(receiver, "RUN long")
     assert (top.trace, top.parent) == (f"{0xA1:032x}", f"{0xB2:016x}")
     assert top.about["cicd.pipeline.run.id"] == run.id

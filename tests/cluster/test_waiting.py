@@ -1,10 +1,8 @@
 """Real tasks that wait, on a worker with one slot."""
 
-import sys
-
 import pytest
 
-from tests.cluster.cluster import Cluster, running
+from tests.cluster import forks
 from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
@@ -15,7 +13,7 @@ from titan.sdk import AsyncClient, TitanJob, current
 me = current()
 client = me.client
 assert client.submit_job(TitanJob("run", command="true")).wait() == "COMPLETED"
-subprocess.run([sys.argv[1], "-m", "titan", "run", "--", "true"], check=True)
+subprocess.run([sys.argv[1], "run", "--", "true"], check=True)
 
 async def several():
     async with AsyncClient() as other:
@@ -47,11 +45,7 @@ me.set_output(told)
 """
 
 
-@pytest.fixture
-async def narrow(tmp_path):
-    made = Cluster(tmp_path / "cluster", masters=3, workers=1, slots=1)
-    async with running(made, has_failed=lambda: True) as ready:
-        yield ready
+REUSED = {"masters": 1, "workers": 1, "slots": 1}
 
 
 async def until(cluster, run, name, reason):
@@ -60,18 +54,18 @@ async def until(cluster, run, name, reason):
     )
 
 
-async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(narrow):
-    client = narrow.client
-    task = TitanJob("task", script_content=LENDS, args=[sys.executable], retries=0)
+async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(reused):
+    client = reused.client
+    task = TitanJob("task", script_content=LENDS, args=[forks.program()], retries=0)
     run = await client.submit_job(task)
-    await until(narrow, run, "task", "waiting for signal 'go'; its slot is lent")
+    await until(reused, run, "task", "waiting for signal 'go'; its slot is lent")
     other = await client.submit_job(
         TitanJob("other", script_content=KEEPS, env={"TITAN_LEND": "0"})
     )
-    await narrow.wait_until(other.status, lambda state: state == "RUNNING", timeout_s=30)
+    await reused.wait_until(other.status, lambda state: state == "RUNNING", timeout_s=30)
     await run.signal("go")
-    await until(narrow, run, "task", "waiting to get its slot back")
-    await narrow.kill_leader()
+    await until(reused, run, "task", "waiting to get its slot back")
+    (await reused.kill_leader()).start()
     (worker,) = await client.list_workers()
     assert (worker.running, worker.waiting, await client.store_get("went on")) == (1, 1, None)
     await client.store_put("enough", "1")
@@ -79,14 +73,14 @@ async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(narrow):
     assert (await client.get_job("task", run)).attempts == 1
 
 
-async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(narrow):
-    client = narrow.client
+async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(reused):
+    client = reused.client
     run = await client.submit_job(TitanJob("task", script_content=LEAVES, retries=0))
-    await until(narrow, run, "task", "suspended: waiting for key 'key'")
-    await narrow.kill_leader()
+    await until(reused, run, "task", "suspended: waiting for key 'key'")
+    (await reused.kill_leader()).start()
     await run.signal("go", "first")
     await client.store_put("key", "then")
-    left = await until(narrow, run, "task", "suspended: waiting for signal 'go'")
+    left = await until(reused, run, "task", "suspended: waiting for signal 'go'")
     await client.store_put("key", "now")
     await run.signal("go", "second")
     assert await client.wait_job("task", run, 60) == "COMPLETED"
@@ -95,24 +89,21 @@ async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(narrow):
     assert (await client.get_job("child", run)).attempts == 1
 
 
-async def test_a_recorded_signal_survives_a_rerun_but_not_a_rerun_from_above(tmp_path):
+async def test_a_recorded_signal_survives_a_rerun_but_not_a_rerun_from_above(reused):
     script = (
         "from titan.sdk import current; me = current(); me.suspend_after(60)\n"
         "me.client.store_put('heard', me.wait_signal('go').payload); raise SystemExit(1)"
     )
     task = TitanJob("task", script_content=script, parents=["above"], retries=0)
-    async with running(
-        Cluster(tmp_path, masters=1, workers=1, slots=1), has_failed=lambda: True
-    ) as cluster:
-        client = cluster.client
-        run = await client.submit_dag("p", [TitanJob("above", command="true"), task])
-        await run.signal("go", "first")
-        await client.wait_job("task", run, 60)
-        await client.store_delete("heard")
-        await client.rerun(run)
-        await client.wait_job("task", run, 60)
-        assert await client.store_get("heard") == "first"
-        await client.rerun_from(run, "above")
-        await run.signal("go", "second")
-        await client.wait_job("task", run, 60)
-        assert await client.store_get("heard") == "second"
+    client = reused.client
+    run = await client.submit_dag("p", [TitanJob("above", command="true"), task])
+    await run.signal("go", "first")
+    await client.wait_job("task", run, 60)
+    await client.store_delete("heard")
+    await client.rerun(run)
+    await client.wait_job("task", run, 60)
+    assert await client.store_get("heard") == "first"
+    await client.rerun_from(run, "above")
+    await run.signal("go", "second")
+    await client.wait_job("task", run, 60)
+    assert await client.store_get("heard") == "second"

@@ -23,9 +23,10 @@ ROWS = ROW.findall(DESIGN.read_text())
 
 
 def names_in(letter: str) -> str:
-    path = HERE.parent / "cluster" / "test_members.py"
-    if letter != "X":
-        path = HERE / f"{FILES[letter]}.py"
+    if letter == "X":  # its stories are steps of one test
+        text = (HERE.parent / "cluster" / "test_members.py").read_text()
+        return "\n".join(re.findall(r"await (\w+)\(cluster\)", text))
+    path = HERE / f"{FILES[letter]}.py"
     return "\n".join(re.findall(r"def (test_\w+)", path.read_text()))
 
 

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import aiohttp
 import pytest
 
-from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
-from titan.cli.local import quiet_ports
 from titan.master.http.identities import COOKIE, SESSION_MS
 from titan.security.credentials import trusting
 from titan.security.seals import PREFIX
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+if TYPE_CHECKING:
+    from tests.cluster.test_ca import SafeCluster
+
 CHANGE = {"X-Titan-Request": "1"}
 EVE = {"name": "eve", "password": "correct horse"}
 
@@ -55,29 +54,10 @@ class Browser:
 class Three:
     """Masters of a safe cluster in which ann is the admin."""
 
-    def __init__(self, machines: Machines) -> None:  # noqa: F811
-        self.machines = machines
-        ports = quiet_ports(3)
-        self.addresses = [f"127.0.0.1:{port}" for port, _ in ports]
-        self.pages = [f"https://127.0.0.1:{http}/api/v1" for _, http in ports]
-        self.at = ["--masters", ",".join(self.addresses)]
-
-    async def start(self) -> None:
-        founder, token, admin = self.addresses[0], "", ""
-        for number, address in enumerate(self.addresses):
-            pages = self.pages[number].split("/")[2]
-            joins = ["--join", founder, "--token", token] if number else ["--tls"]
-            await self.machines.start(
-                f"m{number}", "node", "--listen", address, "--http", pages, *joins
-            )
-            if not number:
-                token = await self.machines.said("m0", r"titan-join-master\S+")
-                admin = await self.machines.said("m0", r"titan-join-admin\S+")
-        login = ["login", founder, "--token", admin, "--name", "ann"]
-        assert (await self.machines.titan(*login))[0] == 0
-        async with asyncio.timeout(30):
-            while sorted(await self.roles()) != ["follower", "follower", "leader"]:
-                await asyncio.sleep(0.1)
+    def __init__(self, safe: SafeCluster) -> None:
+        self._safe = safe
+        self.machines, self.addresses, self.at = safe.machines, safe.addresses, safe.at
+        self.pages = [f"https://{http}/api/v1" for http in safe.http]
 
     async def roles(self) -> list[str]:
         """Of those that count."""
@@ -96,26 +76,17 @@ class Three:
     async def kill_leader(self) -> list[str]:
         """Where pages are served after that."""
         dead = (await self.roles()).index("leader")
-        self.machines.running[dead].kill()
-        assert await self.machines.running[dead].wait() != 0
+        await self._safe.kill_master(dead)
         return [page for page in self.pages if page != self.pages[dead]]
 
 
-@pytest.fixture
-async def three(machines: Machines) -> Three:  # noqa: F811
-    made = Three(machines)
-    await made.start()
-    return made
-
-
-@pytest.fixture
-async def web(three: Three) -> AsyncIterator[aiohttp.ClientSession]:
-    roots = next((three.machines.folder / "ann").rglob("roots.pem")).read_bytes()
+async def count_at_every_master_until_they_have_to_end(safe: SafeCluster) -> None:
+    roots = next((safe.machines.folder / "ann").rglob("roots.pem")).read_bytes()
     connector = aiohttp.TCPConnector(ssl=trusting(roots))
     async with aiohttp.ClientSession(
         connector=connector, cookie_jar=aiohttp.DummyCookieJar()
-    ) as made:
-        yield made
+    ) as web:
+        await _sessions(Three(safe), web)
 
 
 async def known_at_any_address(three: Three) -> None:
@@ -136,9 +107,7 @@ async def known_at_any_address(three: Three) -> None:
     assert "you are not signed in" in await bob("logout", first)
 
 
-async def test_a_session_counts_at_every_master_until_it_has_to_end(
-    three: Three, web: aiohttp.ClientSession
-) -> None:
+async def _sessions(three: Three, web: aiohttp.ClientSession) -> None:
     await known_at_any_address(three)
     secret = three.machines.folder / "password"
     secret.write_text(f"{EVE['password']}\n")

@@ -6,17 +6,14 @@ import json
 from typing import Any
 
 import aiohttp
-import pytest
 
 from tests.cluster.cluster import Cluster
 from tests.cluster.pipelines import deploy, write_pipeline
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
-
 PAGE = "<script>alert(1)</script>"
 
 
-async def test_outputs_and_files_are_shown_in_words_and_sent_as_attachments(
+async def are_shown_in_words_and_sent_as_attachments(
     cluster: Cluster,
 ) -> None:
     many = 'mkdir many; for n in $(seq 300); do printf "%s" "$n" > "many/f$n"; done'

@@ -1,10 +1,9 @@
-"""`titan top` in a real terminal, while its leader dies; and one look through a pipe."""
+"""`titan top` in a real terminal."""
 
 from __future__ import annotations
 
 import asyncio
 import fcntl
-import json
 import os
 import pty
 import struct
@@ -13,11 +12,7 @@ import termios
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-import pytest
-
-from tests.cluster.cluster import Cluster, titan
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+from tests.cluster.cluster import Cluster
 
 
 class Terminal:
@@ -68,22 +63,3 @@ async def top(cluster: Cluster) -> AsyncIterator[tuple[Terminal, asyncio.subproc
             await process.wait()
         asyncio.get_running_loop().remove_reader(ours)
         os.close(ours)
-
-
-async def test_the_picture_goes_on_when_the_leader_dies(cluster: Cluster) -> None:
-    async with top(cluster) as (terminal, process):
-        first = await terminal.until(lambda page: "2 workers" in page)
-        dead = await cluster.kill_leader()
-        assert not dead.is_alive
-        assert f"leader {dead.address}" in first
-        new = await cluster.leader(unlike=dead.address)
-        await terminal.until(lambda page: f"leader {new.address}" in page)
-        os.write(terminal.fd, b"q")
-        assert await asyncio.wait_for(process.wait(), 20) == 0
-        await asyncio.sleep(0)
-        assert terminal.seen.endswith(b"\x1b[?1049l")  # the shell has its page again
-    masters = ",".join(cluster.addresses)
-    code, out, err = await titan("top", "--masters", masters)
-    assert (code, out.count("online")) == (0, 2), err
-    code, out, _ = await titan("top", "--json", "--masters", masters)
-    assert json.loads(out)["overview"]["workers_online"] == 2

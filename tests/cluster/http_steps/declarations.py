@@ -7,11 +7,8 @@ import json
 from typing import Any
 
 import aiohttp
-import pytest
 
 from tests.cluster.cluster import Cluster
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
 YAML = """
 name: words
@@ -50,7 +47,7 @@ class Page:
         return found
 
 
-async def test_a_pipeline_goes_all_its_ways_over_http(cluster: Cluster) -> None:
+async def a_pipeline_goes_all_its_ways(cluster: Cluster) -> None:
     async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session:
         page = Page(cluster, session)
         await _refused(page)

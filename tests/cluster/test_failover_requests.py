@@ -1,0 +1,363 @@
+"""Watches, locks, decisions, budgets and secrets, while the leader that serves them dies."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.cluster.cluster import Cluster, titan
+from tests.cluster.test_gates import until_waiting
+from tests.cluster.test_secrets import VALUE, finished
+from tests.sizes import LONG
+from titan.errors import Conflict, NotFound
+from titan.sdk import AsyncClient, TitanJob
+from titan.sdk.gates import Decided
+from titan.sdk.transport.key_watch import KeyChange
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+REUSED = {"masters": 3, "workers": 1, "slots": 8}
+
+
+async def write(client: AsyncClient, written: list[str], stop: asyncio.Event) -> None:
+    """Values of one key, as they were acknowledged, one after the other."""
+    while not stop.is_set():
+        value = str(len(written))
+        await client.store_put("w/n", value)
+        written.append(value)
+        await asyncio.sleep(0 if LONG else 0.005)  # or it would take a whole CPU
+    await client.store_put("w/end", "")
+
+
+async def collect(client: AsyncClient) -> list[KeyChange]:
+    seen = []
+    async for change in client.watch("w/"):
+        if change.key == "w/end":
+            break
+        seen.append(change)
+    return seen
+
+
+async def test_a_watch_and_a_queue_for_a_lock_outlive_the_leader(reused: Cluster) -> None:
+    clients = [AsyncClient(reused.addresses) for _ in range(4)]
+    writer, watcher, holder, waiter = clients
+    try:
+        await writer.store_put("w/n", "first")
+        stop = asyncio.Event()
+        watching = asyncio.create_task(collect(watcher))
+        held, wanted = holder.lock("l", ttl_s=60), waiter.lock("l", ttl_s=60)
+        assert await held.acquire()
+        turn = asyncio.create_task(wanted.acquire())
+        signal = asyncio.create_task(watcher.wait_for("flag", "up", timeout=60))
+
+        async def waiting() -> int:
+            return (await reused.client.list_locks())[0].waiting
+
+        await reused.wait_until(waiting, lambda count: count == 1, timeout_s=10)
+        written: list[str] = []
+        writing = asyncio.create_task(write(writer, written, stop))
+
+        async def progress() -> int:
+            return len(written)
+
+        for kills in range(1, 3):
+            await reused.wait_until(progress, lambda n, k=kills: n >= 30 * k, timeout_s=30)  # type: ignore[misc]
+            dead = await reused.leader()
+            await reused.kill_leader()
+            await reused.leader(unlike=dead.address)
+            dead.start()
+        stop.set()
+        await writing
+        token = held.token
+        assert await held.release()
+        assert await asyncio.wait_for(turn, 20)
+        assert wanted.token > token
+        await holder.store_put("flag", "up")
+        assert await signal == "up"
+        seen = await asyncio.wait_for(watching, 20)
+        values = [change.item.value for change in seen if change.item is not None]
+        assert values == ["first", *written]
+        indices = [change.index for change in seen]
+        assert indices == sorted(set(indices))
+        assert len(written) >= 60
+    finally:
+        await asyncio.gather(*[client.close() for client in clients])
+
+
+DECIDERS = 100
+
+
+async def test_a_hundred_deciders_and_a_leader_that_dies_give_one_outcome(
+    reused: Cluster,
+) -> None:
+    jobs = [
+        TitanJob("ok", job_type="gate"),
+        TitanJob("yes", command="true", parents=["ok"]),
+        TitanJob("no", command="true", parents=["ok"], trigger="any_failed"),
+    ]
+    run = await reused.client.submit_dag("vote", jobs)
+    await until_waiting(reused, run.id, "ok")
+    clients = [AsyncClient([reused.addresses[n % 3]]) for n in range(DECIDERS)]
+    try:
+        votes = [
+            asyncio.create_task(decide(client, run.id, n), name=f"decider {n}")
+            for n, client in enumerate(clients)
+        ]
+        await asyncio.wait(votes, return_when=asyncio.FIRST_COMPLETED)
+        undecided = sum(not vote.done() for vote in votes)
+        await reused.kill_leader()
+        heard = await asyncio.gather(*votes)
+    finally:
+        await asyncio.gather(*(client.close() for client in clients))
+    assert undecided > 0, "everybody had an answer before the leader died"
+    accepted = [(n, one) for n, one in enumerate(heard) if isinstance(one, Decided)]
+    refused = [one for one in heard if isinstance(one, Conflict)]
+    assert len(accepted) == 1
+    assert len(refused) == DECIDERS - 1
+    winner, done = accepted[0]
+    state = "COMPLETED" if winner % 2 else "FAILED"
+    assert done.state == state
+    assert {error.reason for error in refused} == {"gate_decided"}
+    word = "approved" if winner % 2 else "rejected"
+    assert all(f"{word} by person-{winner}," in str(error) for error in refused)
+    await reused.wait_over(run.id, timeout_s=30)
+    states = {name: job.state for name, job in (await reused.jobs(run.id)).items()}
+    went, stayed = ("yes", "no") if winner % 2 else ("no", "yes")
+    assert states == {"ok": state, went: "COMPLETED", stayed: "SKIPPED"}
+    decisions = (await reused.client.get_gate("ok", run.id)).decisions
+    assert [one.by for one in decisions] == [f"person-{winner}"]
+
+
+async def decide(client: AsyncClient, run: str, n: int) -> Decided | Conflict:
+    """Odd ones approve, even ones reject; what this one heard."""
+    work = client.approve if n % 2 else client.reject
+    try:
+        return await work("ok", run, by=f"person-{n}")
+    except Conflict as error:
+        return error
+
+
+LIMIT, CLIENTS, TASKS = (300, 42, 8) if LONG else (50, 4, 1)
+
+
+TASK = """
+import json
+from titan.errors import Conflict
+from titan.sdk import TitanJob, current
+
+me, accepted, said = current(), 0, ""
+for number in range(1000):
+    if number == 3:  # one of each kind before, whoever is quicker afterwards
+        me.client.store_put(f"up/{me.job}", "yes")
+        me.client.wait_for("go", "yes", timeout=60)
+    name = f"{me.job}-{number}"
+    try:
+        if number % 3 == 0:
+            me.client.submit_job(TitanJob(name, command="true"))  # a run of its own, below this one
+        elif number % 3 == 1:
+            me.submit(TitanJob(name, command="true"))
+        else:
+            with me.commit() as c:
+                c.submit(TitanJob(name, command="true"))
+                c.spend("steps", 1)
+    except Conflict as error:
+        said = f"{error.reason}: {error}"
+        break
+    accepted += 1
+me.client.store_put(f"done/{me.job}", json.dumps([accepted, said]))
+"""
+
+
+async def submitter(addresses: tuple[str, ...], agent: str, go: asyncio.Event) -> tuple[int, str]:
+    """Submits runs of one job until there is no more; how many were accepted, and what was said."""
+    async with AsyncClient(addresses) as client:
+        await go.wait()
+        for accepted in range(LIMIT + 1):
+            try:
+                job = TitanJob("a", command="true")
+                await client.submit_dag("n", [job], agent)
+            except Conflict as error:
+                return accepted, f"{error.reason}: {error}"
+    raise AssertionError("nobody stopped it")
+
+
+async def test_many_submitters_and_a_dead_leader_stop_at_exactly_the_limit(
+    reused: Cluster, tmp_path: Path
+) -> None:
+    client = reused.client
+    script = tmp_path / "task.py"
+    script.write_text(TASK)
+    made = await client.set_budget(agent_run_id="x", jobs=LIMIT)
+    assert (made.id, made.jobs, made.jobs_max) == ("agent:x", 0, LIMIT)
+    tasks = [TitanJob(f"t{n}", script, retries=0) for n in range(TASKS)]
+    run = str(await client.submit_dag("tasks", tasks, "x"))
+    go = asyncio.Event()
+    working = [asyncio.create_task(submitter(reused.addresses, "x", go)) for _ in range(CLIENTS)]
+
+    async def spent() -> int:
+        return (await client.get_budget("agent:x")).jobs
+
+    async def up() -> int:
+        return len(await client.store_list("up/"))
+
+    await reused.wait_until(up, lambda count: count == TASKS, timeout_s=20)
+    await client.store_put("go", "yes")
+    go.set()
+    await reused.wait_until(spent, lambda count: count > 4 * TASKS + 8, timeout_s=20)
+    dead = await reused.kill_leader()
+    assert not dead.is_alive
+    by_clients = await asyncio.gather(*working)
+    assert await spent() == LIMIT
+    dead.start()
+
+    async def done() -> list[list[Any]]:
+        return [json.loads(str(one.value)) for one in await client.store_list("done/")]
+
+    by_tasks = await reused.wait_until(done, lambda found: len(found) == TASKS, timeout_s=30)
+    assert TASKS + sum(count for count, _ in [*by_clients, *by_tasks]) == LIMIT
+    assert min(count for count, _ in by_tasks) >= 3
+    for _, said in [*by_clients, *by_tasks]:
+        assert said.startswith("budget_exhausted: ")
+        assert f"budget agent:x: {LIMIT} of {LIMIT} jobs are spent, 1 more were requested" in said
+    view = await client.agent_run("x")
+    assert sum(view.jobs.values()) == LIMIT
+    assert view.budget is not None
+    steps = sum(count // 3 for count, _ in by_tasks)
+    assert view.units.get("steps", 0) == view.budget.units.get("steps", 0) == steps
+    below = [stage for stage in view.stages if stage.parent_run]
+    assert {stage.parent_run for stage in below} == {run}
+    await same_everywhere(reused)
+    await client.set_budget("agent:x", jobs=LIMIT + 1)
+    again = await client.submit_dag("n", [TitanJob("a", command="true")], "x")
+    assert await again.wait(20) == "COMPLETED"
+    assert await spent() == LIMIT + 1
+    await queued_and_paid(reused)
+
+
+async def same_everywhere(cluster: Cluster) -> None:
+    """Every master, also the one that was dead, says the same of the budget."""
+    path = f"api/v1/budgets/agent:x?namespace={cluster.client.namespace}"
+    urls = [f"http://{master.http}/{path}" for master in cluster.masters]
+
+    async def ask() -> list[tuple[Any, Any, Any]]:
+        async with aiohttp.ClientSession() as session:
+            found = []
+            for url in urls:
+                async with session.get(url) as reply:
+                    view = await reply.json()  # of one that has yet to catch up, an error
+                    found.append((view.get("jobs"), view.get("runs"), view.get("units")))
+        return found
+
+    said = await cluster.wait_until(
+        ask, lambda all_of: len(set(map(str, all_of))) == 1, timeout_s=20
+    )
+    assert len(said) == 3
+    assert said[0][0] == LIMIT
+
+
+async def queued_and_paid(cluster: Cluster) -> None:
+    """All are accepted through another failover, as many run as are paid, the others when they are."""
+    clients = [AsyncClient(cluster.addresses) for _ in range(9)]
+    await cluster.client.set_budget(agent_run_id="q", jobs=4, on_limit="queue")
+    try:
+        submitting = [
+            asyncio.create_task(one.submit_dag("n", [TitanJob("a", command="true")], "q"))
+            for one in clients
+        ]
+        await cluster.kill_leader()
+        await asyncio.gather(*submitting)
+    finally:
+        await asyncio.gather(*[one.close() for one in clients])
+
+    async def jobs() -> dict[str, int]:
+        return (await cluster.client.agent_run("q")).jobs
+
+    await cluster.wait_until(
+        jobs, lambda counts: counts == {"COMPLETED": 4, "PENDING": 5}, timeout_s=30
+    )
+    view = await cluster.client.set_budget("agent:q", jobs=6)
+    assert (view.jobs_max, view.on_limit) == (6, "queue")
+    await cluster.wait_until(
+        jobs, lambda counts: counts == {"COMPLETED": 6, "PENDING": 3}, timeout_s=30
+    )
+    assert (await cluster.client.get_budget("agent:q")).waiting == 3
+
+
+SHAPES = (VALUE.encode(), base64.b64encode(VALUE.encode())[:-4], VALUE.encode().hex().encode())
+
+
+def holding(*folders: Path) -> list[str]:
+    files = [each for folder in folders for each in folder.rglob("*") if each.is_file()]
+    assert len(files) > 20
+    return [str(each) for each in files if any(one in each.read_bytes() for one in SHAPES)]
+
+
+async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
+    reused: Cluster, tmp_path: Path
+) -> None:
+    client, at = reused.client, ("--masters", ",".join(reused.addresses))
+    given = tmp_path / "value"
+    given.write_text(VALUE)
+    code, _, said = await titan(
+        "secrets", "set", "PW", "--from-file", str(given), "--for", "etl-*", *at
+    )
+    assert code == 0, said
+    given.unlink()
+    line = f'echo "$PW"; test $(printf %s "$PW" | wc -c) = {len(VALUE)} && echo whole'
+    job = TitanJob("a", command=line, secrets=["PW"], retries=0)
+    loud = TitanJob("b", command='yes "$PW" | head -n 20000', secrets=["PW"])  # a log for masters
+    run = await finished(reused, job, loud)
+    assert await client.fetch_logs("a", run) == "***\nwhole\n"
+    assert await client.fetch_logs("b", run) == "***\n" * 20_000
+
+    with pytest.raises(
+        Conflict, match=r"job 'a': the secret PW is restricted to etl-\*, which excludes 'other'"
+    ):
+        await client.submit_dag("other", [job])
+    with pytest.raises(Conflict, match="secret NO not found; set it: titan secrets set NO"):
+        await client.submit_dag("x", [TitanJob("a", command="true", env={"A": "${{secrets.NO}}"})])
+
+    assert await client.rotate_secrets() == 1
+    await reused.kill_leader()  # the next one has the new key
+    run = await finished(reused, job)
+    assert await client.fetch_logs("a", run) == "***\nwhole\n"
+    seen = json.loads((await titan("secrets", "list", "--json", *at))[1])
+    assert [(one["name"], one["allowed"], one["used_by"]) for one in seen] == [
+        ("PW", ["etl-*"], "etl-x")
+    ]
+
+    alive = (await reused.leader()).http
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(
+            f"http://{alive}/api/v1/secrets?consistent=true&namespace={client.namespace}"
+        ) as answer,
+    ):
+        assert (await answer.json())["items"] == seen
+
+    later = TitanJob("late", command="echo ran", secrets=["PW"], parents=["gate"])
+    held = await client.submit_dag("etl-y", [TitanJob("gate", job_type="gate"), later])
+    await client.delete_secret("PW")
+    with pytest.raises(NotFound):
+        await client.delete_secret("PW")
+    await client.approve("gate", held.id)
+    await reused.wait_over(held.id, timeout_s=20)
+    late = (await reused.jobs(held.id))["late"]
+    assert late.state == "FAILED"
+    hint = f"titan secrets set PW --namespace {client.namespace}"
+    assert late.reason == f"could not start: secret PW not found; set it: {hint}"
+
+    await client.set_secret("PW", VALUE)
+    backup = tmp_path / "backup" / "state"
+    backup.parent.mkdir()
+    for options in ((), ("--output", str(backup)), ("--to", str(backup.with_name("whole")))):
+        code, _, said = await titan("cluster", "snapshot", *options, *at)
+        assert code == 0, said
+    assert backup.stat().st_size
+    assert holding(reused.data, backup.parent) == []
