@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+import uvloop
 
 from chaos.checkers.everything import check
 from chaos.history import load
@@ -18,6 +19,7 @@ from chaos.joins import Broken, Joins
 from chaos.report.summary import last_line, summary
 from chaos.runner import Settings, run
 from chaos.scenarios import SCENARIOS
+from chaos.soak import GROWTH_MAX, Soak
 
 VIOLATIONS_SHOWN_MAX = 20
 
@@ -93,6 +95,25 @@ def run_joins(*, count: int, seed: int, out: Path | None) -> None:
             f"{joins.hardships.total()} joins {dict(joins.hardships)}, {joins.writes} writes, "
             f"at most {joins.longest_stall_s:.2f} s apart"
         )
+
+
+@main.command("soak")
+@click.option("--connections", type=click.IntRange(0), default=100_000, show_default=True)
+@click.option("--runs", type=click.IntRange(0), default=20_000, show_default=True)
+@click.option("--out", type=click.Path(file_okay=False, path_type=Path),
+              help="Where everything is kept.  [default: chaos-runs/soak-TIME]")  # fmt: skip
+def run_soak(*, connections: int, runs: int, out: Path | None) -> None:
+    """Load a cluster with TLS; exit code 0 only if no process grows by 5 % after the warm-up."""
+    out = (out or Path("chaos-runs") / f"soak-{int(time.time())}").resolve()
+    soak = Soak(out, say=click.echo)
+    try:
+        uvloop.run(_until_told(soak.run(connections=connections, runs=runs)))
+    except Broken as error:
+        raise click.ClickException(f"{error}\nlogs are in {out}") from None
+    growth = soak.growth()
+    listed = "  ".join(f"{name} {share:+.1%}" for name, share in growth.items())
+    click.echo(f"{connections} connections, {runs} runs; growth after the warm-up: {listed}")
+    raise SystemExit(0 if max(growth.values()) < GROWTH_MAX else 1)
 
 
 @main.command("check")

@@ -7,9 +7,7 @@ of each majority. Each join has a delayed link and one more hardship.
 from __future__ import annotations
 
 import asyncio
-import os
 import random
-import re
 import shutil
 import sys
 import time
@@ -19,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from chaos.control import Member
-from chaos.network.namespaces import run
 from chaos.network.proxy import Proxy
+from chaos.secure import log_in, tokens_of
 from titan.errors import TitanError
 from titan.sdk import AsyncClient
 from titan.wire.messages import LeaderNamed, TransferLeadership
@@ -34,7 +32,7 @@ STEP_TIMEOUT_S: Final = 90.0
 
 
 class Broken(Exception):
-    """A join cost the quorum, or did not end."""
+    """The cluster lost its quorum, or a step failed or did not end."""
 
 
 class Joins:
@@ -75,19 +73,14 @@ class Joins:
     async def _found(self) -> None:
         first = self._start(0, "--tls")
 
-        def tokens() -> list[str]:
-            return re.findall(r"--token (\S+)", first.log.read_text())
-
-        async def has_tokens() -> bool:
-            return len(tokens()) == 3
+        async def has_tokens() -> object:
+            return tokens_of(first)
 
         await self._until(has_tokens, "the first master's tokens")
-        self._token, _, admin = tokens()
-        os.environ["XDG_CONFIG_HOME"] = str(self._home / "config")
-        login = "login", self._addresses[0], "--token", admin
-        await run(sys.executable, "-m", "titan.cli.main", *login)
-        (roots,) = self._home.glob("config/**/roots.pem")
-        os.environ["TITAN_CREDENTIALS"] = str(roots.parent)
+        tokens = tokens_of(first)
+        assert tokens is not None
+        self._token = tokens.master
+        await log_in(self._addresses[0], tokens.admin, home=self._home)
 
     def _start(self, place: int, *options: str) -> Member:
         launch = self._network.launch(place)
