@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
+from titan.api.cluster import RaiseVersion
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import CancelRun
 from titan.api.services import (
@@ -20,6 +21,7 @@ from titan.api.workers import ExpireWorker
 from titan.errors import NotFound
 from titan.fsm.kernel.events import AttemptRevoked, JobChanged
 from titan.fsm.machine import Machine
+from titan.fsm.services.replicas import was_replaced
 from titan.fsm.state.records import Deployment
 from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
@@ -294,3 +296,15 @@ def test_two_services_exchange_their_fixed_ports_in_one_deployment(machine: Mach
         healthy(machine, machine.assign(RunId("v2"), name))
     assert set(machine.states(RunId("v1")).values()) == {"COMPLETED"}
     assert set(machine.states(RunId("v2")).values()) == {"RUNNING"}
+
+
+@pytest.mark.parametrize("version", [7, 8])
+def test_that_a_version_was_replaced_does_not_depend_on_its_reason(version: int) -> None:
+    machine = MachineDriver(version=version)
+    machine.host("w1")
+    replaced, stopped = (deployed(machine, number)[0] for number in (1, 2))
+    machine.do(StopService(run=stopped, job=WEB))
+    machine.apply(RaiseVersion(version=8))
+    runs = [machine.state.runs[one] for one in (replaced, stopped)]
+    runs[0].jobs[WEB].reason, runs[1].jobs[WEB].reason = "reworded", "replaced by run v3"
+    assert [was_replaced(machine.state, one, WEB) for one in runs] == [True, False]

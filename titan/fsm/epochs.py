@@ -13,6 +13,7 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.pipelines.rules import record_rules
 from titan.fsm.runs import retention
 from titan.fsm.security.ownership import learn_issuers
+from titan.fsm.services.replicas import record_replaced
 from titan.fsm.state.model import State
 from titan.spec.version_gates import Since
 
@@ -59,6 +60,8 @@ def raise_version(state: State, cmd: RaiseVersion, at: Stamp) -> Outcome:
         learn_issuers(state)
     if state.version < Since.SAVED_RULES <= cmd.version:
         record_rules(state)
+    if state.version < Since.REPLACED_SERVICES <= cmd.version:
+        record_replaced(state)
     state.version = cmd.version
     blob_refs.lease_all(state)
     return Turn(state, at).done(cmd.version)

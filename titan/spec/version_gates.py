@@ -134,6 +134,7 @@ class Since:
     REASONS: Final = 8  # more changes have a reason, and join tokens have a name
     SECRET_HINT: Final = 8  # the reason of a job without its secret names --pipeline
     FOUND_HOSTS: Final = 8  # a worker without --advertise is reached where it connects from
+    REPLACED_SERVICES: Final = 8  # a service records that a newer version took over
     SET_NAMESPACES: Final = 8  # setting a namespace's share or quotas creates it
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import Replica, is_running, live_replicas
+from titan.fsm.services.replicas import Replica, is_running, live_replicas, was_replaced
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Deployment
 from titan.fsm.state.watched import read_only
@@ -55,20 +55,20 @@ def named_endpoints(state: State, namespace: str, name: JobId) -> list[Endpoint]
 def versions(state: State, run: Run, name: JobId) -> list[Run]:
     """The runs that serve for a run's service: its own, unless it is or was deployed."""
     known = state.services.get(key_of(run, name))
-    if known is None or not _is_version(run, name, known):
+    if known is None or not _is_version(state, run, name, known):
         return [run] if is_running(run, name) else []
     found = [state.runs[one] for one in (known.current, known.candidate) if one]
     # Only a rollout keeps untried replicas out of rotation.
     return [one for one in found if one is found[0] or one.rollout is not None]
 
 
-def _is_version(run: Run, name: JobId, known: Deployment) -> bool:
+def _is_version(state: State, run: Run, name: JobId, known: Deployment) -> bool:
     """A run's private service that has merely ended must not lead to the deployed one."""
     if is_running(run, name):
         return run.id in (known.current, known.candidate)
     if run.rollout is not None and name in run.rollout.revisions:
         return True
-    return name in run.jobs and run.jobs[name].reason.startswith("replaced by run ")
+    return was_replaced(state, run, name)
 
 
 def resolve(state: State, namespace: str, name: JobId) -> Run | None:

@@ -26,7 +26,7 @@ from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve
 from titan.fsm.services.reconcile import rescale
 from titan.fsm.services.replicas import Replica, live_replicas, name_of
-from titan.fsm.services.stopping import end_service
+from titan.fsm.services.stopping import end_replaced, end_service
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.watched import read_only
@@ -348,8 +348,7 @@ def _promote(turn: Turn, known: Deployment) -> None:
     known.candidate, known.deadline_ms, known.proven_ms = RunId(""), 0, 0
     if before:
         run = turn.state.runs[before]
-        reason = f"replaced by run {known.current}"
-        end_service(turn, run, run.jobs[known.name], to=JobState.COMPLETED, reason=reason)
+        end_replaced(turn, run, run.jobs[known.name], by=known.current)
 
 
 def rollout_due(turn: Turn, key: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from titan.api.services import ListServiceRevisions, ServiceRevision
 from titan.errors import NotFound
 from titan.fsm.services.deployments import key_of
+from titan.fsm.services.replicas import was_replaced
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -47,8 +48,7 @@ def _view(state: State, run: Run, name: JobId) -> ServiceRevision:
     elif rollout.failure:
         status = "failed"
     else:
-        is_replaced = name in run.jobs and run.jobs[name].reason.startswith("replaced")
-        status = "replaced" if is_replaced else "stopped"
+        status = "replaced" if was_replaced(state, run, name) else "stopped"
     return ServiceRevision(
         name=name,
         revision=revision_of(run, name),

@@ -24,7 +24,7 @@ from titan.fsm.services.deployments import key_of
 from titan.fsm.services.replicas import all_replicas, is_running, live_replicas, rolling_names
 from titan.fsm.services.rolling import rolling_steps
 from titan.fsm.services.steps import Action, Facts, Step, can_add, steady_steps
-from titan.fsm.services.stopping import end_service
+from titan.fsm.services.stopping import end_replaced, end_service
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import HEALTHY
 from titan.ids import JobId, RunId
@@ -171,7 +171,7 @@ def _commit(turn: Turn, run: Run) -> None:
         known.current, known.candidate = run.id, RunId("")
     for old, job, _ in replaced:
         if not job.state.is_over:
-            end_service(turn, old, job, to=JobState.COMPLETED, reason=f"replaced by run {run.id}")
+            end_replaced(turn, old, job, by=run.id)
     assert run.rollout is not None
     rescale(turn, run.namespace, run.rollout.scales)
 

@@ -11,8 +11,10 @@ from typing import NamedTuple
 from titan.api.states import JobState
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import HEALTHY, Service
+from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 
 
 class Replica(NamedTuple):
@@ -90,3 +92,20 @@ def rolling_names(state: State, run: Run) -> list[JobId]:
         if (known := state.services.get(qualified(run.namespace, name)))
         and known.candidate == run.id
     ]
+
+
+def was_replaced(state: State, run: Run, name: JobId) -> bool:
+    """Whether a run's service has ended because a newer version took over."""
+    if name not in run.services:
+        return False
+    if state.version < Since.REPLACED_SERVICES:  # these versions have nothing but the reason
+        return run.jobs[name].reason.startswith("replaced by run ")
+    return run.services[name].is_replaced
+
+
+def record_replaced(state: State) -> None:
+    """The cluster is about to be of the version that has `Service.is_replaced`."""
+    for run in list(read_only(state.runs).values()):
+        for name, service in list(run.services.items()):
+            if not service.of and was_replaced(state, run, name):
+                state.runs[run.id].services[name].is_replaced = True

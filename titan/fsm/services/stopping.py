@@ -7,6 +7,8 @@ from titan.fsm.jobs import attempts
 from titan.fsm.jobs import lifecycle as jobs
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Job, Run
+from titan.ids import RunId
+from titan.spec.version_gates import Since
 
 
 def end_service(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
@@ -18,3 +20,10 @@ def end_service(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) ->
     jobs.end(turn, run, job, to=to, reason=reason)
     jobs.settle(turn, run, [job])
     jobs.refresh_run(turn, run)
+
+
+def end_replaced(turn: Turn, run: Run, job: Job, *, by: RunId) -> None:
+    """End it because a newer version has taken over. Its clients follow that one."""
+    if turn.state.version >= Since.REPLACED_SERVICES:
+        run.services[job.id].is_replaced = True
+    end_service(turn, run, job, to=JobState.COMPLETED, reason=f"replaced by run {by}")

@@ -481,6 +481,7 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     remote_host: Since8[str] = (
         ""  # of each replica: where other machines reach it, if not at `host`
     )
+    is_replaced: Since8[bool] = False  # it has ended because a newer version took over
 
     @property
     def address(self) -> str:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from titan.config import is_loopback
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import versions
 from titan.fsm.services.handlers import live_runs
-from titan.fsm.services.replicas import Replica, live_replicas
+from titan.fsm.services.replicas import Replica, live_replicas, was_replaced
 from titan.fsm.services.views import service_for
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import UNHEALTHY, Service
@@ -18,8 +18,6 @@ from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.service import variable_of
 from titan.wire.messages.discovery import ServiceEndpoint, ServiceKey, ServiceRoute
-
-_REPLACED: Final = "replaced by run "
 
 
 class JobServices(NamedTuple):
@@ -129,7 +127,7 @@ def _run_of(state: State, key: ServiceKey) -> Run | None:
         job = own.jobs[key.name]
     if job is not None and not job.state.is_over:
         return own
-    if key.is_private and not (job is not None and job.reason.startswith(_REPLACED)):
+    if key.is_private and not (own and job and was_replaced(state, own, key.name)):
         return None
     known = state.services.get(qualified(key.namespace, key.name))
     return None if known is None else state.runs[known.current or known.candidate]

@@ -152,6 +152,7 @@ class RankReports:
 
     async def _succeeded(self, attempt: Attempt, report: FinishAttempt) -> FinishAttempt:
         """Return the report to propose. It is a failure if the rank's files cannot be kept."""
+        # In the protocol of version 7, only this remark says that a rank's files were dropped.
         if report.detail.endswith(ONLY_RANK_0) and not report.detail.startswith("wrote a check"):
             why = f"{report.detail}, because it started before the masters were upgraded"
             return _failed(report, cause=_NOT_STORED, detail=why)
