@@ -1,6 +1,7 @@
 """A master that was stopped while it joined goes on, though it is started without --join."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -86,3 +87,27 @@ async def test_before_it_has_heard_from_a_cluster_whose_authority_changes(
     await until(masters_by_authority, [1, 1])
     async with one_master(data, http="", listen=second.config.listen):
         await until(masters_by_authority, [2, 0])
+
+
+@pytest.mark.parametrize("how", ["stopped", "silent"])
+async def test_nobody_dials_a_master_that_was_removed(tmp_path, monkeypatch, how):
+    async def voters():
+        return sum(not one.is_learner for one in (await client.cluster_info()).masters)
+
+    async def diallers():
+        return [one for one in asyncio.all_tasks() if one.get_name() == f"raft dial {address}"]
+
+    async with AsyncExitStack() as stack, AsyncExitStack() as last:
+        first = await stack.enter_async_context(one_master(tmp_path / "1", http=""))
+        at = (first.config.listen,)
+        client = await stack.enter_async_context(AsyncClient(list(at)))
+        await stack.enter_async_context(one_master(tmp_path / "2", http="", join=at))
+        third = await last.enter_async_context(one_master(tmp_path / "3", http="", join=at))
+        address = third.config.listen
+        await until(voters, 3)
+        assert await diallers()
+        if how == "silent":  # as after a power cut, the others do not see its connections end
+            monkeypatch.setattr(PeerTransport, "incoming_closed", lambda *_: None)
+        await last.aclose()
+        await client._remove_master(address)
+        await until(diallers, [])

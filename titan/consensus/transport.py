@@ -161,6 +161,9 @@ class PeerTransport:
     def _turn_away(self, peer: str) -> None:
         """It dials again and is told why."""
         self._bindings.forget(peer)
+        self._met.pop(peer, None)
+        if peer not in self._members:
+            self._end_dialling(peer)
         connection = self._incoming.pop(peer, None)
         if connection is not None:
             connection.close()
