@@ -4,6 +4,7 @@ import asyncio
 import errno
 import os
 import shutil
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -13,9 +14,12 @@ from tests.polling import until
 from titan import atomic_files
 from titan.consensus.disk import OsFile
 from titan.files import data_folders
+from titan.master import security
 from titan.sdk import AsyncClient, TitanJob
+from titan.security import certificates
 from titan.security.credentials import Credentials
 from titan.security.enrolling import enroll
+from titan.security.keyring import Keyring
 
 
 def fill_disk(monkeypatch):
@@ -43,12 +47,24 @@ def tear_last_write(data):
         file.write(b"\xff" * 5)
 
 
-@pytest.mark.parametrize("how", ["plain", "tls", "torn", "older"])
+def expire_certificate(data):
+    own, key, signer = Credentials(data / "tls"), certificates.new_key(), Keyring(data).keys[0]
+    old = certificates.Authority.load(certificate=signer.certificate, key=signer.value).issue(
+        certificates.request_for(key),
+        certificates.holder_in(own.certificate),
+        hosts=("127.0.0.1",),
+        now=datetime.now(UTC) - timedelta(days=4),
+        valid=timedelta(days=3),
+    )
+    own.keep(certificate=old, key=certificates.key_pem(key), roots=own.roots)
+
+
+@pytest.mark.parametrize("how", ["plain", "tls", "expired", "torn", "older"])
 async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypatch, how):
-    data, settings = tmp_path / "m", {"tls": how == "tls", "http": ""}
+    data, settings = tmp_path / "m", {"tls": how in ("tls", "expired"), "http": ""}
     async with one_master(data, **settings) as master:
         at = settings["listen"] = master.config.listen
-        if how == "tls":
+        if settings["tls"]:
             async with asyncio.timeout(20):
                 while len(master.said) < 2:
                     await asyncio.sleep(0.02)
@@ -63,8 +79,20 @@ async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypa
     if how == "older":
         (data / data_folders.MARK).unlink()
         (data / ".gitignore").unlink()
-    fill_disk(monkeypatch)
-    async with one_master(data, **settings), AsyncClient([at]) as client:
-        await client.runs.cancel(run)
-        await client.set_retention(runs=0)
-        await until(client.list_runs, [])
+    if how == "expired":
+        expire_certificate(data)
+
+    async def has_saved_a_certificate():
+        return not Credentials(data / "tls").has_ended(now=datetime.now(UTC))
+
+    monkeypatch.setattr(security, "LOOK_S", 0.05)
+    with monkeypatch.context() as full:
+        fill_disk(full)
+        async with one_master(data, **settings), AsyncClient([at]) as client:
+            await client.runs.cancel(run)
+            await client.set_retention(runs=0)
+            await until(client.list_runs, [])
+            if how == "expired":
+                assert not await has_saved_a_certificate()
+                full.undo()
+                await until(has_saved_a_certificate, True)

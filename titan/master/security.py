@@ -169,22 +169,20 @@ class Security:
         authority = self._own_authority()
         if authority is None and not self.credentials.exist and not self._config.is_lenient:
             authority = self._new_authority()
-        if authority is None:
-            return
-        try:
+        if authority is not None:
             self._certify_itself(authority)
-        except OSError as error:  # as a full disk, which only a running master can relieve
-            if not self.credentials.exist or self.credentials.has_ended(now=_now()):
-                raise
-            log.warning(
-                "keeping the current certificate, since a new one cannot be saved: %s", error
-            )
 
     def _certify_itself(self, authority: Authority) -> None:
         """A new certificate by the key ring: after days without power nobody else has a valid one."""
         known = self.credentials.roots if self.credentials.exist else authority.certificate
         made, key = self._made_by(authority)
-        self.credentials.keep(certificate=made, key=key, roots=self.roots() or known)
+        try:
+            self.credentials.keep(certificate=made, key=key, roots=self.roots() or known)
+        except OSError as error:  # as a full disk, which only a running master can relieve
+            if not self.credentials.exist:
+                raise
+            log.warning("the new certificate stays in memory until it can be saved: %s", error)
+            self.credentials.hold(certificate=made, key=key)
 
     def _made_by(self, authority: Authority) -> tuple[bytes, bytes]:
         key = certificates.new_key()
@@ -255,6 +253,8 @@ class Security:
         await self._repeat_rotations()
         await self._follow(self._state().trust)
         self._warn_of_lockout()
+        with contextlib.suppress(OSError):  # the next look tries again
+            self.credentials.save_held()
         return True
 
     async def _repeat_rotations(self) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import datetime
 import functools
 import logging
+import os
 import ssl
 import time
 from collections.abc import Iterator, Sequence
@@ -53,6 +54,7 @@ class Credentials:
         self._seen: _Stamp = ()
         self._roots = b""  # each job is told them
         self._learnt = b""  # authorities that could not be written down
+        self._held: int | None = None  # a file in memory with a certificate that could not be saved
         self._contexts: dict[str, ssl.SSLContext] = {}
         self.server, self.pages, self.client = (
             LatestContext(protocol, functools.partial(self._latest, face), self)
@@ -68,6 +70,8 @@ class Credentials:
 
     @property
     def _certificate(self) -> Path:
+        if self._held is not None:  # OpenSSL takes keys only from files
+            return Path(f"/proc/self/fd/{self._held}")
         own = self.own_files
         return self.folder / _CERTIFICATE if own is None else Path(own.certificate)
 
@@ -143,6 +147,24 @@ class Credentials:
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_private(self.folder / _ROOTS, roots)
         write_private(self.folder / _CERTIFICATE, certificate + key)
+        self._replace_held(None)
+
+    def hold(self, *, certificate: bytes, key: bytes) -> None:
+        """Use these from memory until `save_held` succeeds: for a master on a full disk."""
+        held = os.memfd_create("certificate")
+        os.write(held, certificate + key)
+        self._replace_held(held)
+
+    def save_held(self) -> None:
+        """Write down what `hold` was given, if anything. Raises `OSError`."""
+        if self._held is not None:
+            write_private(self.folder / _CERTIFICATE, self._certificate.read_bytes())
+            self._replace_held(None)
+
+    def _replace_held(self, held: int | None) -> None:
+        before, self._held, self._seen = self._held, held, ()
+        if before is not None:
+            os.close(before)
         self._latest("client")
 
     def trust(self, roots: bytes) -> None:
