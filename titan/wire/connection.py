@@ -298,7 +298,7 @@ class Connection(asyncio.Protocol):
         if silent_s > SILENCE_S:
             self.close(ConnectionLost(f"{self.remote} has been silent for {SILENCE_S:.0f} s"))
             return
-        if silent_s >= PING_AFTER_S and self.greeting.done():
+        if silent_s >= PING_AFTER_S and self._handler is not None:  # never ahead of the welcome
             self.send_frame(Kind.PING, 0)
         self._watchdog = self._loop.call_later(PING_AFTER_S, self._watch)
 
