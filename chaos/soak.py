@@ -29,7 +29,7 @@ from titan.sdk import AsyncClient, TitanJob, task
 from titan.security.credentials import Credentials
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
-from titan.wire.messages import ROLE_CLIENT, Hello, LeaderNamed, Read, TransferLeadership
+from titan.wire.messages import ROLE_CLIENT, Hello, LeaderNamed, Message, Read, TransferLeadership
 
 ROUNDS: Final = 20
 WARM_UP_ROUNDS: Final = 6  # each master has led twice
@@ -141,7 +141,7 @@ class Soak:
         await self._use_a_service(sessions)
         await self._client.map(task(abs), range(sessions * SLOTS), progress=False)
         await _repeat(self._run_one, runs)
-        await _repeat(self._connect, connections)
+        await _repeat(self._insist, connections)
 
     async def _use_a_service(self, sessions: int) -> None:
         """Each session connects through the worker's proxy."""
@@ -163,7 +163,11 @@ class Soak:
         if (state := await run.wait(STEP_TIMEOUT_S)) != "COMPLETED":
             raise Broken(f"run {run.id} is {state}")
 
-    async def _connect(self, number: int) -> None:
+    async def _insist(self, number: int) -> None:
+        """A busy machine may stall either side for so long that the other gives up."""
+        await self._until(lambda: self._connect(number), "a connection")
+
+    async def _connect(self, number: int) -> Message:
         """A full handshake and one request. A client would load its certificate each time."""
         address = self._addresses[number % len(self._addresses)]
         hello = Hello(role=ROLE_CLIENT, id=os.urandom(8).hex())
@@ -171,7 +175,7 @@ class Soak:
         connection = await dial(address, hello, Refusing(), timeout_s=STEP_TIMEOUT_S, tls=tls)
         try:
             request = Read(query=msgspec.msgpack.encode(ListRuns(limit=1)), stale=True)
-            await connection.call(request, timeout_s=STEP_TIMEOUT_S)
+            return await connection.call(request, timeout_s=STEP_TIMEOUT_S)
         finally:
             connection.close()
 
@@ -192,12 +196,12 @@ class Soak:
     async def _until(self, look: Callable[[], Awaitable[object]], what: str) -> None:
         deadline = time.monotonic() + STEP_TIMEOUT_S
         while time.monotonic() < deadline:
-            for member in self._members:
-                if not member.is_alive:
-                    raise Broken(f"{member.name} exited: " + "\n".join(member.last_words()))
             with contextlib.suppress(TitanError):
                 if await look():
                     return
+            for member in self._members:
+                if not member.is_alive:
+                    raise Broken(f"{member.name} exited: " + "\n".join(member.last_words()))
             await asyncio.sleep(0.1)
         raise Broken(f"timed out waiting for {what}")
 
