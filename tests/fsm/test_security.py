@@ -48,6 +48,16 @@ def test_a_token_lets_in_as_many_as_it_says_until_it_expires(safe):
     assert use(safe, "u") == "expired"
 
 
+def test_only_the_same_request_may_show_a_used_token_again(safe):
+    safe.apply(AddJoinToken(id="t", role="master", digest=SECRET, valid_ms=1000, uses=1))
+    uses = [
+        UseJoinToken(id="t", digest=SECRET, holder="master/m-1", request=request)
+        for request in (b"own", b"other", b"", b"own")
+    ]
+    assert [isinstance(safe.apply(one), Applied) for one in uses] == [True, False, False, True]
+    assert safe.state.trust.tokens["t"].used == 1
+
+
 def test_a_worker_that_is_shut_out_loses_its_jobs_at_once_and_cannot_join(safe):
     run = safe.submit([job("a")])
     safe.join("w1")

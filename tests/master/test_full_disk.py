@@ -68,7 +68,7 @@ async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypa
             async with asyncio.timeout(20):
                 while len(master.said) < 2:
                     await asyncio.sleep(0.02)
-            token = [line.split()[-1] for line in master.said if "--token" in line][-1]
+            joins, _, token = (line.split()[-1] for line in master.said if "--token" in line)
             ann = Credentials(tmp_path / "ann")
             await enroll(ann, token, role="admin", masters=(at,), name="ann", hosts=())
             monkeypatch.setenv("TITAN_CREDENTIALS", str(ann.folder))
@@ -81,6 +81,7 @@ async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypa
         (data / ".gitignore").unlink()
     if how == "expired":
         expire_certificate(data)
+        settings |= {"token": joins, "join": (at,)}
 
     async def has_saved_a_certificate():
         return not Credentials(data / "tls").has_ended(now=datetime.now(UTC))

@@ -75,6 +75,7 @@ class UseJoinToken(Command, frozen=True, kw_only=True, tag="security.use_token")
     id: str
     digest: bytes
     holder: str  # who joins: worker/w-…
+    request: Since8[bytes] = b""  # its digest; asking again for a lost answer is no further use
 
 
 class Bar(ClientCommand, frozen=True, kw_only=True, tag="security.bar"):

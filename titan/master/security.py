@@ -12,6 +12,7 @@ import contextlib
 import dataclasses
 import datetime
 import functools
+import hashlib
 import logging
 import math
 import time
@@ -155,6 +156,9 @@ class Security:
         if self.credentials.own_files is not None:
             return
         if self._config.token:
+            has_ended = self.credentials.exist and self.credentials.has_ended(now=_now())
+            if has_ended and (authority := self._own_authority()):
+                self._certify_itself(authority)  # the token in its command line may be long used
             keys = await enroll_if_needed(
                 self.credentials,
                 self._config.token,
@@ -560,7 +564,13 @@ class Security:
         role = "client" if token.role in ("admin", "user") else token.role
         name = message.id or known.user
         holder = Holder(role, name, policy=known.policy)
-        use = UseJoinToken(id=token.id, digest=token.digest, holder=f"{holder.role}/{holder.id}")
+        request = b""
+        if role == "master" and self._state().version >= Since.REPEATED_ENROLLMENT:
+            # Only the newcomer has its signing request, so nobody else gets a used token's keys.
+            request = hashlib.sha256(repr((name, message.hosts, message.request)).encode()).digest()
+        use = UseJoinToken(
+            id=token.id, digest=token.digest, holder=f"{holder.role}/{holder.id}", request=request
+        )
         if token.role != known.role:
             raise distrust("token_for_other_role", given=known.role, role=token.role)
         how = f"token of {known.issuer}" if known.issuer else "join token"

@@ -54,10 +54,12 @@ async def enroll(
     masters: Sequence[str],
     name: str,
     hosts: Sequence[str],
+    is_needed: bool = True,
 ) -> bytes:
     """Become `name` in the cluster of the token. Answers the keys that masters share, as JSON.
 
     `role`: master, worker or admin. Whoever takes the wrong token would get more than it needs.
+    A master waits for the cluster, unless it can do without the certificate (`is_needed`).
 
     Raises `UserError` for a token that cannot be right, `AccessDenied` for one that is refused, and
     `Unavailable` when no master answers.
@@ -67,26 +69,16 @@ async def enroll(
         raise distrust("token_for_programs", role=role)
     if parsed.role != role and (parsed.role, role) != ("user", "admin"):  # both are for people
         raise distrust("token_for_other_role", given=parsed.role, role=role)
-    failures: list[TitanError] = []
-    for address in masters:
-        try:
-            root = await _root_of(address, digest=parsed.authority)
-            key = certificates.new_key()
-            request = Enroll(
-                token=token, id=name, request=certificates.request_for(key), hosts=tuple(hosts)
-            )
-            answer = await _insist(
-                address, request, tls=trusting(root), is_patient=role == "master"
-            )
-        except (Unavailable, ProtocolError, AccessDenied) as error:
-            failures.append(error)
-            continue
-        assert isinstance(answer, Enrolled)
-        credentials.keep(
-            certificate=answer.certificate, key=certificates.key_pem(key), roots=answer.roots
-        )
-        return answer.keys
-    raise dial_error(failures)
+    key = certificates.new_key()
+    request = Enroll(
+        token=token, id=name, request=certificates.request_for(key), hosts=tuple(hosts)
+    )
+    patience_s = PATIENCE_S if role == "master" and is_needed else 0
+    answer = await _insist(masters, request, authority=parsed.authority, patience_s=patience_s)
+    credentials.keep(
+        certificate=answer.certificate, key=certificates.key_pem(key), roots=answer.roots
+    )
+    return answer.keys
 
 
 async def renew(credentials: Credentials, address: str, *, hosts: Sequence[str]) -> None:
@@ -129,7 +121,15 @@ async def enroll_if_needed(
             log.info("ignoring the token: %s has a valid certificate", credentials.folder)
         return b""
     try:
-        return await enroll(credentials, token, role=role, masters=masters, name=name, hosts=hosts)
+        return await enroll(
+            credentials,
+            token,
+            role=role,
+            masters=masters,
+            name=name,
+            hosts=hosts,
+            is_needed=not works,
+        )
     except TitanError as error:
         if not works:
             raise
@@ -186,17 +186,25 @@ async def _root_of(address: str, *, digest: str) -> bytes:
 
 
 async def _insist(
-    address: str, message: Message, *, tls: ssl.SSLContext, is_patient: bool
-) -> Message:
-    """Ask a master that has just answered. A patient caller outlasts an election or a slow link."""
-    until = asyncio.get_running_loop().time() + (PATIENCE_S if is_patient else 0)
+    masters: Sequence[str], request: Enroll, *, authority: str, patience_s: float
+) -> Enrolled:
+    """Ask each master in turn. A patient caller outlasts a restart, an election or a slow link."""
+    until = asyncio.get_running_loop().time() + patience_s
     while True:
-        try:
-            return await _ask(address, message, tls=tls)
-        except (Unavailable, UnknownOutcome) as error:
-            if asyncio.get_running_loop().time() >= until:
-                raise
-            log.info("no certificate from %s yet: %s", address, error)
+        failures: list[TitanError] = []
+        for address in masters:
+            try:
+                root = await _root_of(address, digest=authority)
+                answer = await _ask(address, request, tls=trusting(root))
+            except (Unavailable, UnknownOutcome, ProtocolError, AccessDenied) as error:
+                failures.append(error)
+            else:
+                assert isinstance(answer, Enrolled)
+                return answer
+        failure = dial_error(failures)
+        if not isinstance(failure, Unavailable) or asyncio.get_running_loop().time() >= until:
+            raise failure
+        log.info("no certificate yet: %s", failure)
         await asyncio.sleep(SOON_S)
 
 

@@ -134,6 +134,8 @@ class Since:
     REASONS: Final = 8  # more changes have a reason, and join tokens have a name
     SECRET_HINT: Final = 8  # the reason of a job without its secret names --pipeline
     FOUND_HOSTS: Final = 8  # a worker without --advertise is reached where it connects from
+    UNHEARD_TROUBLE: Final = 8  # trouble that no channel wants is kept too, for its age
+    REPEATED_ENROLLMENT: Final = 8  # a master that asks again does not use its token twice
     REPLACED_SERVICES: Final = 8  # a service records that a newer version took over
     SET_NAMESPACES: Final = 8  # setting a namespace's share or quotas creates it
 

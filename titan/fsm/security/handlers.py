@@ -224,7 +224,8 @@ def use_join_token(state: State, cmd: UseJoinToken, at: Stamp) -> Outcome:
         return Rejected("not_found", msg("the token is unknown or was revoked"))
     if at.now_ms >= token.expires_ms:
         return Rejected("expired", "the token has expired")
-    if token.uses and token.used >= token.uses:
+    is_repeated = bool(cmd.request) and cmd.request == token.last_request
+    if token.uses and token.used >= token.uses and not is_repeated:
         return Rejected("used_up", msg("the token has reached its usage limit"))
     if cmd.holder in state.trust.barred:
         return Rejected("barred", msg("access for {} was revoked", cmd.holder))
@@ -232,7 +233,8 @@ def use_join_token(state: State, cmd: UseJoinToken, at: Stamp) -> Outcome:
     is_checked = state.version >= Since.TOKEN_ISSUERS
     if is_checked and (refusal := _why_not_as(state, cmd.id, name=name)):
         return refusal
-    token.used += 1
+    token.used += not is_repeated
+    token.last_request = cmd.request
     if token.role == "admin":  # how the first person comes in
         known = state.trust.users.get(name) or new_user(state, at, role="admin")
         joined_with = cmd.id if is_checked else ""

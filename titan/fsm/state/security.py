@@ -46,6 +46,7 @@ class JoinToken(msgspec.Struct, kw_only=True):
     user: Since7[str] = ""  # an invitation logs in as this user only
     policy: Since7[WorkerPolicy | None] = None  # of the workers that join with it
     about: Since8[str] = ""
+    last_request: Since8[bytes] = b""  # see `UseJoinToken.request`
 
     def is_over(self, *, now_ms: int) -> bool:
         """Whether nobody can use it any more."""
