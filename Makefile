@@ -105,6 +105,7 @@ fuzz: $(STAMP)
 
 sim: $(STAMP)
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
+	$(BIN)/python -m tests.sim.tls_joins 10
 
 mutants: $(STAMP)
 	$(BIN)/python -m tests.consensus.mutants

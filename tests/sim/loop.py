@@ -18,6 +18,8 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
+from tests.sim import tls
+
 if TYPE_CHECKING:
     from tests.sim.network import Network
 
@@ -317,7 +319,8 @@ class SimLoop(asyncio.AbstractEventLoop):
     async def create_connection(
         self, protocol_factory: Any, host: Any = None, port: Any = None, **settings: Any
     ) -> Any:
-        assert settings.pop("ssl", None) is None
+        if (context := settings.pop("ssl", None)) is not None:
+            return await tls.connect(self, protocol_factory, host, port, context=context)
         assert not settings, settings
         answer = self.create_future()
         assert self.current is not None

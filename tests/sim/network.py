@@ -98,6 +98,10 @@ class Endpoint(asyncio.Transport):
         self.has_sent_fin = True
         self.network.loop.call_soon(self._lost, None)
 
+    def _force_close(self, _error: BaseException) -> None:
+        """How asyncio's TLS gives up a connection."""
+        self.abort()
+
     def made(self, factory: Callable[[], Any]) -> None:
         """In the owner's context: the connection exists."""
         self.protocol = factory()
