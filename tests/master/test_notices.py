@@ -11,9 +11,7 @@ from contextlib import asynccontextmanager
 from email import message_from_bytes, policy
 from email.message import EmailMessage
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -22,15 +20,14 @@ from aiosmtpd.smtp import SMTP, AuthResult, Envelope
 
 from tests.cluster.receiver import Receiver, receiving
 from tests.fsm.driver import MachineDriver
-from tests.master.problems import problems_of
+from tests.master.problems import monitor_of
 from titan.api.backups import NoteBackup, PlanBackups
 from titan.api.channels import ListChannels, NoteTrouble, NoticeView, SetChannel
 from titan.backoff import Backoff
 from titan.extras import install_hint
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
-from titan.master.notices import alert_monitor, outbox
-from titan.master.notices.alert_monitor import AlertMonitor
+from titan.master.notices import outbox
 from titan.master.notices.mail import Mailer
 from titan.master.notices.message import Message, compose, gathered
 from titan.master.notices.others import Others
@@ -212,30 +209,18 @@ async def test_a_digest_is_one_message_and_what_is_urgent_does_not_wait_for_it()
     assert await told.look(45 * minute) == ["Jobs are no longer waiting for a matching worker"]
 
 
-async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it(monkeypatch) -> None:
+async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it() -> None:
     machine = MachineDriver()
     machine.do(SetChannel(name="ops", address="https://x/", on={"disk-full": 0}))
     full = OwnTrouble(kind="disk-full", about="m1:/data", what="1 GiB free")
-    infos = [MasterInfo(id="", address="m2", role="follower", troubles=(full,))]
-
-    async def propose(command: Any) -> None:
-        machine.do(command)
-
-    async def asked() -> list[MasterInfo]:
-        return infos
-
-    led: Any = SimpleNamespace(
-        fleet=SimpleNamespace(workers={}), propose=propose, state=machine.state
-    )
-    around: Any = SimpleNamespace(infos=asked)
-    monkeypatch.setattr(alert_monitor, "MACHINES_PERIOD_S", 0)
-    monitor = AlertMonitor(led, around, problems_of(machine, own=lambda: (full,)))
+    monitor = monitor_of(machine, own=lambda: (full,))
     await monitor.tick()
     monitor.problems.own = tuple
-    infos[0] = MasterInfo(id="", address="m2")
-    await monitor.tick()
-    assert list(machine.state.troubles) == ["disk-full m1:/data"]
-    infos[0] = MasterInfo(id="", address="m2", role="follower")
+    for masters in (None, [MasterInfo(id="", address="m2")]):
+        monitor.problems.masters = masters
+        await monitor.tick()
+        assert list(machine.state.troubles) == ["disk-full m1:/data"]
+    monitor.problems.masters = [MasterInfo(id="", address="m2", role="follower")]
     await monitor.tick()
     assert [one.is_over for one in machine.state.notices.values()] == [False, True]
 
@@ -245,14 +230,7 @@ async def test_backups_that_fail_are_told_until_one_is_made() -> None:
     machine.do(SetChannel(name="ops", address="https://x/", on={"backup": 0}))
     plan = machine.do(PlanBackups(to="/b", every_ms=60_000)) and machine.state.backups["/b"]
     note = NoteBackup(to="/b", revision=plan.revision, next_ms=1, problem="no such folder")
-
-    async def propose(command: Any) -> None:
-        machine.do(command)
-
-    led: Any = SimpleNamespace(propose=propose, state=machine.state, planner=None)
-    monitor = AlertMonitor(
-        led, SimpleNamespace(infos=AsyncMock(return_value=[])), problems_of(machine)
-    )
+    monitor = monitor_of(machine)
     for problem in ("no such folder", "no such folder", ""):
         machine.do(msgspec.structs.replace(note, problem=problem))
         await monitor.tick()

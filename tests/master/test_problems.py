@@ -8,17 +8,28 @@ import msgspec
 import pytest
 
 from tests.cluster.cluster import kill, titan
-from tests.fsm.driver import MachineDriver
-from tests.master.problems import HEALTHY, problems_of
+from tests.fsm.driver import MachineDriver, job
+from tests.master.problems import HEALTHY, monitor_of, problems_of
+from titan.api.channels import SetChannel
 from titan.api.fleet import WorkerHealth
+from titan.api.jobs import FinishAttempt
 from titan.api.masters import no_quorum
+from titan.api.runs import SubmitRun
+from titan.api.services import SetServiceHealth
 from titan.consensus.api import Unready
 from titan.errors import NotLeader
 from titan.fsm.activity.attention import attention
-from titan.master.notices.alert_monitor import AlertMonitor
+from titan.fsm.channels.views import notice_view
+from titan.fsm.state.objects import ObjectStore
+from titan.limits import ATTENTION_OUTAGE_MS
+from titan.master.leader.problems import ProblemWatch
+from titan.master.notices.message import compose
 from titan.sdk import AsyncClient
+from titan.spec.namespaces import namespace_of
+from titan.spec.objects import BucketSettings
 from titan.wire.messages import MasterInfo, OwnTrouble
 
+BUCKET = BucketSettings(url="s3://b")
 LOW = OwnTrouble(kind="disk-full", about="host:/data", what="0.0 GiB of 9.0 GiB free")
 ENDING = OwnTrouble(kind="certificate", about="of worker w", what="until 2027-01-01")
 
@@ -53,10 +64,78 @@ async def test_a_problem_is_as_old_as_the_monitor_knows_it_though_nobody_has_ask
     machine = MachineDriver()
     problems = problems_of(machine, status=lambda: msgspec.structs.replace(HEALTHY, peers_up=()))
     peers = SimpleNamespace(infos=AsyncMock(return_value=[]))
-    await AlertMonitor(SimpleNamespace(state=machine.state), peers, problems).tick()
+    await ProblemWatch(SimpleNamespace(state=machine.state), peers, problems).tick()
     began_ms = machine.now_ms
     machine.now_ms += 60_000
     assert [one.since_ms for one in problems.findings()] == [began_ms]
+
+
+def told(machine):
+    notices = [notice_view(machine.state, one) for one in machine.state.notices.values()]
+    assert all(compose(one).title for one in notices)
+    return [(one.kind, one.what.partition(": ")[0], one.over) for one in notices]
+
+
+async def test_a_problem_keeps_its_age_under_the_next_leader_and_reaches_a_later_channel():
+    machine = MachineDriver()
+    down = {"status": lambda: msgspec.structs.replace(HEALTHY, peers_up=())}
+    await monitor_of(machine, **down).tick()
+    began_ms = machine.now_ms
+    machine.wait(60_000)
+    monitor = monitor_of(machine, **down)
+    assert [one.since_ms for one in monitor.problems.findings()] == [began_ms]
+    machine.do(SetChannel(name="ops", address="https://x/"))
+    await monitor.tick()
+    entries = len(machine.log)
+    await monitor.tick()
+    assert (told(machine), len(machine.log)) == ([("master-down", "m2", False)], entries)
+
+
+@pytest.mark.parametrize("version", [7, 8])
+@pytest.mark.parametrize(
+    ("status", "kind", "about"),
+    [
+        ({"full": ("m2",)}, "disk-full", "m2"),
+        ({"voters": ("m1",), "learners": ("m2",), "unready": {"m2": Unready.SLOW}}, "problem", "master m2"),
+    ],
+)  # fmt: skip
+async def test_every_problem_of_a_master_is_an_alert(version, status, kind, about):
+    machine = MachineDriver(version=version)
+    machine.do(SetChannel(name="ops", address="https://x/"))
+    await monitor_of(machine, status=lambda: msgspec.structs.replace(HEALTHY, **status)).tick()
+    machine.wait(300_000)
+    await monitor_of(machine, masters=[]).tick()
+    wanted = [] if (version, kind) == (7, "problem") else [False, True]
+    assert told(machine) == [(kind, about, is_over) for is_over in wanted]
+
+
+async def test_a_detached_bucket_is_an_alert():
+    machine = MachineDriver()
+    machine.do(SetChannel(name="ops", address="https://x/", on={"problem": 0}))
+    machine.state.object_stores["old"] = ObjectStore(id="old", bucket=BUCKET, is_detached=True)
+    await monitor_of(machine).tick()
+    assert told(machine) == [("problem", f"bucket {BUCKET.url}", False)]
+
+
+async def test_a_service_without_a_replica_alerts_its_namespace_and_the_cluster():
+    machine = MachineDriver()
+    machine.host()
+    web = SubmitRun(run="r-web", name="web", jobs=(job("web", type="service", port=80),))
+    machine.do(web, namespace="team")
+    for namespace in ("default", "team", "other"):
+        machine.do(SetChannel(name="ops", address="https://x/"), namespace=namespace)
+    attempt = machine.assign("r-web", "web")
+    machine.do(SetServiceHealth(attempt=attempt, health="healthy"))
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    machine.wait(ATTENTION_OUTAGE_MS)
+    await monitor_of(machine).tick()
+    machine.wait(60_000)
+    machine.do(SetServiceHealth(attempt=machine.assign("r-web", "web"), health="healthy"))
+    await monitor_of(machine).tick()
+    about = "web in namespace team"
+    assert told(machine) == [("service", about, over) for over in (False, False, True, True)]
+    channels = {namespace_of(one.channel) for one in machine.state.notices.values()}
+    assert channels == {"default", "team"}
 
 
 def test_processes_that_share_a_disk_report_it_once_and_a_lost_worker_reports_nothing():

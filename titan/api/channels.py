@@ -11,7 +11,7 @@ from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since5, newer_values
+from titan.spec.versions import Since5, Since8, newer_values
 
 
 class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
@@ -83,6 +83,7 @@ class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     job: JobId = JobId("")
     is_over: bool = False
     what: Since5[str] = ""  # more of it, as it is now
+    concerns: Since8[str] = ""  # a namespace whose channels are told as well as the cluster's
 
 
 class ListChannels(Query, frozen=True, kw_only=True, tag="channels"):

@@ -36,7 +36,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.event_triggers import EventTriggers
 from titan.master.leader.file_triggers import FileTriggers
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.problems import ClusterProblems
+from titan.master.leader.problems import ClusterProblems, ProblemWatch
 from titan.master.leader.proposer import Proposer
 from titan.master.leader.replicas import ReplicaController
 from titan.master.leader.services import LeaderService
@@ -268,7 +268,8 @@ class Master:
             EventTriggers(term),
             FileTriggers(term, self.secrets),
             Notifier(term, self.secrets, now_ms, self._carriers, pages),
-            AlertMonitor(term, peers, problems),
+            ProblemWatch(term, peers, problems),
+            AlertMonitor(term, problems),
             DeadlockMonitor(term, now_ms),
             ReplicaController(term, now_ms),
             StorageEnforcer(term, peers, self.storage),

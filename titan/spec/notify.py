@@ -23,6 +23,8 @@ CERTIFICATE: Final = "certificate"
 BACKUP: Final = "backup"
 STORAGE: Final = "storage"
 DEADLOCK: Final = "deadlock"
+SERVICE: Final = "service"
+PROBLEM: Final = "problem"  # whatever needs attention and has no kind of its own
 KINDS: Final = {  # how long each goes on before it is told, unless a rule says so, in ms
     FAILED: 0,
     WAITING: 0,
@@ -34,6 +36,8 @@ KINDS: Final = {  # how long each goes on before it is told, unless a rule says 
     BACKUP: 600_000,  # it is tried again meanwhile
     STORAGE: 0,
     DEADLOCK: 0,
+    SERVICE: 60_000,
+    PROBLEM: 300_000,
 }
 NEWER: Final = {
     DISK_FULL: 5,
@@ -41,6 +45,8 @@ NEWER: Final = {
     BACKUP: 5,
     STORAGE: 7,
     DEADLOCK: 7,
+    SERVICE: 8,
+    PROBLEM: 8,
 }  # kinds that older masters do not know, with their version
 UNLESS_SAID: Final = {  # what a channel is told of the whole cluster: how late is late, nobody can guess
     kind: after for kind, after in KINDS.items() if kind != LATE
@@ -53,6 +59,8 @@ SEEN: Final = (
     BACKUP,
     STORAGE,
     DEADLOCK,
+    SERVICE,
+    PROBLEM,
 )  # by the leader: no entry tells
 OF_RUNS: Final = (FAILED, LATE, WAITING)  # what a pipeline's file can have rules for
 TEST: Final = "test"  # no trouble: somebody wants to see whether a channel works

@@ -85,18 +85,12 @@ def attention(
     """The list for these namespaces. Pools, buckets and backups belong to the default one."""
     live = [run for run in state.runs.values() if not run.ended_ms]
     findings = chain(
+        _conditions(state, live, now_ms=now_ms),
+        # These begin with an entry, whose handler tells the channels.
         _approvals(live),
-        _budgets(state, live),
-        _crash_loops(live, now_ms=now_ms),
-        _services_down(live, now_ms=now_ms),
         _failures(state, now_ms=now_ms),
-        _workers(state, now_ms=now_ms),
-        _buckets(state),
         _triggers(state),
         _schedules(state),
-        _channels(state),
-        _pools(state),
-        _backups(state),
         more,
     )
     counts: dict[str, Counter[str]] = {name: Counter() for name in namespaces}
@@ -114,6 +108,25 @@ def attention(
         total=sum(count.total() for count in counts.values()),
         counts={name: dict(count) for name, count in counts.items() if count},
     )
+
+
+def conditions(state: State, *, now_ms: int) -> Iterator[AttentionItem]:
+    """The items of all namespaces for which the leader raises alerts."""
+    live = [run for run in state.runs.values() if not run.ended_ms]
+    for found in _conditions(state, live, now_ms=now_ms):
+        one = found._replace(namespace=found.namespace or DEFAULT_NAMESPACE)
+        yield _item(one, seen_from(state, one.namespace), is_alone=False)
+
+
+def _conditions(state: State, live: list[Run], *, now_ms: int) -> Iterator[Finding]:
+    yield from _budgets(state, live)
+    yield from _crash_loops(live, now_ms=now_ms)
+    yield from _services_down(live, now_ms=now_ms)
+    yield from _workers(state, now_ms=now_ms)
+    yield from _buckets(state)
+    yield from _channels(state)
+    yield from _pools(state)
+    yield from _backups(state)
 
 
 def _listed(found: list[Finding]) -> list[Finding]:

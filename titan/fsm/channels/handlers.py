@@ -21,7 +21,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.secrets import reserved
 from titan.fsm.state.channels import Channel, Subject
 from titan.fsm.state.model import State
-from titan.ids import DEFAULT_NAMESPACE, is_job_id
+from titan.ids import is_job_id
 from titan.limits import (
     CHANNELS_MAX,
     DURATION_MS_MAX,
@@ -194,6 +194,6 @@ def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
     else:
         what = f"{cmd.about}: {cmd.what}"[:NOTICE_CHARS_MAX] if cmd.what else cmd.about
         subject = Subject(kind=cmd.kind, what=what, run=cmd.run, job=cmd.job)
-        wanted = telling.wanted(state, cmd.kind, namespace=DEFAULT_NAMESPACE)  # it is the cluster's
-        telling.begin(turn, cmd.about, subject, wanted=wanted)
+        wanted = telling.wanted_with(state, cmd.kind, cmd.concerns)
+        telling.begin_seen(turn, cmd.about, subject, wanted=wanted)
     return turn.done()

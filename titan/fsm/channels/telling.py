@@ -55,6 +55,24 @@ def begin(
     go_on(turn, key)
 
 
+def begin_seen(turn: Turn, about: str, subject: Subject, *, wanted: Mapping[str, int]) -> None:
+    """The same for what the leader sees. It is kept without a channel too, for its age."""
+    state, key = turn.state, key_of(subject.kind, about)
+    known = state.troubles.get(key)
+    if state.version < Since.UNHEARD_TROUBLE or (known is None and wanted):
+        begin(turn, about, subject, wanted=wanted)
+    elif known is None and len(state.troubles) < TROUBLES_MAX:
+        state.troubles[key] = Trouble(subject=subject, since_ms=turn.at.now_ms, due={})
+    elif known is not None and is_unheard(known) and wanted:
+        del state.troubles[key]
+        begin(turn, about, subject, wanted=wanted, since_ms=known.since_ms)
+
+
+def is_unheard(trouble: Trouble) -> bool:
+    """Whether no channel was told, or will be."""
+    return not (trouble.due or trouble.told)
+
+
 def go_on(turn: Turn, key: str) -> None:
     """Tell the channels whose time has come."""
     trouble = turn.state.troubles[key]
@@ -143,7 +161,12 @@ def wanted(state: State, kind: str, rules: Rules = _NO_RULES, *, namespace: str)
 
 def wanted_for_run(state: State, kind: str, run: RunId) -> dict[str, int]:
     """The channels of the whole cluster and those of the run's namespace."""
-    own = state.runs[run].namespace if run in state.runs else DEFAULT_NAMESPACE
+    return wanted_with(state, kind, state.runs[run].namespace if run in state.runs else "")
+
+
+def wanted_with(state: State, kind: str, namespace: str) -> dict[str, int]:
+    """The channels of the whole cluster and, unless it is "", those of a namespace."""
+    own = namespace or DEFAULT_NAMESPACE
     return wanted(state, kind, namespace=DEFAULT_NAMESPACE) | wanted(state, kind, namespace=own)
 
 

@@ -6,6 +6,7 @@ state can tell is in `titan/fsm/activity/attention.py`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -15,29 +16,44 @@ from titan.api.fleet import WorkerHealth
 from titan.api.storage import WHOLE_CLUSTER, StorageView, nearly_full, subject_of, usage_text
 from titan.consensus.api import RaftStatus, Unready
 from titan.fsm.activity.attention import EVERY_NAMESPACE, Details, Finding
+from titan.fsm.channels.telling import key_of
 from titan.fsm.state.model import State
 from titan.ids import WorkerId
-from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, STORAGE
+from titan.limits import NOTICE_CHARS_MAX
+from titan.master.leader.services import LeaderService
+from titan.master.membership.peers import Peers
+from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, PROBLEM, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble
 
 CAPTURED_WORDS: Final = (
     "has served a restored copy of this cluster and no longer obeys this one; stop one of the two "
     "clusters, then restart the worker"
 )
+MASTERS_PERIOD_S: Final = 10.0  # of questions to all masters
 _STATUS: Final = ("cluster", "status")
 _STORAGE: Final = ("cluster", "storage")
 _REFUSES: Final = "full, so this master refuses writes"
 
 
 class Problem(NamedTuple):
-    """`alert` is the kind of notification that it raises, if any. `command`: arguments of `titan`."""
+    """`alert` is the kind of notification that it raises. `command`: arguments of `titan`."""
 
     kind: AttentionKind
     subject: str
     cause: str
     command: tuple[str, ...]
-    alert: str = ""
+    alert: str = PROBLEM
     namespace: str = EVERY_NAMESPACE
+
+    @property
+    def about(self) -> str:
+        """Names it among the alerts of its kind."""
+        return alert_name(self.alert, self.kind, self.subject)
+
+
+def alert_name(alert: str, kind: str, subject: str) -> str:
+    """The subject, after its kind where the alert's own does not say what that is."""
+    return (f"{kind} {subject}" if alert == PROBLEM else subject)[:NOTICE_CHARS_MAX]
 
 
 @dataclass(eq=False, kw_only=True)
@@ -54,7 +70,7 @@ class ClusterProblems:
     storage_users: Callable[[], Mapping[str, str]]  # by budget; it names other namespaces
     service_errors: Callable[[], tuple[str, ...]]
     captured: Callable[[], Iterable[str]] = tuple
-    masters: list[MasterInfo] = field(default_factory=list)
+    masters: list[MasterInfo] | None = None  # until they have been asked
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
 
     def look(self) -> list[Problem]:
@@ -71,9 +87,13 @@ class ClusterProblems:
         return list(unique.values())
 
     def findings(self) -> list[Finding]:
-        """For the attention list, each since this leader first saw it."""
-        found = self.look()
-        return [_finding(one, since_ms=self._since_ms[one.kind, one.subject]) for one in found]
+        """For the attention list, each since a leader first saw it."""
+        return [_finding(one, since_ms=self._began_ms(one)) for one in self.look()]
+
+    def _began_ms(self, problem: Problem) -> int:
+        seen_ms = self._since_ms[problem.kind, problem.subject]
+        noted = self.state().troubles.get(key_of(problem.alert, problem.about))
+        return seen_ms if noted is None else min(seen_ms, noted.since_ms)
 
     def _members(self, status: RaftStatus) -> Iterator[Problem]:
         up = {self.address, *status.peers_up}
@@ -93,14 +113,17 @@ class ClusterProblems:
 
     def _disks(self, status: RaftStatus) -> Iterator[Problem]:
         """Raft knows of a full disk at once; a master looks at its machine only now and then."""
-        told = {self.address: self.own(), **{one.address: one.troubles for one in self.masters}}
+        told = {
+            self.address: self.own(),
+            **{one.address: one.troubles for one in self.masters or ()},
+        }
         for troubles in told.values():
             yield from _of_machine(troubles)
         for address in status.full:
             low = [one for one in _of_machine(told.get(address, ())) if one.alert == DISK_FULL]
             yield from (one._replace(cause=f"{_REFUSES}: {one.cause}") for one in low)
             if not low:
-                yield Problem(AttentionKind.DISK, address, _REFUSES, _STORAGE)
+                yield Problem(AttentionKind.DISK, address, _REFUSES, _STORAGE, DISK_FULL)
 
     def _of_workers(self) -> Iterator[Problem]:
         known = self.state().workers
@@ -122,6 +145,29 @@ class ClusterProblems:
                 cause = usage_text(view, resource) + ("; new work is refused" if is_used_up else "")
                 subject = f"{resource} budget of {subject_of(view.name)}"
                 yield Problem(AttentionKind.STORAGE, subject, cause, _STORAGE, STORAGE, namespace)
+
+
+@dataclass
+class ProblemWatch(LeaderService):
+    """Keeps the problems up to date while nobody asks for them."""
+
+    peers: Peers
+    problems: ClusterProblems
+    period_s = 2.0
+    _asked_s = float("-inf")
+
+    async def run(self) -> None:
+        """Give masters and workers time to connect to the new leader first."""
+        await asyncio.sleep(self.period_s)
+        await super().run()
+
+    async def tick(self) -> None:
+        """Ask the other masters, and note when each problem began."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._asked_s >= MASTERS_PERIOD_S:
+            self._asked_s = now_s
+            self.problems.masters = await self.peers.infos()
+        self.problems.look()
 
 
 def _of_machine(troubles: Iterable[OwnTrouble]) -> Iterator[Problem]:

@@ -1,44 +1,44 @@
-"""The leader says in the log what no entry tells: a master is away, jobs wait that no worker could take, a
-disk is nearly full, a certificate about to expire.
+"""Alerts for the items of the attention list that no log entry announces.
 
-Owns no state: compares what it sees with the troubles in the replicated state, and proposes what is new
-and what is over. Whom that is told, and after how long, the state machine decides.
+Owns no state: compares the list with the troubles in the replicated state, and proposes what is new and
+what is over. Whom that is told, and after how long, the state machine decides. A deadlock is proposed by
+its own monitor, which must do so before it breaks it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from titan.api.attention import AttentionItem, AttentionKind
 from titan.api.channels import NoteTrouble
-from titan.fsm.backups.views import plan_view
-from titan.fsm.channels.telling import wanted
-from titan.fsm.state.model import State
+from titan.fsm.activity.attention import conditions
+from titan.fsm.channels.telling import is_unheard, key_of, wanted_with
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import NOTICE_CHARS_MAX
-from titan.master.leader.problems import ClusterProblems, Problem
+from titan.limits import NOTICE_CHARS_MAX, TROUBLES_MAX
+from titan.master.leader.problems import ClusterProblems, Problem, alert_name
 from titan.master.leader.services import LeaderService
-from titan.master.membership.peers import Peers
-from titan.sched.planner import Planner
 from titan.sched.why.unserved import unserved
-from titan.spec.notify import BACKUP, CERTIFICATE, DISK_FULL, MASTER_DOWN, NO_WORKER, STORAGE
+from titan.spec import notify
+from titan.spec.version_gates import Since
 from titan.wire.messages import MasterInfo
 
-MACHINES_PERIOD_S: Final = 10.0  # of questions to all masters
-OF_MACHINES: Final = (DISK_FULL, CERTIFICATE)
 DOWN: Final = MasterInfo(id="", address="").role  # of a master that does not answer
+_ALERTS: Final[dict[str, str]] = {  # any other kind of item is a `problem`
+    AttentionKind.SERVICE: notify.SERVICE,
+    AttentionKind.CRASH_LOOP: notify.SERVICE,
+    AttentionKind.BACKUP: notify.BACKUP,
+}
 
 
 @dataclass
 class AlertMonitor(LeaderService):
     """Raises and resolves the alerts that channels subscribe to."""
 
-    peers: Peers
     problems: ClusterProblems
     period_s = 2.0
-    _asked_s = float("-inf")
 
     async def run(self) -> None:
         """Give masters and workers time to connect to the new leader first."""
@@ -46,81 +46,70 @@ class AlertMonitor(LeaderService):
         await super().run()
 
     async def tick(self) -> None:
-        """Check every kind of alert."""
-        now_s = asyncio.get_running_loop().time()
-        if now_s - self._asked_s >= MACHINES_PERIOD_S:
-            self._asked_s = now_s
-            self.problems.masters = await self.peers.infos()
-        found = self.problems.look()  # also without channels: it notes when each began
-        if not self.term.state.channels:
-            return
-        for kind in filter(self._is_asked, (MASTER_DOWN, STORAGE, *OF_MACHINES)):
-            alerts = {
-                one.subject: self._alert(one)
-                for one in found
-                if one.alert == kind and 0 < len(one.subject) <= NOTICE_CHARS_MAX
-            }
-            await self._note(kind, alerts, may_end=kind not in OF_MACHINES or self._has_heard_all())
-        if self._is_asked(NO_WORKER) and self.term.planner is not None:
-            await self._note(NO_WORKER, _unserved(self.term.state, self.term.planner))
-        if self._is_asked(BACKUP):
-            await self._note(BACKUP, _not_made(self.term.state))
-
-    def _is_asked(self, kind: str) -> bool:
-        """Whether a channel wants to hear of such trouble, or has heard of some that may be over."""
+        """Propose the difference between what is wrong and what the state knows of."""
         state = self.term.state
-        return bool(wanted(state, kind, namespace=DEFAULT_NAMESPACE)) or bool(self._known(kind))
+        of_machines = _by_key(map(self._of_problem, self.problems.look()))
+        found = _by_key(self._of_work()) | of_machines
+        for key, trouble in list(state.troubles.items()):
+            kind = trouble.subject.kind
+            if key not in found and self._may_end(kind):
+                about = key.partition(" ")[2]
+                await self.term.propose(NoteTrouble(kind=kind, about=about, is_over=True))
+        for key, alert in found.items():
+            if self._is_news(alert, needs_age=key in of_machines):
+                await self.term.propose(alert)
 
-    def _known(self, kind: str) -> list[str]:
-        """What such troubles are about."""
-        troubles = self.term.state.troubles
-        return [key.partition(" ")[2] for key, one in troubles.items() if one.subject.kind == kind]
-
-    def _alert(self, problem: Problem) -> NoteTrouble:
-        what = "" if problem.alert == MASTER_DOWN else problem.cause
-        if problem.alert == STORAGE:
+    def _of_problem(self, problem: Problem) -> NoteTrouble:
+        what = "" if problem.alert == notify.MASTER_DOWN else problem.cause
+        if problem.alert == notify.STORAGE:
             what = self.problems.storage_users().get(problem.subject, what)
-        return NoteTrouble(kind=problem.alert, about=problem.subject, what=what[:NOTICE_CHARS_MAX])
+        return NoteTrouble(kind=problem.alert, about=problem.about, what=what[:NOTICE_CHARS_MAX])
 
-    def _has_heard_all(self) -> bool:
+    def _of_work(self) -> Iterator[NoteTrouble]:
+        """Jobs without a worker are one alert for each demand, however many runs have them."""
+        state, planner = self.term.state, self.term.planner
+        if state.channels:
+            yield from map(_of_item, conditions(state, now_ms=self.problems.now_ms()))
+        if state.channels and planner is not None:
+            for about, job in unserved(state, planner).items():
+                yield NoteTrouble(kind=notify.NO_WORKER, about=about, run=job.run, job=job.job)
+
+    def _is_news(self, alert: NoteTrouble, *, needs_age: bool) -> bool:
+        state = self.term.state
+        if alert.kind not in notify.kinds_of(state.version):
+            return False
+        is_wanted = bool(wanted_with(state, alert.kind, alert.concerns))
+        keeps_all = state.version >= Since.UNHEARD_TROUBLE
+        if (known := state.troubles.get(key_of(alert.kind, alert.about))) is not None:
+            return keeps_all and is_wanted and is_unheard(known)
+        # In a full table, each would displace another one, which the next tick would raise again.
+        return len(state.troubles) < TROUBLES_MAX and (is_wanted or (keeps_all and needs_age))
+
+    def _may_end(self, kind: str) -> bool:
         """Whoever is silent may know of trouble that nobody else sees: until all are heard none is over."""
         heard, workers = self.term.fleet.workers, self.term.state.workers
-        return all(one.role != DOWN for one in self.problems.masters) and all(
-            one in heard for one, worker in workers.items() if worker.online
-        )
-
-    async def _note(
-        self,
-        kind: str,
-        found: Mapping[str, NoteTrouble],
-        *,
-        may_end: bool = True,
-    ) -> None:
-        known = self._known(kind)
-        for about in known if may_end else ():
-            if about not in found:
-                await self.term.propose(NoteTrouble(kind=kind, about=about, is_over=True))
-        if wanted(self.term.state, kind, namespace=DEFAULT_NAMESPACE):
-            for about, command in found.items():
-                if about not in known:
-                    await self.term.propose(command)
+        silent = (one for name, one in workers.items() if one.online and name not in heard)
+        match kind:
+            case notify.DISK_FULL | notify.CERTIFICATE:
+                masters = self.problems.masters
+                is_any_down = masters is None or any(one.role == DOWN for one in masters)
+                return not is_any_down and next(silent, None) is None
+            case notify.PROBLEM:  # one lost worker must not keep every other problem open
+                return all(one.disconnected_ms for one in silent)
+            case notify.NO_WORKER:
+                return self.term.planner is not None
+        return kind in notify.SEEN and kind != notify.DEADLOCK
 
 
-def _not_made(state: State) -> dict[str, NoteTrouble]:
-    """Backups that go wrong; one that does not go on is given up, and counts among them."""
-    failing = {
-        plan.to[:NOTICE_CHARS_MAX]: plan_view(plan).problem
-        for plan in state.backups.values()
-        if plan.problem
-    }
-    return {
-        about: NoteTrouble(kind=BACKUP, about=about, what=problem)
-        for about, problem in failing.items()
-    }
+def _by_key(alerts: Iterator[NoteTrouble]) -> dict[str, NoteTrouble]:
+    return {key_of(one.kind, one.about): one for one in alerts if one.about}
 
 
-def _unserved(state: State, planner: Planner) -> dict[str, NoteTrouble]:
-    return {
-        about: NoteTrouble(kind=NO_WORKER, about=about, run=job.run, job=job.job)
-        for about, job in unserved(state, planner).items()
-    }
+def _of_item(item: AttentionItem) -> NoteTrouble:
+    kind = _ALERTS.get(item.kind, notify.PROBLEM)
+    concerns = "" if item.namespace == DEFAULT_NAMESPACE else item.namespace
+    subject = f"{item.subject} in namespace {concerns}" if concerns else item.subject
+    about, what = alert_name(kind, item.kind, subject), item.cause[:NOTICE_CHARS_MAX]
+    return NoteTrouble(
+        kind=kind, about=about, what=what, run=item.run, job=item.job, concerns=concerns
+    )

@@ -134,6 +134,8 @@ _BEGINNINGS: Final[dict[str, _Words]] = {
     kinds.STORAGE: lambda _: "A storage budget is nearly used up",
     kinds.BACKUP: lambda _: "Backups are failing",
     kinds.DEADLOCK: lambda _: "Jobs are deadlocked",
+    kinds.SERVICE: lambda _: "A service is failing",
+    kinds.PROBLEM: lambda _: "The cluster needs attention",
     kinds.TEST: lambda one: f"Test notification for {one.channel}",
 }
 _ENDS: Final[dict[str, _Words]] = {
@@ -147,6 +149,8 @@ _ENDS: Final[dict[str, _Words]] = {
     kinds.STORAGE: lambda _: "Storage usage is back to normal",
     kinds.BACKUP: lambda _: "Backups have recovered",
     kinds.DEADLOCK: lambda _: "The deadlock has ended",
+    kinds.SERVICE: lambda _: "The service is no longer failing",
+    kinds.PROBLEM: lambda _: "A problem is resolved",
 }
 _COMMANDS: Final[dict[str, _Words]] = {
     kinds.FAILED: lambda one: (
@@ -159,6 +163,8 @@ _COMMANDS: Final[dict[str, _Words]] = {
         (kinds.MASTER_DOWN, kinds.DISK_FULL, kinds.CERTIFICATE), lambda _: "titan doctor"
     ),
     kinds.DEADLOCK: lambda one: f"titan status {one.run}",
+    kinds.SERVICE: lambda one: f"titan status {one.run}",
+    kinds.PROBLEM: lambda _: "titan status",
     kinds.STORAGE: lambda _: "titan cluster storage",
     kinds.BACKUP: lambda _: "titan cluster backups get",
     kinds.TEST: lambda _: "titan channels list",
