@@ -73,8 +73,14 @@ def save_identity(data_dir: Path, identity: Identity) -> None:
     with contextlib.suppress(OSError):  # without the mark, the folder is known by its content
         data_folders.mark(data_dir)
     path = data_dir / IDENTITY_FILE
+    saved = None
     with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
-        if msgspec.json.decode(path.read_bytes(), type=Identity) == identity:
-            sync_folder(data_dir)  # a killed process may have only renamed it
-            return
-    replace_file(path, msgspec.json.encode(identity), durable=True)
+        saved = msgspec.json.decode(path.read_bytes(), type=Identity)
+    if saved == identity:
+        sync_folder(data_dir)  # a killed process may have only renamed it
+        return
+    try:
+        replace_file(path, msgspec.json.encode(identity), durable=True)
+    except OSError:  # a member that restarts with --join changes nothing else
+        if saved != msgspec.structs.replace(identity, join=saved.join if saved else ()):
+            raise
